@@ -50,9 +50,9 @@ class InvalidValue(DnslbError, ValueError):
 def require_between(key: str, value: float, low: float, high: float, unit: str = "") -> None:
     """Raise `InvalidValue` unless the setting ``key`` is within the inclusive range."""
     if not low <= value <= high:
-        shown = value if isinstance(value, int) else f"{value:g}"
+        value_text = value if isinstance(value, int) else f"{value:g}"
         raise InvalidValue(
-            f"invalid {key} {shown}: must be between {low} and {high} {unit}".strip()
+            f"invalid {key} {value_text}: must be between {low} and {high} {unit}".strip()
         )
 
 

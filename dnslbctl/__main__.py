@@ -16,26 +16,26 @@ from dnslbctl.text import streams
 if TYPE_CHECKING:
     from dnslbctl.cli import Invocation
 
-OUTPUT_LOST = 5
-INTERRUPTED = 130
-PIPE_CLOSED = 141
+EXIT_OUTPUT_LOST = 5
+EXIT_INTERRUPTED = 130
+EXIT_PIPE_CLOSED = 141
 
 
-def main(words: Sequence[str] | None = None) -> int:
+def main(argv: Sequence[str] | None = None) -> int:
     """Run `dnslbctl` with the given arguments (default: `sys.argv`) and return the exit code."""
-    return _run_guarded(_run, [*(sys.argv[1:] if words is None else words)])
+    return _run_guarded(_run, [*(sys.argv[1:] if argv is None else argv)])
 
 
-def _run_guarded(run: Callable[[list[str]], int], words: list[str]) -> int:
+def _run_guarded(run: Callable[[list[str]], int], argv: list[str]) -> int:
     """Run a program, mapping Ctrl-C and failures of standard output to exit codes."""
     streams.reopen_closed_streams()
     try:
-        code = run(words)
+        code = run(argv)
         # Flush here, because a flush that fails at interpreter exit prints a traceback.
         sys.stdout.flush()
         return code
     except KeyboardInterrupt:
-        return INTERRUPTED
+        return EXIT_INTERRUPTED
     except OSError as error:
         if error.filename is not None:
             raise
@@ -43,16 +43,16 @@ def _run_guarded(run: Callable[[list[str]], int], words: list[str]) -> int:
         # write to standard output.
         streams.discard_output()
         if isinstance(error, BrokenPipeError):
-            return PIPE_CLOSED  # the reader, such as `head`, closed the pipe
+            return EXIT_PIPE_CLOSED  # the reader, such as `head`, closed the pipe
         sys.stderr.write(f"dnslbctl: standard output: {error.strerror or error}\n")
-        return OUTPUT_LOST
+        return EXIT_OUTPUT_LOST
 
 
-def _run(words: list[str]) -> int:
+def _run(argv: list[str]) -> int:
     from dnslbctl import cli  # noqa: PLC0415 - a ^C during these imports is caught, too
 
     try:
-        return _dispatch(cli.parse(words))
+        return _dispatch(cli.parse(argv))
     except cli.UsageError as error:
         spec = cli.find_command(error.command)
         usage = f"usage: {spec.usage}" if spec else "see dnslbctl --help for the list of commands"
@@ -92,15 +92,15 @@ def _dispatch(call: Invocation) -> int:
         return error.exit_code
 
 
-def raftadmin(words: Sequence[str] | None = None) -> int:
+def raftadmin(argv: Sequence[str] | None = None) -> int:
     """Run `raftadmin`, the drop-in replacement for the Go program, and return the exit code."""
-    return _run_guarded(_run_raftadmin, [*(sys.argv[1:] if words is None else words)])
+    return _run_guarded(_run_raftadmin, [*(sys.argv[1:] if argv is None else argv)])
 
 
-def _run_raftadmin(words: list[str]) -> int:
+def _run_raftadmin(argv: list[str]) -> int:
     from dnslbctl.raft.admin import run  # noqa: PLC0415 - as above
 
-    return run(words)
+    return run(argv)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ PROGRAM = "dnslbctl"
 FOREVER = "forever"
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 _NUMBER = r"[0-9]{1,9}(?:\.[0-9]{1,9})?"
-_PART = re.compile(rf"({_NUMBER})([dhms]?)")
+_DURATION_PART = re.compile(rf"({_NUMBER})([dhms]?)")
 _DURATION = re.compile(f"{_NUMBER}|" + "".join(f"(?:{_NUMBER}{u})?" for u in "dhms"))
 _DURATION_S_MAX = 10 * 365 * 86400
 
@@ -35,11 +35,11 @@ class UsageError(Exception):
 class Option:
     """A command-line option: `--name VALUE`, or a boolean flag if `value` is empty.
 
-    `choices` lists the allowed values, of which several can be given with commas. `completes` is
+    `choices` lists the allowed values, of which several can be given with commas. `completion` is
     the kind of word that shell completion offers for the value.
     """
 
-    __slots__ = ("choices", "completes", "name", "required", "text", "value")
+    __slots__ = ("choices", "completion", "name", "required", "text", "value")
 
     def __init__(
         self,
@@ -49,26 +49,26 @@ class Option:
         *,
         required: bool = False,
         choices: Sequence[str] = (),
-        completes: str = "",
+        completion: str = "",
     ) -> None:
         self.name, self.value, self.text, self.required = name, value, text, required
-        self.choices, self.completes = choices, completes
+        self.choices, self.completion = choices, completion
 
     @property
     def usage(self) -> str:
-        written = f"{self.name} {self.value}" if self.value else self.name
-        return written if self.required else f"[{written}]"
+        syntax = f"{self.name} {self.value}" if self.value else self.name
+        return syntax if self.required else f"[{syntax}]"
 
 
 class CommandSpec:
     """The definition of one dnslbctl command: its name, summary, arguments and options.
 
     `arguments` is written as in the usage line; its brackets and dots determine the minimum
-    (`least`) and maximum (`most`) number of arguments. With `free`, any number is accepted.
-    `completes` is the kind of word that shell completion offers for them.
+    (`args_min`) and maximum (`args_max`) number of arguments. With `is_freeform`, any number is
+    accepted. `completion` is the kind of word that shell completion offers for them.
     """
 
-    __slots__ = ("arguments", "completes", "least", "most", "name", "options", "text")
+    __slots__ = ("args_max", "args_min", "arguments", "completion", "name", "options", "text")
 
     def __init__(
         self,
@@ -76,38 +76,38 @@ class CommandSpec:
         text: str,
         arguments: str = "",
         options: Sequence[Option] = (),
-        completes: str = "",
+        completion: str = "",
         *,
-        free: bool = False,
+        is_freeform: bool = False,
     ) -> None:
         self.name, self.text, self.arguments = name, text, arguments
-        self.options, self.completes = options, completes
-        self.least = 0 if free or not arguments or arguments.startswith("[") else 1
-        self.most = 100 if free or "..." in arguments else int(arguments != "")
+        self.options, self.completion = options, completion
+        self.args_min = 0 if is_freeform or not arguments or arguments.startswith("[") else 1
+        self.args_max = 100 if is_freeform or "..." in arguments else int(arguments != "")
 
     @property
     def usage(self) -> str:
-        words = [PROGRAM, "[options]", self.name, self.arguments]
-        return " ".join(filter(None, [*words, *(option.usage for option in self.options)]))
+        parts = [PROGRAM, "[options]", self.name, self.arguments]
+        return " ".join(filter(None, [*parts, *(option.usage for option in self.options)]))
 
 
 class Invocation:
     """A parsed command line.
 
-    `given` maps the name of each option that was given to its value, which is "" for flags.
+    `options` maps the name of each option that was given to its value, which is "" for flags.
     """
 
-    __slots__ = ("arguments", "command", "given")
+    __slots__ = ("arguments", "command", "options")
 
-    def __init__(self, command: str, arguments: list[str], given: dict[str, str]) -> None:
-        self.command, self.arguments, self.given = command, arguments, given
+    def __init__(self, command: str, arguments: list[str], options: dict[str, str]) -> None:
+        self.command, self.arguments, self.options = command, arguments, options
 
     def has(self, option: str) -> bool:
-        return option in self.given
+        return option in self.options
 
     def seconds(self, option: str, default: float) -> float:
         """Return the value of a duration option in seconds, or `default` if it was not given."""
-        return duration_s(self.given[option]) if option in self.given else default
+        return duration_s(self.options[option]) if option in self.options else default
 
 
 _FORMATS = ("text", "json")
@@ -116,14 +116,14 @@ OPTIONS = (
         "--socket",
         "PATH",
         "path of the daemon's control socket (or DNSLB_SOCKET)",
-        completes="files",
+        completion="files",
     ),
     Option("--address", "HOST:PORT", "connect to this Raft member over the network"),
     Option("--leader", "multi:///A,B,C", "connect to the Raft leader among these members"),
-    Option("--ca", "FILE", "CA certificate for verifying members", completes="files"),
-    Option("--crt", "FILE", "client certificate", completes="files"),
-    Option("--key", "FILE", "private key of the client certificate", completes="files"),
-    Option("--lb", "NAME", "select only the endpoints of this load balancer", completes="names"),
+    Option("--ca", "FILE", "CA certificate for verifying members", completion="files"),
+    Option("--crt", "FILE", "client certificate", completion="files"),
+    Option("--key", "FILE", "private key of the client certificate", completion="files"),
+    Option("--lb", "NAME", "select only the endpoints of this load balancer", completion="names"),
     Option("--output", "FORMAT", "output format: text (default) or json", choices=_FORMATS),
     Option("--json", "", "same as -o json"),
     Option("--timeout", "S", "timeout (default: 10 s for queries, 30 s for changes)"),
@@ -135,9 +135,9 @@ OPTIONS = (
     Option("--help", "", "show this help, or that of a command"),
     Option("--version", "", "show the version"),
 )
-_ALL = Option("--all", "", "show all changes still in memory")
+_ALL_OPTION = Option("--all", "", "show all changes still in memory")
 _ASYNC = Option("--async", "", "print an operation token and exit without waiting")
-_AT = Option(
+_AT_OPTION = Option(
     "--at",
     "TIME",
     "explain the state at a past time, such as 2026-01-31T03:12:00Z, 03:12 (UTC) or 15m (ago)",
@@ -149,20 +149,20 @@ _CHECK = Option(
     "there is no leader",
 )
 _CHECK_SYNC = Option("--check", "", "exit with 1 if the sync fails or a critical problem remains")
-_CSV = Option("--csv", "", "print CSV")
-_DELETE = Option("--delete", "", "also delete its DNS records (default: keep them)")
-_FOLLOW = Option("-f", "", "follow new events until the daemon stops")
-_LAST = Option("-n", "N", "show only the last N events")
-_PERIOD = Option("--since", "TIME", "start of the period, such as 24h or 30d (default: 7d)")
-_SINCE = Option(
+_CSV_OPTION = Option("--csv", "", "print CSV")
+_DELETE_OPTION = Option("--delete", "", "also delete its DNS records (default: keep them)")
+_FOLLOW_OPTION = Option("-f", "", "follow new events until the daemon stops")
+_LAST_OPTION = Option("-n", "N", "show only the last N events")
+_PERIOD_OPTION = Option("--since", "TIME", "start of the period, such as 24h or 30d (default: 7d)")
+_SINCE_OPTION = Option(
     "--since",
     "TIME",
     "start time, such as 10m, 2d or 03:12 (UTC); includes entries from before a restart",
 )
 _READ_ONLY = Option("--read-only", "", "disable all commands, for example on a wall display")
 _REASON = Option("--reason", "R", "reason to record and show in the status", required=True)
-_SITE = Option("--site", "S", "show only these sites, such as fra or fra,ham", completes="sites")
-_SORT = Option(
+_SITE = Option("--site", "S", "show only these sites, such as fra or fra,ham", completion="sites")
+_SORT_OPTION = Option(
     "--sort",
     "KEY",
     "sort by name, state (worst first), since (latest change first) or site",
@@ -181,7 +181,7 @@ _WAIT = Option(
     "",
     "wait until the change has propagated; exit with 1 after --timeout (default: 10 min)",
 )
-_FOR = Option("--for", "D", "expire after this duration, such as 90, 30m or 2h")
+_FOR_OPTION = Option("--for", "D", "expire after this duration, such as 90, 30m or 2h")
 _FOR_FORCE = Option("--for", "D|forever", "expire after this duration, or never", required=True)
 
 COMMANDS = (
@@ -192,24 +192,24 @@ COMMANDS = (
         "endpoints",
         "list endpoints with their health and DNS state",
         "[NAME]",
-        [_STATE, _SITE, _SORT, _WATCH],
+        [_STATE, _SITE, _SORT_OPTION, _WATCH],
         "names",
     ),
     CommandSpec(
         "changes",
         "list pending, held and recent DNS changes",
-        options=[_ALL, _SINCE, _WATCH],
+        options=[_ALL_OPTION, _SINCE_OPTION, _WATCH],
     ),
     CommandSpec(
         "events",
         "show the event log, oldest first",
-        options=[_FOLLOW, _SINCE, _LAST, _WATCH_EVENTS],
+        options=[_FOLLOW_OPTION, _SINCE_OPTION, _LAST_OPTION, _WATCH_EVENTS],
     ),
     CommandSpec(
         "availability",
         "report the uptime of names and endpoints",
         "[NAME]",
-        [_PERIOD, _CSV, _WATCH],
+        [_PERIOD_OPTION, _CSV_OPTION, _WATCH],
         "names",
     ),
     CommandSpec("overrides", "list active overrides and approvals", options=[_WATCH]),
@@ -217,14 +217,14 @@ COMMANDS = (
         "why",
         "explain why addresses are or are not in DNS",
         "NAME|ADDRESS",
-        [_AT, _WATCH],
+        [_AT_OPTION, _WATCH],
         "names",
     ),
     CommandSpec(
         "drain",
         "take endpoints out of DNS for maintenance",
         "ENDPOINT...",
-        [_REASON, _FOR, _WAIT],
+        [_REASON, _FOR_OPTION, _WAIT],
         "endpoints",
     ),
     CommandSpec(
@@ -249,7 +249,7 @@ COMMANDS = (
         "pause",
         "pause all DNS updates, or those of a name or zone",
         "[NAME|ZONE]",
-        [_REASON, _FOR],
+        [_REASON, _FOR_OPTION],
         "scopes",
     ),
     CommandSpec("resume", "resume DNS updates after a pause", "[NAME|ZONE]", [], "names"),
@@ -259,7 +259,7 @@ COMMANDS = (
         "release",
         "stop tracking a name that is no longer configured",
         "NAME",
-        [_DELETE],
+        [_DELETE_OPTION],
         "released",
     ),
     CommandSpec(
@@ -269,16 +269,16 @@ COMMANDS = (
         [_CHECK_SYNC],
         "scopes",
     ),
-    CommandSpec("learn", "reset the auto-detected checks of a name", "NAME", completes="names"),
+    CommandSpec("learn", "reset the auto-detected checks of a name", "NAME", completion="names"),
     CommandSpec("reload", "reload the configuration"),
-    CommandSpec("raft", "manage a Raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], free=True),
-    CommandSpec("config", "convert a YAML configuration to TOML", "convert F", free=True),
-    CommandSpec("pki", "create a CA and issue certificates", "init|issue", free=True),
+    CommandSpec("raft", "manage a Raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], is_freeform=True),
+    CommandSpec("config", "convert a YAML configuration to TOML", "convert F", is_freeform=True),
+    CommandSpec("pki", "create a CA and issue certificates", "init|issue", is_freeform=True),
     CommandSpec(
         "completion",
         "print a shell completion script",
         "bash|zsh|fish",
-        completes="shells",
+        completion="shells",
     ),
 )
 
@@ -289,7 +289,7 @@ _DNSLB_COMMANDS = (
 )
 """Commands that only `dnslb` has, which users may try with `dnslbctl`."""
 REMOTE_OPTIONS = ("--address", "--leader", "--ca", "--crt", "--key")
-_LISTED_BY = {
+_LIST_COMMANDS = {
     "endpoints": "endpoints",
     "names": "endpoints",
     "held": "changes",
@@ -297,7 +297,7 @@ _LISTED_BY = {
     "released": "status",
 }
 """For each kind of argument, the command that lists its valid values."""
-_REQUIRED = {
+_ARG_NOUNS = {
     "NAME": "a name",
     "NAME|ADDRESS": "a name or an address",
     "ENDPOINT": "an endpoint",
@@ -314,7 +314,7 @@ LB_COMMANDS = ("endpoints", "why", "drain", "force-up", "force-down", "clear", "
 DELEGATED_COMMANDS = ("config", "pki")
 """Commands that are passed on to `dnslb` with their arguments unparsed."""
 
-COMPLETE = "__complete"
+COMPLETE_COMMAND = "__complete"
 """The hidden command that the shell completion scripts call to get candidates."""
 
 
@@ -328,31 +328,31 @@ def find_option(name: str, options: Sequence[Option]) -> Option | None:
     return next((option for option in options if option.name in (name, f"-{name}")), None)
 
 
-def parse(words: Sequence[str]) -> Invocation:
+def parse(argv: Sequence[str]) -> Invocation:
     """Parse the arguments after the program name, raising `UsageError` if they are invalid."""
-    given: dict[str, str] = {}
-    rest = _take_options([*words], OPTIONS, given, "", stop=True)
-    if "--help" in given or "--version" in given or not rest:
-        return Invocation("", [], given)
-    name, *rest = rest
+    options: dict[str, str] = {}
+    extra_args = _take_options([*argv], OPTIONS, options, "", stop=True)
+    if "--help" in options or "--version" in options or not extra_args:
+        return Invocation("", [], options)
+    name, *extra_args = extra_args
     # Accept "help" and "version" as commands too, as git and go do.
     if name in ("help", "version"):
-        given[f"--{name}"] = ""
-        return Invocation(_require_command(rest[0]).name if rest else "", [], given)
-    if name == COMPLETE:
-        return Invocation(name, rest, given)
+        options[f"--{name}"] = ""
+        return Invocation(_require_command(extra_args[0]).name if extra_args else "", [], options)
+    if name == COMPLETE_COMMAND:
+        return Invocation(name, extra_args, options)
     spec = _require_command(name)
     if name in DELEGATED_COMMANDS:
-        return Invocation(name, rest, given)
-    allowed = [*spec.options, *OPTIONS]
-    arguments = _take_options(rest, allowed, given, name, stop=name == "raft")
-    if "--help" not in given:
-        _resolve_output(given, name)
-        check_options(Invocation(name, arguments, given))
+        return Invocation(name, extra_args, options)
+    allowed_options = [*spec.options, *OPTIONS]
+    arguments = _take_options(extra_args, allowed_options, options, name, stop=name == "raft")
+    if "--help" not in options:
+        _resolve_output(options, name)
+        check_options(Invocation(name, arguments, options))
         if name != "raft":
             _validate_arguments(spec, arguments)
-            _validate_command_options(spec, given)
-    return Invocation(name, arguments, given)
+            _validate_command_options(spec, options)
+    return Invocation(name, arguments, options)
 
 
 def _require_command(name: str) -> CommandSpec:
@@ -368,94 +368,94 @@ def _require_command(name: str) -> CommandSpec:
     raise UsageError(f"unknown command {name!r}{suggest_closest(name, [v.name for v in COMMANDS])}")
 
 
-def _resolve_output(given: dict[str, str], command: str) -> None:
+def _resolve_output(options: dict[str, str], command: str) -> None:
     """Validate --output and replace it with --json or nothing, so that handlers test one flag."""
-    if (value := given.pop("--output", None)) is None:
+    if (value := options.pop("--output", None)) is None:
         return
     if value.casefold() not in _FORMATS:
         raise UsageError(
             f"--output: invalid value {value!r}; expected {' or '.join(_FORMATS)}", command
         )
     if value.casefold() == "json":
-        given["--json"] = ""
-    elif "--json" in given:
+        options["--json"] = ""
+    elif "--json" in options:
         raise UsageError("--output text and --json cannot be combined", command)
 
 
 def _take_options(
-    words: list[str], allowed: Sequence[Option], given: dict[str, str], command: str, *, stop: bool
+    argv: list[str], specs: Sequence[Option], values: dict[str, str], command: str, *, stop: bool
 ) -> list[str]:
-    """Move the options in `words` into `given`, and return the positional arguments.
+    """Move the options in `argv` into `values`, and return the positional arguments.
 
     With `stop`, parsing ends at the first positional argument, and the rest is returned unparsed.
     """
-    rest: list[str] = []
-    while words:
-        word = words.pop(0)
-        if word == "--":
-            return [*rest, *words]
-        if not word.startswith("-") or word == "-":
-            rest.append(word)
+    positionals: list[str] = []
+    while argv:
+        arg = argv.pop(0)
+        if arg == "--":
+            return [*positionals, *argv]
+        if not arg.startswith("-") or arg == "-":
+            positionals.append(arg)
             if stop:
-                return [*rest, *words]
+                return [*positionals, *argv]
             continue
-        if word.startswith("-o") and word[2:] in _FORMATS:  # Accept -ojson, as kubectl does.
-            word = f"-o={word[2:]}"
-        name, equals, value = word.partition("=")
-        if (option := find_option(name, allowed)) is None:
+        if arg.startswith("-o") and arg[2:] in _FORMATS:  # Accept -ojson, as kubectl does.
+            arg = f"-o={arg[2:]}"
+        name, equals, value = arg.partition("=")
+        if (option := find_option(name, specs)) is None:
             if not command and (
                 owners := [v.name for v in COMMANDS if find_option(name, v.options)]
             ):
                 raise UsageError(f"{name} must follow its command: {', '.join(owners)}")
             suffix = f" for {command}" if command else ""
-            closest = suggest_closest(name, [option.name for option in allowed])
-            raise UsageError(f"unknown option {name!r}{suffix}{closest}", command)
+            suggestion = suggest_closest(name, [option.name for option in specs])
+            raise UsageError(f"unknown option {name!r}{suffix}{suggestion}", command)
         name = option.name
         if not option.value:
             if equals:
                 raise UsageError(f"{name} does not take a value", command)
             value = ""
         elif not equals:
-            if not words:
+            if not argv:
                 raise UsageError(f"{name} requires a value: {name} {option.value}", command)
-            value = words.pop(0)
-        given[name] = value
-    return rest
+            value = argv.pop(0)
+        values[name] = value
+    return positionals
 
 
 def _validate_arguments(spec: CommandSpec, arguments: list[str]) -> None:
     """Validate a command's arguments, raising `UsageError` on the first error."""
     # An empty argument usually comes from an unset shell variable.
-    if len([word for word in arguments if word.strip()]) < spec.least:
-        listed = _LISTED_BY.get(spec.completes)
-        where = f"; dnslbctl {listed} lists them" if listed else ""
-        raise UsageError(f"{spec.name} requires {_REQUIRED[spec.arguments]}{where}", spec.name)
-    if spec.arguments == "ENDPOINT..." and not all(word.strip() for word in arguments):
+    if len([arg for arg in arguments if arg.strip()]) < spec.args_min:
+        list_command = _LIST_COMMANDS.get(spec.completion)
+        hint = f"; dnslbctl {list_command} lists them" if list_command else ""
+        raise UsageError(f"{spec.name} requires {_ARG_NOUNS[spec.arguments]}{hint}", spec.name)
+    if spec.arguments == "ENDPOINT..." and not all(arg.strip() for arg in arguments):
         raise UsageError(f"{spec.name}: an ENDPOINT argument is empty", spec.name)
-    if len(arguments) > spec.most:
-        surplus = " ".join(arguments[spec.most :])
-        raise UsageError(f"unexpected argument {surplus!r} for {spec.name}", spec.name)
+    if len(arguments) > spec.args_max:
+        extra_args = " ".join(arguments[spec.args_max :])
+        raise UsageError(f"unexpected argument {extra_args!r} for {spec.name}", spec.name)
 
 
-def _validate_command_options(spec: CommandSpec, given: dict[str, str]) -> None:
+def _validate_command_options(spec: CommandSpec, options: dict[str, str]) -> None:
     """Validate a command's own options, raising `UsageError` on the first error."""
-    for one, other in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
-        if one in given and other in given:
-            raise UsageError(f"{one} and {other} cannot be combined", spec.name)
-    required = (option.name for option in spec.options if option.required)
-    if missing := [name for name in required if not given.get(name, "").strip()]:
-        raise UsageError(f"{spec.name} requires {_REQUIRED[' '.join(missing)]}", spec.name)
+    for flag, other_flag in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
+        if flag in options and other_flag in options:
+            raise UsageError(f"{flag} and {other_flag} cannot be combined", spec.name)
+    required_names = (option.name for option in spec.options if option.required)
+    if missing_names := [name for name in required_names if not options.get(name, "").strip()]:
+        raise UsageError(f"{spec.name} requires {_ARG_NOUNS[' '.join(missing_names)]}", spec.name)
     for option in spec.options:
         # An empty option value usually comes from an unset shell variable.
-        if option.value and given.get(option.name) == "":
+        if option.value and options.get(option.name) == "":
             raise UsageError(
                 f"{option.name} requires a value: {option.name} {option.value}", spec.name
             )
-        for part in split_commas(given.get(option.name, "")) if option.choices else ():
+        for part in split_commas(options.get(option.name, "")) if option.choices else ():
             if part not in option.choices:
-                known = join_words(option.choices, "or")
+                choices = join_words(option.choices, "or")
                 raise UsageError(
-                    f"{option.name}: invalid value {part!r}; expected {known}", spec.name
+                    f"{option.name}: invalid value {part!r}; expected {choices}", spec.name
                 )
 
 
@@ -466,20 +466,20 @@ def split_commas(value: str) -> list[str]:
 
 def check_options(call: Invocation) -> None:
     """Validate durations and connection options, raising `UsageError` on the first error."""
-    given, command = call.given, call.command
+    options, command = call.options, call.command
     for name in ("--timeout", "--for"):
-        if name in given and (name, given[name]) != ("--for", FOREVER):
+        if name in options and (name, options[name]) != ("--for", FOREVER):
             try:
-                duration_s(given[name])
+                duration_s(options[name])
             except ValueError as error:
                 raise UsageError(f"{name}: {error}", command) from error
-    target_flags = [name for name in ("--socket", "--address", "--leader") if name in given]
+    target_flags = [name for name in ("--socket", "--address", "--leader") if name in options]
     if len(target_flags) > 1:
         raise UsageError(f"{' and '.join(target_flags)} cannot be combined", command)
-    pair = [name for name in ("--ca", "--crt", "--key") if name in given]
-    if pair and target_flags not in (["--address"], ["--leader"]):
-        raise UsageError(f"{pair[0]} requires --address or --leader", command)
-    if len(pair) in (1, 2):
+    tls_options = [name for name in ("--ca", "--crt", "--key") if name in options]
+    if tls_options and target_flags not in (["--address"], ["--leader"]):
+        raise UsageError(f"{tls_options[0]} requires --address or --leader", command)
+    if len(tls_options) in (1, 2):
         raise UsageError("--ca, --crt and --key must be given together", command)
 
 
@@ -488,8 +488,8 @@ def duration_s(text: str) -> float:
 
     Raises ValueError if it is malformed, zero or longer than ten years.
     """
-    found = _DURATION.fullmatch(text)
-    seconds = sum(float(n) * _UNITS[u] for n, u in _PART.findall(text)) if found else 0.0
+    match = _DURATION.fullmatch(text)
+    seconds = sum(float(n) * _UNITS[u] for n, u in _DURATION_PART.findall(text)) if match else 0.0
     if not 0 < seconds <= _DURATION_S_MAX:
         raise ValueError(
             f"invalid duration {text[:40]!r}; expected a positive value such as 90, 30m or 1h30m"
@@ -497,9 +497,9 @@ def duration_s(text: str) -> float:
     return seconds
 
 
-def suggest_closest(word: str, known: Sequence[str]) -> str:
-    """Return "; did you mean X?" for the closest match in `known`, or "" if none is close."""
+def suggest_closest(word: str, candidates: Sequence[str]) -> str:
+    """Return "; did you mean X?" for the closest match in `candidates`, or "" if none is close."""
     import difflib  # noqa: PLC0415 - only after a typing mistake
 
-    closest = difflib.get_close_matches(word, known, 1, 0.6)
-    return f"; did you mean {closest[0]}?" if closest else ""
+    matches = difflib.get_close_matches(word, candidates, 1, 0.6)
+    return f"; did you mean {matches[0]}?" if matches else ""

@@ -179,8 +179,8 @@ class Client:
                 status, headers = self._read_head(stream)
                 if status != 200:
                     raise refusal(self.path, status, stream.read(LINE_BYTES_MAX))
-                if missing := headers.get(MISSING_HEADER.lower()):
-                    on_missing(missing)
+                if missing_note := headers.get(MISSING_HEADER.lower()):
+                    on_missing(missing_note)
                 deadline.renew(max(self.timeout_s, HEARTBEAT_LOST_S))
                 while line := stream.readline(LINE_BYTES_MAX):
                     if not line.endswith(b"\n"):
@@ -286,11 +286,11 @@ class Client:
             raise self.broken(error, self.timeout_s) from error
 
     def _read_head(self, stream: BinaryIO) -> tuple[int, dict[str, str]]:
-        first = stream.readline(LINE_BYTES_MAX)
-        if not first or first.startswith(TLS_ALERT):
+        status_line = stream.readline(LINE_BYTES_MAX)
+        if not status_line or status_line.startswith(TLS_ALERT):
             raise Broken(self.path, self.mute)
-        words = first.decode("latin-1").split(" ", 2)
-        if not first.startswith(b"HTTP/1.") or len(words) < 2 or not words[1].isdecimal():
+        parts = status_line.decode("latin-1").split(" ", 2)
+        if not status_line.startswith(b"HTTP/1.") or len(parts) < 2 or not parts[1].isdecimal():
             raise Broken(self.path, "sent a response that is not HTTP")
         headers = {}
         for _ in range(HEAD_LINES_MAX):
@@ -299,10 +299,10 @@ class Client:
                 break
             name, _, value = line.partition(":")
             headers[name.strip().lower()] = value.strip()
-        known = {VERSION_HEADER.lower(), TIME_HEADER.lower()} <= {*headers}
-        if words[1] in ("200", "404") and not known:
+        has_api_headers = {VERSION_HEADER.lower(), TIME_HEADER.lower()} <= {*headers}
+        if parts[1] in ("200", "404") and not has_api_headers:
             raise Broken(self.path, self.stranger)
-        return int(words[1]), headers
+        return int(parts[1]), headers
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         """Return the exception to raise when an established connection fails."""
@@ -356,10 +356,10 @@ class RemoteClient(Client):
             return RemoteClient(
                 error.address, self.timeout_s, self.credentials, self._hops_left - 1
             )
-        except ValueError as malformed:
+        except ValueError as parse_error:
             raise Broken(
-                self.path, f"returned an invalid leader address: {malformed}"
-            ) from malformed
+                self.path, f"returned an invalid leader address: {parse_error}"
+            ) from parse_error
 
     def _connect(self, timeout_s: float) -> socket.socket:
         try:
@@ -380,11 +380,11 @@ class RemoteClient(Client):
 
     def unreached(self, error: Exception, timeout_s: float) -> Unreached:
         """Return the exception to raise when connecting or the TLS handshake fails."""
-        why = ""
+        reason = ""
         if isinstance(error, OSError) and not isinstance(error, ConnectionRefusedError):
-            why = self.credentials.explain_handshake_error(error) if self.credentials else ""
-        if why:
-            return Unreached(f"{_UNREACHABLE_MESSAGE} at {self.path}: {why}")
+            reason = self.credentials.explain_handshake_error(error) if self.credentials else ""
+        if reason:
+            return Unreached(f"{_UNREACHABLE_MESSAGE} at {self.path}: {reason}")
         return Unreached(self._why_unreached(error, timeout_s))
 
     def _why_unreached(self, error: Exception, timeout_s: float) -> str:
@@ -401,9 +401,9 @@ class RemoteClient(Client):
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
         # rejected certificate looks like a broken connection. The request was not executed.
-        why = self.credentials.explain_peer_alert(error) if self.credentials else ""
-        if why:
-            return Unreached(f"{_UNREACHABLE_MESSAGE} at {self.path}: {why}")
+        reason = self.credentials.explain_peer_alert(error) if self.credentials else ""
+        if reason:
+            return Unreached(f"{_UNREACHABLE_MESSAGE} at {self.path}: {reason}")
         return super().broken(error, limit_s)
 
 
@@ -417,16 +417,16 @@ def find_leader(
     """
     deadline = Deadline(timeout_s)
     while True:
-        responded, reasons = False, dict[str, str]()
+        has_responded, reasons = False, dict[str, str]()
         for member in members:
             probe = _LeaderProbe(min(PROBE_S, max(deadline.left_s, 0.1)), credentials, reasons)
             leader = probe.ask(member)
-            responded = responded or probe.responded
+            has_responded = has_responded or probe.responded
             if leader is not None:
                 return RemoteClient(leader, timeout_s, credentials)
             if deadline.left_s <= 0:
                 break
-        if not responded:
+        if not has_responded:
             raise _no_member_error(reasons)
         if deadline.left_s <= PAUSE_S:
             raise NoLeader(f"no leader found within {timeout_s:g} s:{_format_reasons(reasons)}")
@@ -442,13 +442,13 @@ def find_members(
     """
     clients = [RemoteClient(member, timeout_s, credentials) for member in members]
     reasons = {}
-    for number, client in enumerate(clients):
+    for index, client in enumerate(clients):
         try:
             client.probe()
         except Unreached as error:
             reasons[client.path] = error
         else:
-            return clients[number:] + clients[:number]
+            return clients[index:] + clients[:index]
     if len(reasons) == 1:
         raise reasons[members[0]]
     raise _no_member_error({member: str(error) for member, error in reasons.items()})
@@ -471,13 +471,13 @@ class _LeaderProbe:
 
     def ask(self, member: str) -> str | None:
         """Return the address of the leader that `member` names, if that leader confirms it."""
-        named = self._leader_according_to(member)
-        if named is None or named == member:
-            return named
-        if self._leader_according_to(named) == named:
-            return named
+        reported_leader = self._leader_according_to(member)
+        if reported_leader is None or reported_leader == member:
+            return reported_leader
+        if self._leader_according_to(reported_leader) == reported_leader:
+            return reported_leader
         self._reasons.setdefault(
-            member, f"reports {named} as the leader, but that member did not confirm it"
+            member, f"reports {reported_leader} as the leader, but that member did not confirm it"
         )
         return None
 
@@ -511,7 +511,7 @@ def _no_member_error(reasons: Mapping[str, str]) -> Unreached:
 
 def _format_reasons(reasons: Mapping[str, str]) -> str:
     return "".join(
-        f"\n  {member}: {_strip_common_text(why, member)}" for member, why in reasons.items()
+        f"\n  {member}: {_strip_common_text(reason, member)}" for member, reason in reasons.items()
     )
 
 
@@ -591,8 +591,8 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
         value = {"error": body[:1000].decode("utf-8", "replace").strip()}
     fields = value if isinstance(value, dict) else {}
     sentences, leader, kind = fields.get("sentences"), fields.get("leader"), fields.get("kind")
-    listed = sentences if isinstance(sentences, list) else []
-    sentence = str(fields.get("error") or "") or "; ".join(map(str, listed))
+    sentence_list = sentences if isinstance(sentences, list) else []
+    sentence = str(fields.get("error") or "") or "; ".join(map(str, sentence_list))
     if kind == "no-leader":
         return NoLeader(sentence)
     if kind == "not-leader" and isinstance(leader, dict):

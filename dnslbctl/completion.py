@@ -28,26 +28,26 @@ class _PartialCommandLine:
     def __init__(self, words: Iterable[str]) -> None:
         self.command: cli.CommandSpec | None = None
         self.arguments: list[str] = []
-        self.given: dict[str, str] = {}
+        self.option_values: dict[str, str] = {}
         # The option that still expects its value, if any.
-        self.open_option: cli.Option | None = None
+        self.pending_option: cli.Option | None = None
         for word in words:
-            self._take(word)
+            self._consume_word(word)
 
     @property
     def options(self) -> Sequence[cli.Option]:
         return [*(self.command.options if self.command else ()), *cli.OPTIONS]
 
-    def _take(self, word: str) -> None:
-        if self.open_option is not None:
-            self.given[self.open_option.name], self.open_option = _expanded(word), None
+    def _consume_word(self, word: str) -> None:
+        if self.pending_option is not None:
+            self.option_values[self.pending_option.name], self.pending_option = _expand(word), None
         elif word.startswith("-"):
             name, equals, value = word.partition("=")
             option = cli.find_option(name, self.options)
             if option is not None and option.value and not equals:
-                self.open_option = option
+                self.pending_option = option
             elif option is not None:
-                self.given[option.name] = _expanded(value)
+                self.option_values[option.name] = _expand(value)
         elif self.command is None and not self.arguments:
             self.command = cli.find_command(word)
             self.arguments = [] if self.command else [word]
@@ -55,7 +55,7 @@ class _PartialCommandLine:
             self.arguments.append(word)
 
 
-def _expanded(word: str) -> str:
+def _expand(word: str) -> str:
     """Expand `~` and variables, which the shell has not yet done during completion."""
     return os.path.expanduser(os.path.expandvars(word))
 
@@ -66,38 +66,38 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     Each is a word, optionally followed by a tab and a description. `connect` takes the options
     typed so far and returns a function that queries the daemon they select.
     """
-    *before, word = words or [""]
-    typed = _PartialCommandLine(before)
-    option, prefix = typed.open_option, ""
+    *earlier_words, word = words or [""]
+    command_line = _PartialCommandLine(earlier_words)
+    option, prefix = command_line.pending_option, ""
     if option is None and word.startswith("-"):
         name, equals, _ = word.partition("=")
         if not equals:
-            return _lines(_options(typed.options, word), word)
-        option, prefix = cli.find_option(name, typed.options), f"{name}="
+            return _lines(_options(command_line.options, word), word)
+        option, prefix = cli.find_option(name, command_line.options), f"{name}="
         if option is None:
             return []
 
     def get(target: str) -> Reply:
-        return connect(typed.given)(target)
+        return connect(command_line.option_values)(target)
 
     if option is None:
-        offered = _arguments(typed, word, get)
-        return [FILES] if FILES in offered else _lines(offered, word)
+        candidates = _arguments(command_line, word, get)
+        return [FILES] if FILES in candidates else _lines(candidates, word)
     # These options take a comma-separated list, so complete only its last item.
-    if option.choices or option.completes == "sites":
+    if option.choices or option.completion == "sites":
         prefix += word.removeprefix(prefix).rpartition(",")[0]
         prefix += "," if "," in word else ""
-    found = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completes, get)
+    values = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completion, get)
     return (
-        [FILES] if FILES in found else _lines({f"{prefix}{k}": v for k, v in found.items()}, word)
+        [FILES] if FILES in values else _lines({f"{prefix}{k}": v for k, v in values.items()}, word)
     )
 
 
-def _lines(found: Mapping[str, str], word: str) -> list[str]:
+def _lines(candidates: Mapping[str, str], word: str) -> list[str]:
     return [
-        f"{one}\t{sanitize(text)}" if text else one
-        for one, text in found.items()
-        if one.startswith(word)
+        f"{candidate}\t{sanitize(text)}" if text else candidate
+        for candidate, text in candidates.items()
+        if candidate.startswith(word)
     ]
 
 
@@ -106,24 +106,24 @@ def _options(options: Sequence[cli.Option], word: str) -> dict[str, str]:
 
     If ``word`` starts with a single dash, long options are spelled with one dash too.
     """
-    one_dash = word != "-" and not word.startswith("--")
-    return {o.name[1:] if one_dash and o.name[1] == "-" else o.name: o.text for o in options}
+    is_short_option = word != "-" and not word.startswith("--")
+    return {o.name[1:] if is_short_option and o.name[1] == "-" else o.name: o.text for o in options}
 
 
-def _arguments(typed: _PartialCommandLine, word: str, get: Get) -> Mapping[str, str]:
-    spec = typed.command
+def _arguments(cmdline: _PartialCommandLine, word: str, get: Get) -> Mapping[str, str]:
+    spec = cmdline.command
     if spec is None:
-        return {} if typed.arguments else {spec.name: spec.text for spec in cli.COMMANDS}
+        return {} if cmdline.arguments else {spec.name: spec.text for spec in cli.COMMANDS}
     if spec.name == "raft":
-        return _raft_words(typed.arguments, get, dashed="-" in word)
+        return _raft_words(cmdline.arguments, get, dashed="-" in word)
     if spec.name in cli.DELEGATED_COMMANDS:
         return {FILES: ""}
-    if len(typed.arguments) >= spec.most:
-        return _options(typed.options, "--")
-    found = candidates_of_kind(spec.completes, get)
-    if word[:1].isdigit() and spec.completes in ("endpoints", "names"):
-        found |= candidates_of_kind("addresses", get)
-    return {one: text for one, text in found.items() if one not in typed.arguments}
+    if len(cmdline.arguments) >= spec.args_max:
+        return _options(cmdline.options, "--")
+    candidates = candidates_of_kind(spec.completion, get)
+    if word[:1].isdigit() and spec.completion in ("endpoints", "names"):
+        candidates |= candidates_of_kind("addresses", get)
+    return {name: text for name, text in candidates.items() if name not in cmdline.arguments}
 
 
 def _raft_words(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
@@ -131,10 +131,10 @@ def _raft_words(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> 
 
     if not arguments:
         return {name.replace("_", "-") if dashed else name: text for name, text in TEXTS.items()}
-    command, *others = arguments
+    command, *operands = arguments
     if command == "snapshot":
-        return {"save": ""} if not others else {FILES: ""}
-    expected = COMMANDS.get(canonical_name(command), ())[len(others) : len(others) + 1]
+        return {"save": ""} if not operands else {FILES: ""}
+    expected = COMMANDS.get(canonical_name(command), ())[len(operands) : len(operands) + 1]
     if expected == ("id",):
         return candidates_of_kind("members", get)
     return candidates_of_kind("members at", get) if expected == ("address",) else {}
@@ -148,11 +148,11 @@ def candidates_of_kind(kind: str, get: Get) -> dict[str, str]:
         return dict.fromkeys(SHELLS, "")
     if kind == "raft":
         return dict.fromkeys(_raft_words((), get), "")
-    found = _DAEMON_QUERIES[kind](get) if kind in _DAEMON_QUERIES else {}
+    candidates = _DAEMON_QUERIES[kind](get) if kind in _DAEMON_QUERIES else {}
     # Omit candidates with characters that are special to the shell.
     return {
-        word: found[word]
-        for word in sorted(found)
+        word: candidates[word]
+        for word in sorted(candidates)
         if word and not set(word) & set(" \t\n$`\\\"'();|&<>")
     }
 
@@ -176,9 +176,9 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
         | {zone["name"]: "zone" for zone in get("/status").value["zones"]}
     ),
     "overridden": lambda get: {
-        order["subject"]: f"{OVERRIDE_LABELS[order['kind']]}: {order['reason']}"
-        for order in get("/overrides").value
-        if order["kind"] in OVERRIDE_LABELS
+        override["subject"]: f"{OVERRIDE_LABELS[override['kind']]}: {override['reason']}"
+        for override in get("/overrides").value
+        if override["kind"] in OVERRIDE_LABELS
     },
     "held": lambda get: {
         change["id"]: f"{change['name']} {summarize_address_diff(change)}"

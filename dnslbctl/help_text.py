@@ -10,7 +10,7 @@ from dnslbctl.cli import OPTIONS, PROGRAM, CommandSpec, Option
 from dnslbctl.usage import raft_usage
 from dnslbctl.usage.command_help import COMMAND_HELP
 
-GROUPS = (
+COMMAND_GROUPS = (
     (
         "inspect",
         (
@@ -22,7 +22,7 @@ GROUPS = (
     ("manage records", ("approve", "drop", "release", "sync", "learn")),
     ("other", ("reload", "raft", "config", "pki", "completion")),
 )
-CLOSING = (
+FOOTER_LINES = (
     "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a site (site:fra).",
     f"{PROGRAM} COMMAND --help describes a command, with examples.",
     "dnslb --help shows where the manual (docs/) is installed.",
@@ -35,14 +35,14 @@ CLOSING = (
 def overview() -> str:
     """Return the text of `dnslbctl --help`."""
     lines = [f"usage: {PROGRAM} [options] COMMAND [arguments]", ""]
-    for title, names in GROUPS:
+    for title, names in COMMAND_GROUPS:
         lines.append(f"{title}:")
         for spec in filter(None, map(cli.find_command, names)):
             call = f"{spec.name} {spec.arguments}".strip()
             lines.append(f"  {call:<26}{spec.text}")
         lines.append("")
     lines += ["options:", *_options(OPTIONS), ""]
-    return "\n".join([*lines, *CLOSING])
+    return "\n".join([*lines, *FOOTER_LINES])
 
 
 def help_for(spec: CommandSpec) -> str:
@@ -61,11 +61,11 @@ def help_for(spec: CommandSpec) -> str:
 
 
 def _options(options: Sequence[Option]) -> list[str]:
-    short = {name: f"{letter}, " for letter, name in cli.SHORT_OPTIONS.items()}
+    short_prefixes = {name: f"{letter}, " for letter, name in cli.SHORT_OPTIONS.items()}
     lines = []
     for option in options:
-        first, *more = textwrap.wrap(option.text, 52, break_on_hyphens=False)
-        spelling = f"{short.get(option.name, '')}{option.name} {option.value}".strip()
-        lines.append(f"  {spelling:<26}{first}")
-        lines += [f"{'':28}{line}" for line in more]
+        first_line, *extra_lines = textwrap.wrap(option.text, 52, break_on_hyphens=False)
+        spelling = f"{short_prefixes.get(option.name, '')}{option.name} {option.value}".strip()
+        lines.append(f"  {spelling:<26}{first_line}")
+        lines += [f"{'':28}{line}" for line in extra_lines]
     return lines

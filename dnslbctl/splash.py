@@ -12,7 +12,7 @@ from dnslbctl.client import Client, Failed
 from dnslbctl.pages.status import status_page
 from dnslbctl.text.output import Terminal
 
-_ENTER, _LEAVE = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
+_ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile."""
 
 
@@ -30,8 +30,8 @@ class SplashScreen:
         self._has_ended = False
         self._is_painted = False
         # Restore the terminal on these signals until the console installs its own handlers.
-        for number in (signal.SIGTERM, signal.SIGHUP):
-            signal.signal(number, lambda *_: self._leave())
+        for signum in (signal.SIGTERM, signal.SIGHUP):
+            signal.signal(signum, lambda *_: self._leave())
         threading.Thread(target=self._paint, daemon=True).start()
 
     def _paint(self) -> None:
@@ -47,7 +47,7 @@ class SplashScreen:
         with self._lock:
             if not self._has_ended:
                 self._is_painted = True
-                sys.stdout.write(_ENTER + "\r\n".join(lines))
+                sys.stdout.write(_ENTER_SCREEN + "\r\n".join(lines))
                 sys.stdout.flush()
 
     def _leave(self) -> None:
@@ -63,5 +63,5 @@ class SplashScreen:
         """Restore the terminal when the console will not start."""
         self.end()
         if self._is_painted:
-            sys.stdout.write(_LEAVE)
+            sys.stdout.write(_LEAVE_SCREEN)
             sys.stdout.flush()

@@ -37,11 +37,11 @@ _PEER_ALERT_MESSAGES = {
     "TLSV1_ALERT_PROTOCOL_VERSION": "TLS handshake failed: no common TLS version",
 }
 # OpenSSL's reason codes that suggest a server without TLS.
-_NOT_TLS = {
+_NOT_TLS_MESSAGES = {
     "WRONG_VERSION_NUMBER": "it does not use TLS; try without --ca, --crt and --key",
     "UNEXPECTED_EOF_WHILE_READING": "it closed the connection; see its log, or try without TLS",
 }
-_HUNG_UP = _NOT_TLS["UNEXPECTED_EOF_WHILE_READING"]
+_CLOSED_MESSAGE = _NOT_TLS_MESSAGES["UNEXPECTED_EOF_WHILE_READING"]
 
 
 class Credentials:
@@ -66,11 +66,11 @@ class Credentials:
         except ssl.SSLError as error:
             raise Failed(f"--ca {ca}: the file is corrupt or not a certificate") from error
 
-        def refuse_to_ask() -> str:
+        def refuse_passphrase_prompt() -> str:
             raise Failed(f"--key {key}: the key is encrypted; store it without a passphrase")
 
         try:
-            self.context.load_cert_chain(crt, key, password=refuse_to_ask)
+            self.context.load_cert_chain(crt, key, password=refuse_passphrase_prompt)
         except ssl.SSLError as error:
             if error.reason == "KEY_VALUES_MISMATCH":
                 raise Failed(f"--key {key} does not match --crt {crt}") from error
@@ -91,9 +91,9 @@ class Credentials:
                 f"its certificate {_VERIFY_MESSAGES.get(error.verify_code, error.verify_message)}"
             )
         if isinstance(error, ConnectionError):
-            return _HUNG_UP
+            return _CLOSED_MESSAGE
         reason = error.reason if isinstance(error, ssl.SSLError) else None
-        return _NOT_TLS.get(reason or "") or self.explain_peer_alert(error)
+        return _NOT_TLS_MESSAGES.get(reason or "") or self.explain_peer_alert(error)
 
     def explain_peer_alert(self, error: OSError) -> str:
         """Explain the TLS alert with which the member rejected us; "" if there is none."""
@@ -114,8 +114,8 @@ def _check_pem_file(path: str, option: str, description: str) -> None:
         with open(path, "rb") as file:
             content = file.read()
     except (OSError, ValueError) as error:
-        why = getattr(error, "strerror", None) or "invalid file name"
-        raise Failed(f"{option} {path} cannot be read: {why}") from error
+        reason = getattr(error, "strerror", None) or "invalid file name"
+        raise Failed(f"{option} {path} cannot be read: {reason}") from error
     if content.startswith(_BOM_PREFIXES):
         raise Failed(
             f"{option} {path}: the file starts with a byte-order mark; save it as UTF-8 without one"

@@ -12,8 +12,8 @@ import pytest
 
 from dnslb.model.views.status import StatusAlert
 
-_AUTHORS = ("dnslb.decide", "dnslb.daemon", "dnslb.election", "dnslb.providers")
-_FLAWS = re.compile(
+_ALERTING_MODULES = ("dnslb.decide", "dnslb.daemon", "dnslb.election", "dnslb.providers")
+_FLAW_PATTERN = re.compile(
     r"""
     \ object\ at\ 0x | <class\ ' | <\w+\.\w+:\        # objects, classes and enum members
     | \b[A-Z]\w+\((\w+=|['"])                         # Name(field=...) and Error('...')
@@ -28,30 +28,30 @@ _FLAWS = re.compile(
 @lru_cache(maxsize=4096)
 def flaw_in(text: str) -> str | None:
     """Return the first part of ``text`` that is not meant for an operator, or None."""
-    found = _FLAWS.search(text)
-    return None if found is None else found[0]
+    match = _FLAW_PATTERN.search(text)
+    return None if match is None else match[0]
 
 
 @pytest.fixture(autouse=True, scope="session")
 def _flawed_alerts() -> Iterator[set[str]]:
     """Collect the flawed texts of the alerts that dnslb's code creates in this process."""
-    flawed: set[str] = set()
-    create = StatusAlert.__new__
+    flawed_texts: set[str] = set()
+    original_new = StatusAlert.__new__
 
-    def checked(cls: type[StatusAlert], *values: Any, **named: Any) -> StatusAlert:
-        alert = create(cls, *values, **named)
+    def checking_new(cls: type[StatusAlert], *values: Any, **kwargs: Any) -> StatusAlert:
+        alert = original_new(cls, *values, **kwargs)
         if flaw_in(alert.sentence) or flaw_in(alert.next):
             # Alerts that a test writes itself, or that come from a journal, are inputs.
             caller = sys._getframe(1)
             if caller.f_code.co_name == "new":
                 caller = sys._getframe(2)
-            if caller.f_globals["__name__"].startswith(_AUTHORS):
-                flawed.add(f"{alert.kind}: {alert.sentence}; next: {alert.next}")
+            if caller.f_globals["__name__"].startswith(_ALERTING_MODULES):
+                flawed_texts.add(f"{alert.kind}: {alert.sentence}; next: {alert.next}")
         return alert
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(StatusAlert, "__new__", checked)
-        yield flawed
+        patch.setattr(StatusAlert, "__new__", checking_new)
+        yield flawed_texts
 
 
 @pytest.fixture(autouse=True)

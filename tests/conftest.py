@@ -50,14 +50,14 @@ def _seeded_task_order() -> None:
 def _restore_logging() -> Iterator[None]:
     """Restore the logging configuration, which commands that a test calls change process-wide."""
     names = ("", "dnslb", "httpx", "httpcore", "h11", "asyncio")
-    saved = [
+    logger_states = [
         (logger, logger.handlers[:], logger.level, logger.propagate)
         for logger in map(logging.getLogger, names)
     ]
-    raises = logging.raiseExceptions
+    raise_exceptions = logging.raiseExceptions
     yield
-    logging.raiseExceptions = raises
-    for logger, handlers, level, propagate in saved:
+    logging.raiseExceptions = raise_exceptions
+    for logger, handlers, level, propagate in logger_states:
         logger.handlers[:], logger.propagate = handlers, propagate
         if logger.level != level:
             logger.setLevel(level)
@@ -92,14 +92,16 @@ def _no_resolver() -> Iterator[None]:
     Its queries leave the machine, and its responses depend on the network. A daemon that a test
     starts must be configured with a resolver.
     """
-    look_up = socket.getaddrinfo
+    real_getaddrinfo = socket.getaddrinfo
 
-    def getaddrinfo(host: Any, port: Any, *rest: Any, flags: int = 0, **more: Any) -> Any:
-        *rest, flags = rest if len(rest) == 4 else (*rest, flags)
+    def getaddrinfo(host: Any, port: Any, *args: Any, flags: int = 0, **kwargs: Any) -> Any:
+        *args, flags = args if len(args) == 4 else (*args, flags)
         if host in (None, "", b"", "localhost", b"localhost"):
-            return look_up(host, port, *rest, flags=flags, **more)
+            return real_getaddrinfo(host, port, *args, flags=flags, **kwargs)
         try:
-            return look_up(host, port, *rest, flags=flags | socket.AI_NUMERICHOST, **more)
+            return real_getaddrinfo(
+                host, port, *args, flags=flags | socket.AI_NUMERICHOST, **kwargs
+            )
         except socket.gaierror:
             if flags & socket.AI_NUMERICHOST:
                 raise

@@ -17,7 +17,7 @@ class Program(NamedTuple):
     package: str
 
 
-def _declared() -> Iterator[Program]:
+def _declared_programs() -> Iterator[Program]:
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line and not line.startswith("#"):
             method, package, *patterns = line.split()
@@ -25,7 +25,7 @@ def _declared() -> Iterator[Program]:
             yield from (Program(pattern, f"{registry} package {package}") for pattern in patterns)
 
 
-PROGRAMS = {Path(program.pattern).name: program for program in _declared()}
+PROGRAMS = {Path(program.pattern).name: program for program in _declared_programs()}
 
 
 def find_program(name: str) -> str | None:

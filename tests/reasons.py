@@ -9,12 +9,12 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import CheckResult
 
 
-def decoded(messages: Mapping[int, str]) -> dict[int, Reason]:
+def decode_reasons(messages: Mapping[int, str]) -> dict[int, Reason]:
     """Return the reasons of an agent that sends these messages."""
     return {index: decode_reason(message) for index, message in messages.items()}
 
 
-def texts(reasons: Mapping[int, Reason]) -> dict[int, str]:
+def reason_texts(reasons: Mapping[int, Reason]) -> dict[int, str]:
     """Return the reasons as operators read them."""
     return {index: str(reason) for index, reason in reasons.items()}
 

@@ -9,14 +9,14 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScheduling
 from xdist.workermanage import WorkerController
 
-WAITING = (
+IO_BOUND_PATHS = (
     "tests/system/",
     "tests/deploy/",
     "tests/dnslbctl/console/",
     "tests/providers/bind/test_races",
 )
 """Tests that wait for processes more than they compute."""
-LONGEST = (
+SLOWEST_PATHS = (
     "tests/system/providers/test_cname_dnssec",
     "tests/system/raft",
     "tests/system/upgrades/test_releases",
@@ -46,7 +46,9 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if hasattr(config, "workerinput"):
         items.sort(
-            key=lambda item: [not item.nodeid.startswith(paths) for paths in (WAITING, LONGEST)]
+            key=lambda item: [
+                not item.nodeid.startswith(paths) for paths in (IO_BOUND_PATHS, SLOWEST_PATHS)
+            ]
         )
 
 
@@ -70,8 +72,10 @@ class MixedScheduling(LoadScheduling):
     def _take_batch(self, *, prefers_computing: bool) -> list[int]:
         """Take pending tests of one file: fewer towards the end, so all workers finish together."""
         nodeids, pending = self.collection, self.pending
-        computing = (i for i, test in enumerate(pending) if not nodeids[test].startswith(WAITING))
-        start = next(computing, 0) if prefers_computing else 0
+        cpu_bound_indexes = (
+            i for i, test in enumerate(pending) if not nodeids[test].startswith(IO_BOUND_PATHS)
+        )
+        start = next(cpu_bound_indexes, 0) if prefers_computing else 0
         size = min(BATCH_SIZE_MAX, len(pending) // (4 * self.numnodes))
         batch = [pending.pop(start)]
         file = nodeids[batch[0]].partition("::")[0]

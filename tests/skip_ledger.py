@@ -39,12 +39,12 @@ def parse_allowances(text: str) -> tuple[Allowance, ...]:
     Raises `MalformedAllowance` for a line without a pattern or without a reason.
     """
     allowances = []
-    for number, line in enumerate(text.splitlines(), start=1):
+    for lineno, line in enumerate(text.splitlines(), start=1):
         if not line.strip() or line.startswith("#"):
             continue
         pattern, _, reason = (part.strip() for part in line.partition(" # "))
         if not pattern or not reason:
-            raise MalformedAllowance(f"line {number}: wanted 'nodeid-pattern  # reason': {line!r}")
+            raise MalformedAllowance(f"line {lineno}: wanted 'nodeid-pattern  # reason': {line!r}")
         allowances.append(Allowance(pattern, reason))
     return tuple(allowances)
 
@@ -55,18 +55,18 @@ class SkipLedger:
 
     allowances: tuple[Allowance, ...]
     requires_allowance: bool
-    unexplained: list[str] = field(default_factory=list)
-    refused: list[str] = field(default_factory=list)
-    used: set[Allowance] = field(default_factory=set)
+    unexplained_skips: list[str] = field(default_factory=list)
+    disallowed_skips: list[str] = field(default_factory=list)
+    used_allowances: set[Allowance] = field(default_factory=set)
     nodeids: list[str] = field(default_factory=list)
 
     def record_skip(self, nodeid: str, reason: str) -> None:
-        covering = [allowance for allowance in self.allowances if allowance.covers(nodeid)]
-        self.used.update(covering)
+        matches = [allowance for allowance in self.allowances if allowance.covers(nodeid)]
+        self.used_allowances.update(matches)
         if DEFAULT_REASON.fullmatch(reason):
-            self.unexplained.append(nodeid)
-        elif self.requires_allowance and not covering:
-            self.refused.append(f"{nodeid}: {reason}")
+            self.unexplained_skips.append(nodeid)
+        elif self.requires_allowance and not matches:
+            self.disallowed_skips.append(f"{nodeid}: {reason}")
 
     def unused_allowances(self) -> list[str]:
         """Return the allowances that this run did not need, each with the reason."""
@@ -75,7 +75,7 @@ class SkipLedger:
             if any(allowance.covers(nodeid) for nodeid in self.nodeids)
             else f"{allowance.pattern}: no test of this run has that name"
             for allowance in self.allowances
-            if allowance not in self.used
+            if allowance not in self.used_allowances
         ]
 
     @pytest.hookimpl
@@ -99,15 +99,19 @@ class SkipLedger:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
-        passed = exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
-        if passed and (self.refused or self.unexplained):
+        has_passed = exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+        if has_passed and (self.disallowed_skips or self.unexplained_skips):
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     @pytest.hookimpl
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         sections = (
-            ("skipped without a reason: failures", self.unexplained, {"red": True}),
-            ("skipped, but not in tests/allowed-skips: failures", self.refused, {"red": True}),
+            ("skipped without a reason: failures", self.unexplained_skips, {"red": True}),
+            (
+                "skipped, but not in tests/allowed-skips: failures",
+                self.disallowed_skips,
+                {"red": True},
+            ),
             (
                 "tests/allowed-skips: not needed by this run",
                 self.unused_allowances(),
@@ -132,6 +136,6 @@ def pytest_configure(config: pytest.Config) -> None:
     require_real = os.environ.get("DNSLB_REQUIRE_REAL") == "1"
     try:
         allowances = parse_allowances(ALLOWED_SKIPS.read_text()) if require_real else ()
-    except MalformedAllowance as malformed:
-        raise pytest.UsageError(f"{ALLOWED_SKIPS}: {malformed}") from malformed
+    except MalformedAllowance as error:
+        raise pytest.UsageError(f"{ALLOWED_SKIPS}: {error}") from error
     config.pluginmanager.register(SkipLedger(allowances, require_real), "skip-ledger")

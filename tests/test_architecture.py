@@ -60,23 +60,25 @@ def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
         env={**os.environ, "COLUMNS": "200"},
         check=True,
     )
-    found = {}
+    broken_by_tree = {}
     for directory in directories:
         output = (directory / "output").read_text()
-        verdicts = {name: f"{CONTRACTS[name]['name']} " for name in CONTRACTS}
-        assert all(verdict in output for verdict in verdicts.values()), output
-        found[directory.name] = {name for name in CONTRACTS if f"{verdicts[name]}BROKEN" in output}
-    return found
+        labels = {name: f"{CONTRACTS[name]['name']} " for name in CONTRACTS}
+        assert all(label in output for label in labels.values()), output
+        broken_by_tree[directory.name] = {
+            name for name in CONTRACTS if f"{labels[name]}BROKEN" in output
+        }
+    return broken_by_tree
 
 
 # ------------------------------------------------------------------------------- the contracts
 
 
-def house(directory: Path, files: dict[str, str]) -> Path:
+def make_tree(directory: Path, files: dict[str, str]) -> Path:
     """Create a tree with a copy of the contracts, and packages that hold only these files."""
     directory.mkdir()
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
-    rooms = [
+    packages = [
         *re.findall(r"\w+", " ".join(CONTRACTS["layers"]["layers"])),
         *(
             f"decide/{stage}"
@@ -85,16 +87,16 @@ def house(directory: Path, files: dict[str, str]) -> Path:
         *("election/raft", "net/kubernetes", "providers/octodns"),
         *("../dnslbctl", "../dnslbctl/console"),
     ]
-    for room in rooms:
-        (directory / "dnslb" / room).mkdir(parents=True)
-        (directory / "dnslb" / room / "__init__.py").touch()
+    for package in packages:
+        (directory / "dnslb" / package).mkdir(parents=True)
+        (directory / "dnslb" / package / "__init__.py").touch()
     (directory / "dnslb" / "__init__.py").touch()
     for path, text in files.items():
         (directory / path).write_text(text)
     return directory
 
 
-BREACHES = [
+VIOLATIONS = [
     ("layers", "dnslb/net/bad.py", "import dnslb.sources"),
     ("layers", "dnslb/sources/bad.py", "from dnslb import decide"),
     ("layers", "dnslb/providers/bad.py", "def late():\n    import dnslb.verify"),
@@ -124,7 +126,7 @@ BREACHES = [
     ("no-circles", "dnslb/decide/zones/bad.py", "import dnslb.decide.zones.other"),
     ("no-circles", "dnslbctl/bad.py", "def late():\n    import dnslbctl.other"),
 ]
-LIBERTIES = {
+ALLOWED_IMPORTS = {
     "dnslb/cli/good.py": "import dnslb.agent, dnslb.daemon, dnslb.config",
     "dnslb/daemon/good.py": "import dnslb.config, dnslb.sources, dnslb.decide, trio, time, os",
     "dnslb/agent/good.py": "import dnslb.sources, trio",
@@ -143,10 +145,10 @@ LIBERTIES = {
 
 def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path: Path) -> None:
     """Each tree violates each contract once, so that a few trees cover all cases."""
-    files: dict[str, dict[str, str]] = {"liberties": LIBERTIES}
+    files: dict[str, dict[str, str]] = {"liberties": ALLOWED_IMPORTS}
     expected: dict[str, set[str]] = {"liberties": set()}
     count = Counter[str]()
-    for contract, path, text in BREACHES:
+    for contract, path, text in VIOLATIONS:
         count[contract] += 1
         name = f"breaches {count[contract]}"
         files.setdefault(name, {})[path.replace("bad", f"bad_{count.total()}")] = text
@@ -155,12 +157,12 @@ def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path
             package = path.rpartition("/")[0]
             module = f"{package.replace('/', '.')}.bad_{count.total()}"
             files[name][f"{package}/other.py"] = f"import {module}"
-    houses = [house(tmp_path / name, breaches) for name, breaches in files.items()]
-    assert broken_contracts(houses) == expected
+    trees = [make_tree(tmp_path / name, breaches) for name, breaches in files.items()]
+    assert broken_contracts(trees) == expected
 
 
 def test_every_contract_can_fail() -> None:
-    assert {contract for contract, _, _ in BREACHES} == set(CONTRACTS)
+    assert {contract for contract, _, _ in VIOLATIONS} == set(CONTRACTS)
 
 
 # ----------------------------------------------------------------------------- the import graph
@@ -185,7 +187,7 @@ def _package(module: str) -> str:
     return module.partition(".")[0]
 
 
-def _below(module: str, package: str) -> bool:
+def _is_within(module: str, package: str) -> bool:
     return module == package or module.startswith(f"{package}.")
 
 
@@ -194,9 +196,9 @@ def test_the_api_needs_the_standard_library_only() -> None:
     offenders = [
         f"{module} imports {imported}"
         for module in graph.modules
-        if _below(module, "dnslb.api")
+        if _is_within(module, "dnslb.api")
         for imported in graph.find_modules_directly_imported_by(module)
-        if imported not in sys.stdlib_module_names and not _below(imported, "dnslb.api")
+        if imported not in sys.stdlib_module_names and not _is_within(imported, "dnslb.api")
     ]
     assert_none(offenders)
 
@@ -206,23 +208,26 @@ def test_the_command_line_needs_the_standard_library_and_the_api_only(
 ) -> None:
     assert_none(
         f"{module} imports {imported}"
-        for module, foreign in foreign_imports.items()
-        if _below(module, "dnslbctl") and not _below(module, "dnslbctl.console")
-        for imported in foreign
-        if not _below(imported, "dnslb.api")
+        for module, imports in foreign_imports.items()
+        if _is_within(module, "dnslbctl") and not _is_within(module, "dnslbctl.console")
+        for imported in imports
+        if not _is_within(imported, "dnslb.api")
     )
 
 
 def test_dependencies_are_declared_and_used(foreign_imports: dict[str, set[str]]) -> None:
     project = PYPROJECT["project"]
     extras = project["optional-dependencies"]
-    always = _import_names(project["dependencies"])
-    declared = always | _import_names(
+    required_names = _import_names(project["dependencies"])
+    declared_names = required_names | _import_names(
         requirement for extra in extras if extra != "tests" for requirement in extras[extra]
     )
-    used = {_package(name) for foreign in foreign_imports.values() for name in foreign}
-    assert_none(f"{name} is imported, but not declared" for name in used - declared - {*PACKAGES})
-    assert_none(f"{name} is declared, but not imported" for name in always - used)
+    used_names = {_package(name) for imports in foreign_imports.values() for name in imports}
+    assert_none(
+        f"{name} is imported, but not declared"
+        for name in used_names - declared_names - {*PACKAGES}
+    )
+    assert_none(f"{name} is declared, but not imported" for name in required_names - used_names)
 
 
 def _import_names(requirements: Iterable[str]) -> set[str]:
@@ -234,42 +239,44 @@ def _import_names(requirements: Iterable[str]) -> set[str]:
 
 
 @functools.cache
-def loaded(*arguments: str, exit_code: int) -> set[str]:
-    done = subprocess.run(
+def imported_modules(*arguments: str, exit_code: int) -> set[str]:
+    result = subprocess.run(
         [sys.executable, "-X", "importtime", *arguments],
         cwd=ROOT,
         capture_output=True,
         text=True,
         check=False,
     )
-    lines = done.stderr.splitlines()
+    lines = result.stderr.splitlines()
     timings = [line for line in lines if line.startswith("import time:")]
-    said = "\n".join(line for line in lines if line not in timings)
-    if done.returncode != exit_code:
-        pytest.fail(f"exit code {done.returncode} from {arguments}:\n{said}", pytrace=False)
+    messages = "\n".join(line for line in lines if line not in timings)
+    if result.returncode != exit_code:
+        pytest.fail(f"exit code {result.returncode} from {arguments}:\n{messages}", pytrace=False)
     return {timing.rpartition("|")[2].strip() for timing in timings}
 
 
 def modules_loaded_by(*arguments: str, exit_code: int = 0) -> set[str]:
     """Modules that a Python process loads, beyond those that every process here loads."""
-    return loaded(*arguments, exit_code=exit_code) - loaded("-c", "", exit_code=0)
+    return imported_modules(*arguments, exit_code=exit_code) - imported_modules(
+        "-c", "", exit_code=0
+    )
 
 
-def needless_to_the_command_line(modules: Iterable[str]) -> Iterator[str]:
+def unneeded_by_cli(modules: Iterable[str]) -> Iterator[str]:
     return (
         module
         for module in modules
         if _package(module) not in {*sys.stdlib_module_names, "dnslbctl"}
         and module != "dnslb"
-        and not _below(module, "dnslb.api")
+        and not _is_within(module, "dnslb.api")
     )
 
 
 def test_commands_load_only_the_standard_library_and_the_api() -> None:
     modules = [f"dnslbctl.{name}" for name in ("cli", "command.commands", "text.output", "client")]
-    loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
-    assert {*modules} <= loaded
-    assert_none(needless_to_the_command_line(loaded))
+    loaded_modules = modules_loaded_by("-c", f"import {', '.join(modules)}")
+    assert {*modules} <= loaded_modules
+    assert_none(unneeded_by_cli(loaded_modules))
 
 
 def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> None:
@@ -278,53 +285,53 @@ def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> N
     ]
     commands = ("command.commands", "raft.admin", "command.watch_mode")
     modules = [f"dnslbctl.{name}" for name in (*commands, *pages)]
-    loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
-    assert {*modules} <= loaded
-    assert_none(loaded & {"dnslb.api.messages", "dnslbctl.state.viewmodel", "dnslbctl.tls"})
+    loaded_modules = modules_loaded_by("-c", f"import {', '.join(modules)}")
+    assert {*modules} <= loaded_modules
+    assert_none(loaded_modules & {"dnslb.api.messages", "dnslbctl.state.viewmodel", "dnslbctl.tls"})
 
 
 def test_raft_leader_loads_the_standard_library_and_the_api_only(tmp_path: Path) -> None:
-    no_daemon = str(tmp_path / "no.sock")
-    loaded = modules_loaded_by(
-        "-m", "dnslbctl", "--socket", no_daemon, "raft", "leader", exit_code=3
+    socket_path = str(tmp_path / "no.sock")
+    modules = modules_loaded_by(
+        "-m", "dnslbctl", "--socket", socket_path, "raft", "leader", exit_code=3
     )
-    assert "dnslbctl.client" in loaded
-    assert "ssl" not in loaded
-    assert_none(needless_to_the_command_line(loaded))
+    assert "dnslbctl.client" in modules
+    assert "ssl" not in modules
+    assert_none(unneeded_by_cli(modules))
 
 
 def test_over_the_network_ssl_is_loaded_for_certificates_only(tmp_path: Path) -> None:
-    there = ["-m", "dnslbctl", "--address", "127.0.0.1:1"]
-    loaded = modules_loaded_by(*there, "raft", "leader", exit_code=3)
-    assert "ssl" not in loaded
-    assert_none(needless_to_the_command_line(loaded))
-    none = str(tmp_path / "none")
-    files = ["--ca", none, "--crt", none, "--key", none]
-    loaded = modules_loaded_by(*there, *files, "raft", "leader", exit_code=1)
-    assert {"dnslbctl.tls", "ssl"} <= loaded
-    assert_none(needless_to_the_command_line(loaded))
+    remote_args = ["-m", "dnslbctl", "--address", "127.0.0.1:1"]
+    modules = modules_loaded_by(*remote_args, "raft", "leader", exit_code=3)
+    assert "ssl" not in modules
+    assert_none(unneeded_by_cli(modules))
+    missing_path = str(tmp_path / "none")
+    files = ["--ca", missing_path, "--crt", missing_path, "--key", missing_path]
+    modules = modules_loaded_by(*remote_args, *files, "raft", "leader", exit_code=1)
+    assert {"dnslbctl.tls", "ssl"} <= modules
+    assert_none(unneeded_by_cli(modules))
 
 
 @pytest.mark.parametrize(
-    ("words", "exit_code"),
+    ("args", "exit_code"),
     [((), 1), (("--help",), 0), (("status",), 3), (("drain", "x", "--reason", "y"), 3)],
 )
 def test_only_an_open_console_loads_textual(
-    tmp_path: Path, words: tuple[str, ...], exit_code: int
+    tmp_path: Path, args: tuple[str, ...], exit_code: int
 ) -> None:
     """Without a terminal, running dnslbctl without a command does not load it either."""
-    where = ("--socket", str(tmp_path / "no.sock"))
-    loaded = modules_loaded_by("-m", "dnslbctl", *where, *words, exit_code=exit_code)
-    heavy = {"textual", "rich", "asyncio"}
-    assert_none(module for module in loaded if _package(module) in heavy)
-    assert_none(module for module in loaded if _below(module, "dnslbctl.console"))
+    socket_args = ("--socket", str(tmp_path / "no.sock"))
+    modules = modules_loaded_by("-m", "dnslbctl", *socket_args, *args, exit_code=exit_code)
+    heavy_packages = {"textual", "rich", "asyncio"}
+    assert_none(module for module in modules if _package(module) in heavy_packages)
+    assert_none(module for module in modules if _is_within(module, "dnslbctl.console"))
 
 
 def test_daemon_loads_only_the_configured_election_and_provider() -> None:
-    loaded = modules_loaded_by("-c", "import dnslb.cli.main")
-    heavy = {"kubernetes", "urllib3", "pysyncobj", "octodns", "textual", "cryptography"}
-    heavy |= {"yaml", "tomli_w"}
-    assert_none(module for module in loaded if _package(module) in heavy)
+    modules = modules_loaded_by("-c", "import dnslb.cli.main")
+    heavy_packages = {"kubernetes", "urllib3", "pysyncobj", "octodns", "textual", "cryptography"}
+    heavy_packages |= {"yaml", "tomli_w"}
+    assert_none(module for module in modules if _package(module) in heavy_packages)
 
 
 def test_daemon_loads_yaml_only_for_a_targets_file() -> None:
@@ -341,28 +348,28 @@ def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     electors = ("singleton", "raft.elector", "kubernetes.client")
     imports = "; ".join(f"import dnslb.election.{elector}" for elector in electors)
     parts = "import dnslb.daemon.coordinators.raft, dnslb.daemon.coordinators.kubernetes"
-    loaded = modules_loaded_by("-c", f"{parts}; {imports}")
-    assert "dnslb.election.kubernetes.client" in loaded
-    foreign = {"kubernetes", "urllib3", "requests", "pydantic", "aiohttp", "yaml"}
+    modules = modules_loaded_by("-c", f"{parts}; {imports}")
+    assert "dnslb.election.kubernetes.client" in modules
+    third_party = {"kubernetes", "urllib3", "requests", "pydantic", "aiohttp", "yaml"}
     # A quarter of what a member of a cluster would take to start.
-    foreign |= {"httpx", "rich"}
-    assert_none(module for module in loaded if _package(module) in foreign)
+    third_party |= {"httpx", "rich"}
+    assert_none(module for module in modules if _package(module) in third_party)
 
 
 def test_kubernetes_election_imports_no_raft_modules() -> None:
-    loaded = modules_loaded_by(
+    modules = modules_loaded_by(
         "-c", "import dnslb.daemon.coordinators.kubernetes, dnslb.daemon.instance"
     )
-    assert_none(module for module in loaded if _package(module) == "pysyncobj")
-    assert_none(module for module in loaded if _below(module, "dnslb.election.raft"))
+    assert_none(module for module in modules if _package(module) == "pysyncobj")
+    assert_none(module for module in modules if _is_within(module, "dnslb.election.raft"))
 
 
 # ---------------------------------------------------------------------------------------- tidy
 
 
 def assert_none(offenders: Iterable[str]) -> None:
-    if listed := sorted(offenders):
-        pytest.fail("\n".join(listed), pytrace=False)
+    if lines := sorted(offenders):
+        pytest.fail("\n".join(lines), pytrace=False)
 
 
 # `dnslbctl` is another process and sees of dnslb only the API: its time-outs need a clock.
@@ -407,5 +414,5 @@ def test_no_file_has_a_vague_name() -> None:
 
 def test_repository_root_has_only_the_expected_entries() -> None:
     expected = {"pyproject.toml", "dnslb", "dnslbctl", "tests", "docs", "LICENSE", "README.md"}
-    tops = {path.partition("/")[0] for path in tidy.project_files(tracked_only=True)}
-    assert_none(top for top in tops - expected if not top.startswith("."))
+    root_entries = {path.partition("/")[0] for path in tidy.project_files(tracked_only=True)}
+    assert_none(entry for entry in root_entries - expected if not entry.startswith("."))

@@ -20,7 +20,7 @@ CODE = re.compile(r"`([^`\n]+)`")
 PATH = re.compile(rf"[\w/]*\w\.py|(?:dnslb|dnslbctl|{STAGES})(?:/\w+)+")
 CLASS = re.compile(r"(?P<name>(?:[A-Z][a-z0-9]+)+)(?:\.(?P<member>\w+))?")
 MODULE = re.compile(r"dnslb(?:ctl)?(?:\.\w+)+")
-FOREIGN = {
+EXTERNAL_NAMES = {
     *("Expires", "Healthy", "Port", "Time"),  # the Go programs' JSON
     *("ListHostedZones", "ListResourceRecordSets", "ChangeResourceRecordSets"),  # Route 53
     *("ListHealthChecks", "GetHostedZone", "Weight"),
@@ -37,20 +37,20 @@ RULES = set(
 def path_endings() -> set[str]:
     """Return each ending of the paths of Python files and directories."""
     files = [path.relative_to(ROOT) for path in PYTHON_FILES]
-    paths = {one.parts for file in files for one in (file, *file.parents)}
+    paths = {path.parts for file in files for path in (file, *file.parents)}
     return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
 
 
 @cache
 def classes() -> dict[str, str]:
     """Return the source text of the source's classes and type aliases, by name."""
-    found = defaultdict(str)
+    sources = defaultdict(str)
     for path in SOURCES:
         for match in re.finditer(
             r"(?m)^(?:class )?([A-Z]\w+)[(: ].*\n(?:[ )\]].*\n|\n)*", path.read_text()
         ):
-            found[match[1]] += match[0]
-    return found
+            sources[match[1]] += match[0]
+    return sources
 
 
 def class_exists(name: str, member: str | None) -> bool:
@@ -59,9 +59,9 @@ def class_exists(name: str, member: str | None) -> bool:
     return member is None or bool(re.search(rf"(def |self\.|\n    ){member}\b", classes()[name]))
 
 
-def module_exists(dotted: str) -> bool:
-    """Return whether ``dotted`` is a module, or a name that a module defines or imports."""
-    parts = dotted.split(".")
+def module_exists(dotted_name: str) -> bool:
+    """Return whether ``dotted_name`` is a module, or a name that a module defines or imports."""
+    parts = dotted_name.split(".")
     for end in range(len(parts), 0, -1):
         base = ROOT.joinpath(*parts[:end])
         for file in (base.with_suffix(".py"), base / "__init__.py"):
@@ -72,11 +72,13 @@ def module_exists(dotted: str) -> bool:
 
 
 def missing_from_page(text: str) -> list[str]:
-    words = CODE.findall(text)
-    missing = [word for word in words if PATH.fullmatch(word) and word not in path_endings()]
-    named = filter(None, map(CLASS.fullmatch, words))
-    missing += [one[0] for one in named if not class_exists(one["name"], one["member"])]
-    return [word for word in missing if word not in FOREIGN | RULES]
+    code_spans = CODE.findall(text)
+    missing = [word for word in code_spans if PATH.fullmatch(word) and word not in path_endings()]
+    class_matches = filter(None, map(CLASS.fullmatch, code_spans))
+    missing += [
+        match[0] for match in class_matches if not class_exists(match["name"], match["member"])
+    ]
+    return [word for word in missing if word not in EXTERNAL_NAMES | RULES]
 
 
 @pytest.mark.parametrize("page", DOCUMENTS, ids=lambda page: page.relative_to(ROOT).as_posix())

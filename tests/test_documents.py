@@ -50,14 +50,14 @@ def test_links_lead_to_headings_that_exist(document: Path) -> None:
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
 def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
-    known = (ROOT / "docs/reference/metrics.md").read_text()
-    words = CODE.findall(document.read_text())
-    paths = [word for word in words if re.fullmatch(r"tests/[\w/.*]+", word)]
-    tests = [word for word in words if re.fullmatch(r"test_\w+(\.py)?", word)]
-    metrics = [word for word in words if METRIC.fullmatch(word)]
+    metrics_page = (ROOT / "docs/reference/metrics.md").read_text()
+    code_spans = CODE.findall(document.read_text())
+    paths = [word for word in code_spans if re.fullmatch(r"tests/[\w/.*]+", word)]
+    tests = [word for word in code_spans if re.fullmatch(r"test_\w+(\.py)?", word)]
+    metrics = [word for word in code_spans if METRIC.fullmatch(word)]
     missing = [path for path in paths if not any(ROOT.glob(path.rstrip("/")))]
     missing += [test for test in tests if not is_test(test)]
-    missing += [metric for metric in metrics if f"`{metric}`" not in known]
+    missing += [metric for metric in metrics if f"`{metric}`" not in metrics_page]
     assert missing == []
 
 
@@ -77,17 +77,17 @@ def is_test(name: str) -> bool:
 def test_every_scenario_named_in_dangerous_cases_exists() -> None:
     text = (ROOT / "docs/internals/dangerous-cases.md").read_text()
     lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
-    named = [scenario for found in lists for scenario in CODE.findall(found)]
-    assert len(named) > 10
+    names = [scenario for name_list in lists for scenario in CODE.findall(name_list)]
+    assert len(names) > 10
     scenarios = ROOT / "tests/scenarios"
-    assert [name for name in named if not any(scenarios.glob(f"{name}.txt"))] == []
+    assert [name for name in names if not any(scenarios.glob(f"{name}.txt"))] == []
 
 
 def test_the_readme_or_the_index_links_to_every_page() -> None:
     readme, index = ROOT / "README.md", ROOT / "docs/README.md"
-    linked = {
+    linked_pages = {
         (page.parent / link).resolve()
         for page in (readme, index)
         for link in LINK.findall(page.read_text())
     }
-    assert [ids(page) for page in DOCUMENTS if page.resolve() not in linked | {readme}] == []
+    assert [ids(page) for page in DOCUMENTS if page.resolve() not in linked_pages | {readme}] == []

@@ -15,13 +15,18 @@ import pytest
 
 from tests.bench.side_by_side.endpoints import CLOSED, KILLED, SILENT
 from tests.bench.side_by_side.figures import Figures, as_markdown, rows
-from tests.bench.side_by_side.observer import Observer, Unreadable, make_query, read_answer
+from tests.bench.side_by_side.observer import (
+    MalformedResponse,
+    Observer,
+    make_query,
+    parse_response,
+)
 from tests.tidy import ROOT
 
 QUERY = make_query("www.example.org", 3)
 
 
-def answer(octets: Sequence[int], rcode: int = dns.rcode.NOERROR, flags: int = 0) -> bytes:
+def make_response(octets: Sequence[int], rcode: int = dns.rcode.NOERROR, flags: int = 0) -> bytes:
     message = dns.message.make_response(dns.message.from_wire(QUERY))
     message.set_rcode(rcode)
     message.flags |= flags
@@ -32,57 +37,61 @@ def answer(octets: Sequence[int], rcode: int = dns.rcode.NOERROR, flags: int = 0
 
 
 def test_dns_responses_are_parsed_into_address_sets() -> None:
-    assert read_answer(answer([7, 1, 60]), QUERY) == {1, 7, 60}
-    assert read_answer(answer([], dns.rcode.NXDOMAIN), QUERY) == set()
-    assert read_answer(answer([], dns.rcode.SERVFAIL), QUERY) is None
-    with pytest.raises(Unreadable):
-        read_answer(answer([1], flags=dns.flags.TC), QUERY)
+    assert parse_response(make_response([7, 1, 60]), QUERY) == {1, 7, 60}
+    assert parse_response(make_response([], dns.rcode.NXDOMAIN), QUERY) == set()
+    assert parse_response(make_response([], dns.rcode.SERVFAIL), QUERY) is None
+    with pytest.raises(MalformedResponse):
+        parse_response(make_response([1], flags=dns.flags.TC), QUERY)
 
 
 def test_observer_measures_failover_and_recovery_time() -> None:
     observer = Observer()
-    observer.see(frozenset({1, 2, 3}), 0.0)
+    observer.record_response(frozenset({1, 2, 3}), 0.0)
     observer.begin()
-    observer.note_death(2, 10.0)
-    observer.see(frozenset({1, 2, 3}), 10.1)
+    observer.note_failure(2, 10.0)
+    observer.record_response(frozenset({1, 2, 3}), 10.1)
     assert observer.is_waiting
-    observer.see(frozenset({1, 3}), 10.25)
-    assert observer.left_s == [0.25]
-    observer.note_return(2, 20.0)
-    observer.see(frozenset({1, 3}), 20.1)
-    observer.see(frozenset({1, 2, 3}), 20.5)
-    assert observer.returned_s == [0.5]
+    observer.record_response(frozenset({1, 3}), 10.25)
+    assert observer.withdrawal_times_s == [0.25]
+    observer.note_recovery(2, 20.0)
+    observer.record_response(frozenset({1, 3}), 20.1)
+    observer.record_response(frozenset({1, 2, 3}), 20.5)
+    assert observer.republish_times_s == [0.5]
     assert not observer.is_waiting
-    assert (observer.counts.healthy_missing, observer.counts.dead_again) == (0, 0)
+    assert (observer.counts.healthy_missing, observer.counts.down_republished) == (0, 0)
 
 
 def test_wrong_responses_are_counted() -> None:
     observer = Observer()
-    observer.see(frozenset({1, 2, 3}), 0.0)
+    observer.record_response(frozenset({1, 2, 3}), 0.0)
     observer.begin()
-    observer.see(frozenset({1, 2}), 1.0)
-    observer.see(None, 1.1)
-    assert (observer.counts.answered, observer.counts.healthy_missing) == (2, 1)
-    observer.note_death(2, 2.0)
-    observer.see(frozenset({1, 3}), 2.1)
-    observer.see(frozenset({1, 2, 3}), 2.2)
-    assert (observer.counts.healthy_missing, observer.counts.dead_again) == (1, 1)
+    observer.record_response(frozenset({1, 2}), 1.0)
+    observer.record_response(None, 1.1)
+    assert (observer.counts.responses, observer.counts.healthy_missing) == (2, 1)
+    observer.note_failure(2, 2.0)
+    observer.record_response(frozenset({1, 3}), 2.1)
+    observer.record_response(frozenset({1, 2, 3}), 2.2)
+    assert (observer.counts.healthy_missing, observer.counts.down_republished) == (1, 1)
 
 
 def test_undetected_failure_is_not_counted_as_a_recovery() -> None:
     observer = Observer()
-    observer.see(frozenset({1, 2}), 0.0)
+    observer.record_response(frozenset({1, 2}), 0.0)
     observer.begin()
-    observer.note_death(2, 1.0)
-    observer.note_return(2, 2.0)
-    observer.see(frozenset({1, 2}), 2.1)
-    assert (observer.left_s, observer.returned_s, observer.is_waiting) == ([], [], False)
+    observer.note_failure(2, 1.0)
+    observer.note_recovery(2, 2.0)
+    observer.record_response(frozenset({1, 2}), 2.1)
+    assert (observer.withdrawal_times_s, observer.republish_times_s, observer.is_waiting) == (
+        [],
+        [],
+        False,
+    )
 
 
 def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
-    figures = Figures(deaths=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80])
+    figures = Figures(failures=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80])
     for kind in (KILLED, CLOSED, SILENT):
-        figures.left_s[kind].append(0.5)
+        figures.withdrawal_times_s[kind].append(0.5)
     table = as_markdown(list(rows({"dnslb + BIND": figures.to_json()})))
     page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]
@@ -93,8 +102,8 @@ def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
 @pytest.mark.long
 def test_benchmark_measures_the_installed_programs() -> None:
     command = [sys.executable, ROOT / "tests/bench/peers", "--rounds=2", "--interval=1", "--json"]
-    done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=250)
-    (interval,) = json.loads(done.stdout)["intervals"]
+    result = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=250)
+    (interval,) = json.loads(result.stdout)["intervals"]
     dnslb = interval["programs"]["dnslb + BIND"]
     assert dnslb["deaths"] >= 40
     assert dnslb["never_left_dns"] == 0

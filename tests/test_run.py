@@ -40,8 +40,8 @@ class Machine:
         self.calls.touch()
         self.upgrades.touch()
         self.add_program("id", "echo 0")
-        simulates = f'case " $* " in *" -s "*) cat {self.upgrades};; esac'
-        self.add_program("apt-get", f'echo "$*" >> {self.calls}\n{simulates}')
+        simulate_script = f'case " $* " in *" -s "*) cat {self.upgrades};; esac'
+        self.add_program("apt-get", f'echo "$*" >> {self.calls}\n{simulate_script}')
         self.add_program("without-venv", f'case $2 in *venv*) exit 1;; esac; exec {PYTHON} "$@"')
         self.add_program("bare", BARE)
 
@@ -53,7 +53,7 @@ class Machine:
     def run(
         self, *arguments: str, root: Path = ROOT, **environ: str
     ) -> subprocess.CompletedProcess[str]:
-        given = {
+        base_env = {
             "PATH": f"{self._programs}:{os.environ['PATH']}",
             "DNSLB_TEST_VENV": str(self.environment),
             "DNSLB_TEST_PYTHON": "without-venv",
@@ -61,14 +61,14 @@ class Machine:
         }
         return subprocess.run(
             [root / "tests" / "run", *arguments],
-            env={**os.environ, **given, **environ},
+            env={**os.environ, **base_env, **environ},
             capture_output=True,
             text=True,
             check=False,
         )
 
     @property
-    def installed(self) -> list[str]:
+    def install_calls(self) -> list[str]:
         calls = self.calls.read_text().splitlines()
         return [call for call in calls if " install " in call and " -s " not in f" {call} "]
 
@@ -80,21 +80,21 @@ def machine(tmp_path: Path) -> Machine:
 
 @pytest.mark.parametrize("argument", ["-h", "--help"])
 def test_help_is_shown_and_nothing_else_is_done(machine: Machine, argument: str) -> None:
-    done = machine.run("--long", argument)
-    assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.startswith("tests/run [")
-    assert "--newest" in done.stdout
+    result = machine.run("--long", argument)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert result.stdout.startswith("tests/run [")
+    assert "--newest" in result.stdout
     assert machine.calls.read_text() == ""
     assert not machine.environment.exists()
 
 
 @pytest.mark.parametrize("path", ["tests/nope", "tests/test_run.py/x", "tests/nope.py::test_it"])
 def test_a_path_that_does_not_exist_is_refused_first(machine: Machine, path: str) -> None:
-    done = machine.run("--long", "-k", "what is/no path", "tests/test_run.py::test_it", path)
-    assert done.returncode != 0
-    assert done.stdout == ""
-    assert done.stderr.startswith(f"tests/run: there is no {path.partition('::')[0]} ")
-    assert done.stderr.count("\n") == 1
+    result = machine.run("--long", "-k", "what is/no path", "tests/test_run.py::test_it", path)
+    assert result.returncode != 0
+    assert result.stdout == ""
+    assert result.stderr.startswith(f"tests/run: there is no {path.partition('::')[0]} ")
+    assert result.stderr.count("\n") == 1
     assert machine.calls.read_text() == ""
     assert not machine.environment.exists()
 
@@ -102,9 +102,9 @@ def test_a_path_that_does_not_exist_is_refused_first(machine: Machine, path: str
 def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_installed(
     machine: Machine,
 ) -> None:
-    done = machine.run("--lnog", DNSLB_TEST_PYTHON="bare")
-    assert done.returncode != 0
-    assert done.stderr == (
+    result = machine.run("--lnog", DNSLB_TEST_PYTHON="bare")
+    assert result.returncode != 0
+    assert result.stderr == (
         "tests/run: unrecognized arguments: --lnog. tests/run --help lists the options.\n"
     )
     assert machine.calls.read_text() == ""
@@ -112,15 +112,15 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
 
 def test_installed_packages_are_not_upgraded(machine: Machine) -> None:
     machine.upgrades.write_text(SIMULATED)
-    done = machine.run("tests/test_run.py")
-    assert done.returncode != 0
-    assert "upgrade systemd" in done.stderr
-    assert machine.installed == []
+    result = machine.run("tests/test_run.py")
+    assert result.returncode != 0
+    assert "upgrade systemd" in result.stderr
+    assert machine.install_calls == []
     machine.run("tests/test_run.py", DNSLB_REQUIRE_REAL="1")
-    assert len(machine.installed) == 1
+    assert len(machine.install_calls) == 1
     machine.upgrades.write_text(SIMULATED.partition("\n")[2])
     machine.run("tests/test_run.py")
-    assert [call.split()[-1] for call in machine.installed] == ["python3-venv"] * 2
+    assert [call.split()[-1] for call in machine.install_calls] == ["python3-venv"] * 2
 
 
 @pytest.mark.parametrize(("options", "extra"), [([], []), (["--long"], ["slow"])])
@@ -140,12 +140,12 @@ def test_declared_packages_are_installed_if_a_program_is_missing(
         machine.add_program(program, 'echo "$*"')
     (machine.environment / "bin").mkdir(parents=True)
     shutil.copy(tmp_path / "bin/python", machine.environment / "bin")
-    done = machine.run(*options, root=tmp_path, DNSLB_TEST_PYTHON="python")
-    assert [call.split()[-1] for call in machine.installed] == ["partial", "library", *extra]
-    assert "--durations=15" in done.stdout
+    result = machine.run(*options, root=tmp_path, DNSLB_TEST_PYTHON="python")
+    assert [call.split()[-1] for call in machine.install_calls] == ["partial", "library", *extra]
+    assert "--durations=15" in result.stdout
 
 
 def test_quick_run_installs_no_system_package_even_as_root(machine: Machine) -> None:
-    done = machine.run("--quick", DNSLB_REQUIRE_REAL="1")
-    assert "install the package python3-venv" in done.stderr
+    result = machine.run("--quick", DNSLB_REQUIRE_REAL="1")
+    assert "install the package python3-venv" in result.stderr
     assert machine.calls.read_text() == ""

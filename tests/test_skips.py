@@ -13,7 +13,7 @@ from tests.programs import PROGRAMS, Program, needs_program, require_program
 from tests.skip_ledger import Allowance, MalformedAllowance, parse_allowances
 
 LEDGER = Path(__file__).with_name("skip_ledger.py")
-SKIPPING = """
+SKIPPING_TESTS = """
 import pytest
 
 def test_runs():
@@ -27,7 +27,7 @@ def test_skips(server):
 def test_expected_failure():
     raise AssertionError
 """
-UNEXPLAINED = """
+REASONLESS_SKIP = """
 import pytest
 
 def test_call():
@@ -45,7 +45,7 @@ def test_condition():
 def test_no_cases(case):
     pass
 """
-SKIPPED_WHOLE = "import pytest\npytest.importorskip('no_such_module')"
+SKIPPED_MODULE = "import pytest\npytest.importorskip('no_such_module')"
 
 
 @pytest.fixture
@@ -59,10 +59,10 @@ def tests(tmp_path: Path) -> Path:
 
 
 def run_pytest(
-    tests: Path, allowed: str, *options: str, require_real: bool = True
+    tests: Path, allowlist: str, *options: str, require_real: bool = True
 ) -> tuple[int, str]:
-    (tests / "allowed-skips").write_text(allowed)
-    done = subprocess.run(
+    (tests / "allowed-skips").write_text(allowlist)
+    result = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *options],
         cwd=tests.parent,
         env={
@@ -75,16 +75,16 @@ def run_pytest(
         text=True,
         check=False,
     )
-    return done.returncode, done.stdout + done.stderr
+    return result.returncode, result.stdout + result.stderr
 
 
 @pytest.mark.parametrize("workers", ["0", "2"])
 def test_skip_fails_the_run_when_require_real_is_set(tests: Path, workers: str) -> None:
     """Unused allowances are also reported."""
-    (tests / "test_some.py").write_text(SKIPPING)
-    (tests / "test_whole.py").write_text(SKIPPED_WHOLE)
-    allowed = "tests/test_some.py::test_runs  # once was hard\n*::test_gone  # gone since\n"
-    code, output = run_pytest(tests, allowed, "-p", "xdist.plugin", "-n", workers)
+    (tests / "test_some.py").write_text(SKIPPING_TESTS)
+    (tests / "test_whole.py").write_text(SKIPPED_MODULE)
+    allowlist = "tests/test_some.py::test_runs  # once was hard\n*::test_gone  # gone since\n"
+    code, output = run_pytest(tests, allowlist, "-p", "xdist.plugin", "-n", workers)
     assert code == pytest.ExitCode.TESTS_FAILED
     assert "tests/test_some.py::test_skips[named]: Skipped: there is no named here" in output
     assert "tests/test_whole.py: Skipped: could not import 'no_such_module'" in output
@@ -94,14 +94,14 @@ def test_skip_fails_the_run_when_require_real_is_set(tests: Path, workers: str) 
 
 
 def test_skip_passes_when_require_real_is_unset(tests: Path) -> None:
-    (tests / "test_some.py").write_text(SKIPPING)
+    (tests / "test_some.py").write_text(SKIPPING_TESTS)
     code, output = run_pytest(tests, "", require_real=False)
     assert code == pytest.ExitCode.OK, output
 
 
 @pytest.mark.parametrize("require_real", [False, True])
 def test_skip_without_a_reason_fails_the_run(tests: Path, require_real: bool) -> None:
-    (tests / "test_some.py").write_text(UNEXPLAINED)
+    (tests / "test_some.py").write_text(REASONLESS_SKIP)
     code, output = run_pytest(tests, "*  # all are allowed", require_real=require_real)
     assert code == pytest.ExitCode.TESTS_FAILED
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
@@ -125,16 +125,16 @@ def test_undeclared_program_is_an_error_even_if_installed() -> None:
 
 
 def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests: Path) -> None:
-    (tests / "test_some.py").write_text(SKIPPING)
-    allowed = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
-    code, output = run_pytest(tests, allowed)
+    (tests / "test_some.py").write_text(SKIPPING_TESTS)
+    allowlist = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
+    code, output = run_pytest(tests, allowlist)
     assert code == pytest.ExitCode.OK, output
     assert "*::test_gone: no test" in output
     assert "test_skips[*]:" not in output
 
 
 def test_an_allowance_without_a_reason_stops_the_run(tests: Path) -> None:
-    (tests / "test_some.py").write_text(SKIPPING)
+    (tests / "test_some.py").write_text(SKIPPING_TESTS)
     code, output = run_pytest(tests, "tests/test_some.py::test_skips*\n")
     assert code == pytest.ExitCode.USAGE_ERROR
     assert "line 1: wanted 'nodeid-pattern  # reason'" in output

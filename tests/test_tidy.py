@@ -89,14 +89,14 @@ def test_postponed_work_markers_and_stubs_are_flagged() -> None:
     assert list(tidy.unwritten_code(Source("a.py", "raise " + tidy.NOT_WRITTEN)))
 
 
-@pytest.mark.parametrize("above", ["/home", "/root", "/work", "/Users"])
-def test_build_machine_paths_are_flagged(above: str) -> None:
-    assert list(tidy.build_path(Source("a.py", f"here = '{above}/me/dnslb'")))
-    assert not list(tidy.build_path(Source("a.py", f"url = 'http://192.0.2.1{above}/me'")))
+@pytest.mark.parametrize("prefix", ["/home", "/root", "/work", "/Users"])
+def test_build_machine_paths_are_flagged(prefix: str) -> None:
+    assert list(tidy.build_path(Source("a.py", f"here = '{prefix}/me/dnslb'")))
+    assert not list(tidy.build_path(Source("a.py", f"url = 'http://192.0.2.1{prefix}/me'")))
 
 
 @pytest.mark.parametrize(
-    ("path", "vague"),
+    ("path", "is_vague"),
     [
         ("dnslb/net/zone_manager.py", True),
         ("dnslb/utils.py", True),
@@ -107,12 +107,12 @@ def test_build_machine_paths_are_flagged(above: str) -> None:
         ("docs/internals/0007-utilisation.md", False),
     ],
 )
-def test_vague_file_names_are_flagged(path: str, vague: bool) -> None:
-    assert tidy.vague_name(path) is vague
+def test_vague_file_names_are_flagged(path: str, is_vague: bool) -> None:
+    assert tidy.vague_name(path) is is_vague
 
 
 @pytest.mark.parametrize(
-    ("text", "flagged"),
+    ("text", "is_flagged"),
     [
         ("from tests.net.test_tls import PAST", True),
         ("from tests.net import (\n    certificates,\n    test_tls,\n)", True),
@@ -121,5 +121,5 @@ def test_vague_file_names_are_flagged(path: str, vague: bool) -> None:
         ("from aiohttp import test_utils", False),
     ],
 )
-def test_imports_of_test_modules_are_flagged(text: str, flagged: bool) -> None:
-    assert bool(list(tidy.imported_test_module(Source("tests/a.py", text)))) is flagged
+def test_imports_of_test_modules_are_flagged(text: str, is_flagged: bool) -> None:
+    assert bool(list(tidy.imported_test_module(Source("tests/a.py", text)))) is is_flagged

@@ -27,13 +27,13 @@ COPIES = {
 
 @pytest.mark.parametrize("files", COPIES)
 def test_copies_of_the_version_match_the_source(files: str) -> None:
-    found = [
+    versions = [
         (path.relative_to(ROOT).as_posix(), version)
         for path in ROOT.glob(files)
         for version in re.findall(COPIES[files], path.read_text())
     ]
-    assert found
-    assert [copy for copy in found if copy[1] != __version__] == []
+    assert versions
+    assert [copy for copy in versions if copy[1] != __version__] == []
 
 
 def test_changelog_starts_with_this_version_and_has_at_most_15_lines_per_release() -> None:

@@ -21,8 +21,8 @@ FUNCTION_LINES_MAX = 70
 COLUMNS_MAX = 100
 
 # Spelled in halves, so that this file does not offend against itself.
-_HALVES = (("TO", "DO"), ("FIX", "ME"), ("X", "XX"), ("HA", "CK"))
-POSTPONED = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _HALVES))
+_MARKER_HALVES = (("TO", "DO"), ("FIX", "ME"), ("X", "XX"), ("HA", "CK"))
+POSTPONED_MARKER = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _MARKER_HALVES))
 _HEAD = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
 NOT_WRITTEN = "NotImplemented" + "Error"
 # Roots below which developers and build machines keep checkouts; no installed system has them.
@@ -69,16 +69,16 @@ class Source:
 
 def project_files(*pathspecs: str, tracked_only: bool = False) -> list[str]:
     """Paths from the root, as git knows them; new files count unless `tracked_only`."""
-    which = ["--cached"] if tracked_only else ["--cached", "--others", "--exclude-standard"]
-    listed = subprocess.run(
+    flags = ["--cached"] if tracked_only else ["--cached", "--others", "--exclude-standard"]
+    output = subprocess.run(
         # The checkout of a CI job may belong to another user than the one that runs the tests.
-        ["git", "-c", "safe.directory=*", "ls-files", "-z", *which, "--", *pathspecs],
+        ["git", "-c", "safe.directory=*", "ls-files", "-z", *flags, "--", *pathspecs],
         cwd=ROOT,
         capture_output=True,
         text=True,
         check=True,
     ).stdout
-    paths = sorted(set(filter(None, listed.split("\0"))))
+    paths = sorted(set(filter(None, output.split("\0"))))
     return [path for path in paths if (ROOT / path).is_file()]
 
 
@@ -110,7 +110,7 @@ def long_function(source: Source) -> Iterator[str]:
     while nodes:
         node = nodes.pop()
         # Expressions are most of a tree, and hold no function.
-        nodes += [one for one in ast.iter_child_nodes(node) if not isinstance(one, ast.expr)]
+        nodes += [child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr)]
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             count = (node.end_lineno or node.lineno) - node.lineno + 1
             if count > FUNCTION_LINES_MAX:
@@ -122,26 +122,26 @@ def _may_have_long_function(source: Source) -> bool:
 
     This avoids parsing the file, which takes a hundred times as long.
     """
-    begun: list[tuple[int, int]] = []
+    open_defs: list[tuple[int, int]] = []
     heads = [(m.start(1) - m.start(), m.start()) for m in _HEAD.finditer(source.text)]
     heads.append((0, len(source.text)))
-    for depth, at in heads:
-        while begun and begun[-1][0] >= depth:
-            _, first = begun.pop()
-            if source.text.count("\n", first, at) >= FUNCTION_LINES_MAX:
+    for depth, offset in heads:
+        while open_defs and open_defs[-1][0] >= depth:
+            _, start = open_defs.pop()
+            if source.text.count("\n", start, offset) >= FUNCTION_LINES_MAX:
                 return True
-        begun.append((depth, at))
+        open_defs.append((depth, offset))
     return False
 
 
 def long_line(source: Source) -> Iterator[str]:
-    for number, line in enumerate(source.lines, start=1):
+    for lineno, line in enumerate(source.lines, start=1):
         if len(line) > COLUMNS_MAX:
-            yield f"{source.path}:{number}: {len(line)} columns"
+            yield f"{source.path}:{lineno}: {len(line)} columns"
 
 
 def postponed_work(source: Source) -> Iterator[str]:
-    yield from _matching_lines(source, POSTPONED)
+    yield from _matching_lines(source, POSTPONED_MARKER)
 
 
 def unwritten_code(source: Source) -> Iterator[str]:
@@ -160,12 +160,12 @@ def clock_reads(source: Source, allowed: frozenset[str] = frozenset()) -> Iterat
     """Names that read a clock, however they were imported; `allowed` as in ``time.monotonic``."""
     if not _CLOCK_WORD.search(source.text):
         return
-    imported = _imported_names(source.tree)
+    imports = _imported_names(source.tree)
     for node in ast.walk(source.tree):
         if isinstance(node, ast.ImportFrom) and node.module == "time":
             names = [f"time.{alias.name}" for alias in node.names]
         elif isinstance(node, ast.Attribute | ast.Name):
-            names = [_resolve(node, imported)]
+            names = [_resolve(node, imports)]
         else:
             continue
         for name in names:
@@ -186,8 +186,8 @@ def imported_test_module(source: Source) -> Iterator[str]:
 
 
 def _reads_clock(name: str) -> bool:
-    module, _, last = name.rpartition(".")
-    return name in CLOCK_READERS or (module == "time" and last not in CLOCKLESS_TIME)
+    module, _, attribute = name.rpartition(".")
+    return name in CLOCK_READERS or (module == "time" and attribute not in CLOCKLESS_TIME)
 
 
 def _imported_names(tree: ast.Module) -> dict[str, str]:
@@ -196,28 +196,28 @@ def _imported_names(tree: ast.Module) -> dict[str, str]:
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             for alias in node.names:
-                whole = alias.name if alias.asname else alias.name.partition(".")[0]
-                names[alias.asname or whole] = whole
+                module = alias.name if alias.asname else alias.name.partition(".")[0]
+                names[alias.asname or module] = module
         elif isinstance(node, ast.ImportFrom) and node.module:
             for alias in node.names:
                 names[alias.asname or alias.name] = f"{node.module}.{alias.name}"
     return names
 
 
-def _resolve(node: ast.expr, imported: dict[str, str]) -> str:
+def _resolve(node: ast.expr, imports: dict[str, str]) -> str:
     match node:
         case ast.Name(name):
-            return imported.get(name, "")
+            return imports.get(name, "")
         case ast.Attribute(value, attr):
-            base = _resolve(value, imported)
+            base = _resolve(value, imports)
             return f"{base}.{attr}" if base else ""
         case ast.Call(func, [], []):
-            base = _resolve(func, imported)
+            base = _resolve(func, imports)
             return f"{base}()" if base else ""
     return ""
 
 
 def _matching_lines(source: Source, pattern: re.Pattern[str]) -> Iterator[str]:
-    for found in pattern.finditer(source.text):
-        number = source.text.count("\n", 0, found.start()) + 1
-        yield f"{source.path}:{number}: {found[0]}"
+    for match in pattern.finditer(source.text):
+        lineno = source.text.count("\n", 0, match.start()) + 1
+        yield f"{source.path}:{lineno}: {match[0]}"

@@ -13,11 +13,11 @@ from dnslb.model.checks.check_failure_reason import Cause
 _FAILURES_SHOWN_MAX = 3
 
 
-def client_certificate_expiry(path: str, ends_wall: float) -> str:
+def client_certificate_expiry(path: str, expires_wall: float) -> str:
     """Return the warning for a check's client certificate that expires soon or has expired."""
-    ends = datetime.fromtimestamp(ends_wall, UTC)
+    expiry = datetime.fromtimestamp(expires_wall, UTC)
     return (
-        f"the client certificate {path} has the expiry date {ends:%Y-%m-%d %H:%M}Z; after that, "
+        f"the client certificate {path} has the expiry date {expiry:%Y-%m-%d %H:%M}Z; after that, "
         "checks of servers that require it have no result, so those servers cannot fail over"
     )
 
@@ -40,16 +40,16 @@ def cause_advice(cause: Cause) -> str:
             assert_never(cause)
 
 
-def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> str:
+def describe_detection_failure(name: str, results: Iterable[DetectionResult]) -> str:
     """Return a message that explains, server by server, why auto-detection failed for ``name``."""
     by_host: dict[str, list[str]] = {}
-    for one in seen:
-        by_host.setdefault(one.host, []).append(str(one))
+    for result in results:
+        by_host.setdefault(result.host, []).append(str(result))
     rows = [f"{host}: {', '.join(texts)}" for host, texts in by_host.items()]
-    shown = "; ".join(rows[:_FAILURES_SHOWN_MAX]) + and_more(len(rows) - _FAILURES_SHOWN_MAX, "; ")
+    text = "; ".join(rows[:_FAILURES_SHOWN_MAX]) + and_more(len(rows) - _FAILURES_SHOWN_MAX, "; ")
     return (
         f"cannot auto-detect a health check for {name}, because no server returns a usable HTTP "
-        f"response ({shown})"
+        f"response ({text})"
     )
 
 
@@ -61,14 +61,14 @@ _CERTIFICATE_ADVICE = {
 }
 
 
-def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
+def detection_failure_advice(results: Iterable[DetectionResult]) -> str:
     """Return advice for the operator when auto-detection has failed with these results."""
-    seen = tuple(seen)
-    for one in seen:
-        if one.cause is not None:
-            return cause_advice(one.cause)
-    kinds = {one.problem.kind for one in seen if one.problem is not None}
-    statuses = {one.status or (one.problem.status if one.problem else 0) for one in seen}
+    results = tuple(results)
+    for result in results:
+        if result.cause is not None:
+            return cause_advice(result.cause)
+    kinds = {result.problem.kind for result in results if result.problem is not None}
+    statuses = {item.status or (item.problem.status if item.problem else 0) for item in results}
     if statuses & UNKNOWN_HERE:
         return (
             "if the servers do not know this host name, add it to their configuration or set "
@@ -79,14 +79,14 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     for kind, advice in _CERTIFICATE_ADVICE.items():
         if kind in kinds:
             return advice
-    if any(one.problem and one.problem.status for one in seen):
+    if any(result.problem and result.problem.status for result in results):
         return "set path to a page that works, or set expect to the status code of a healthy server"
-    if any(one.is_unverifiable_response for one in seen):
+    if any(result.is_unverifiable_response for result in results):
         return "no action is needed if a TCP check of the port is sufficient"
-    host = seen[0].host if seen else "192.0.2.1"
+    host = results[0].host if results else "192.0.2.1"
     host = f"[{host}]" if ":" in host else host
-    wall = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
+    hint = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
     return (
-        f"{wall}if this is not a website, replace the bare address with an endpoint URL such "
+        f"{hint}if this is not a website, replace the bare address with an endpoint URL such "
         f"as smtp://{host}, tcp://{host}:PORT or ping://{host}"
     )

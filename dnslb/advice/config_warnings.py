@@ -34,31 +34,31 @@ def find_config_warnings(
     ``addresses`` are the addresses that it will publish; ``names`` are the names of all load
     balancers.
     """
-    if address := next((one for one in addresses if one in LOCAL_ONLY_ADDRESSES), None):
+    if address := next((address for address in addresses if address in LOCAL_ONLY_ADDRESSES), None):
         yield ConfigWarning(
             Kind.LOOPBACK_PUBLISHED,
             f"{lb.name} is configured to publish {address}, which clients cannot reach",
             'write each endpoint as { monitor = "URL", address = "PUBLIC_IP" }',
         )
-    lacking = (
-        one.address for one in lb.endpoints if lb.lacks_role_check(one.address, one.priority)
+    unchecked_addresses = (
+        e.address for e in lb.endpoints if lb.lacks_role_check(e.address, e.priority)
     )
-    if lb.role is not None and (unchecked := list(dict.fromkeys(lacking))):
-        more = and_more(len(unchecked) - 1)
+    if lb.role is not None and (unchecked := list(dict.fromkeys(unchecked_addresses))):
+        suffix = and_more(len(unchecked) - 1)
         yield ConfigWarning(
             Kind.ROLE_UNCHECKED,
             f'{lb.name} requires role = "{lb.role}", but no check verifies the role of '
-            f"{unchecked[0]}{more}. Such an address is withdrawn if its check fails, but never "
+            f"{unchecked[0]}{suffix}. Such an address is withdrawn if its check fails, but never "
             "added to DNS",
             "give each address a redis:// check, or remove role",
         )
     for source in lb.sources:
         host = source.place.removesuffix(".")
-        published = [one.address for one in source.patterns if one.address != ANY_ADDRESS]
-        if host in names and published:
+        source_addrs = [p.address for p in source.patterns if p.address != ANY_ADDRESS]
+        if host in names and source_addrs:
             yield ConfigWarning(
                 Kind.CIRCULAR_CHECK,
-                f"the health check of {published[0]} for {lb.name} may reach the wrong server, "
+                f"the health check of {source_addrs[0]} for {lb.name} may reach the wrong server, "
                 f"because it connects to {host}, whose DNS records dnslb itself changes",
                 f"set monitor to the server's own address instead of {host}",
             )

@@ -19,19 +19,19 @@ PROXY_SETTLE_S = 10
 
 Cloudflare publishes no upper limit.
 """
-_PRIVATE = tuple(
+_PRIVATE_NETWORKS = tuple(
     ipaddress.ip_network(network)
     for network in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fc00::/7")
 )
 """Private networks. Cloudflare rejects a proxied record with an address in them (error 9003)."""
 
 
-def proxy_blockers(proxied: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
+def proxy_blockers(proxied_lbs: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
     """Return the configuration problems that would block a failover of these proxied names."""
     blockers: dict[RRsetKey, Blocker] = {}
-    for lb in proxied:
+    for lb in proxied_lbs:
         if lb.policy.when_all_down == "none":
-            blockers |= {RRsetKey(lb.name, t): last_proxied_record(lb.name) for t in lb.rtypes}
+            blockers |= {RRsetKey(lb.name, t): last_record_blocker(lb.name) for t in lb.rtypes}
         for address in filter(_is_private, (*lb.addresses, *lb.policy.fallback)):
             blockers[RRsetKey(lb.name, rtype_of(address))] = Blocker(
                 "the record is proxied, and the provider's proxy does not accept the private "
@@ -45,10 +45,10 @@ def _is_private(address: str) -> bool:
     if is_target(address):
         return False
     ip = ipaddress.ip_address(address)
-    return any(ip in network for network in _PRIVATE)
+    return any(ip in network for network in _PRIVATE_NETWORKS)
 
 
-def last_proxied_record(name: str) -> Blocker:
+def last_record_blocker(name: str) -> Blocker:
     """Return the blocker for deleting a proxied name's last record and its proxy setting."""
     return Blocker(
         f"dnslb does not remove the last record of {name}, because its proxy setting would be "

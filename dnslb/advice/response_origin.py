@@ -34,27 +34,27 @@ def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
 def origin_advice(note: OriginNote, monitors: Collection[Monitor], status: int = 0) -> str:
     """Return how to make ``monitors`` reach the application, beyond what they already do."""
     is_auto_detected = all(map(is_page_check, monitors))
-    paths = [one.path or "/" for one in monitors if not is_options_check(one)]
+    paths = [monitor.path or "/" for monitor in monitors if not is_options_check(monitor)]
     if note in ("cache", "stale"):
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
             return "exclude the checked path from caching, or check a path that is not cached"
-        unique = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
+        tip = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
         if any(map(is_options_check, monitors)):
-            return f"{unique} (OPTIONS requests are cached too)"
+            return f"{tip} (OPTIONS requests are cached too)"
         return (
             'set options-path = "/" to also send an OPTIONS request, which most caches forward; '
-            f"alternatively, {unique}"
+            f"alternatively, {tip}"
         )
-    login = "correct the check's credentials" if any(map(_logs_in, monitors)) else LOGIN_ADVICE
+    login_hint = "correct the check's credentials" if any(map(_logs_in, monitors)) else LOGIN_ADVICE
     if status == 401:
-        return login
+        return login_hint
     advice = "unless the site is static, check a path that the application answers"
     if is_auto_detected and set(paths) <= {"/"}:
         advice = (
             'unless the site is static, set path to a page of the application, such as "/health"'
         )
     # Agents do not report the status, so the response may be a 401.
-    return f"{advice}; behind a login, {login}" if note == "proxy" and not status else advice
+    return f"{advice}; behind a login, {login_hint}" if note == "proxy" and not status else advice
 
 
 def _logs_in(monitor: Monitor) -> bool:
@@ -85,8 +85,8 @@ def unreached_applications(checks: Iterable[PassingCheck]) -> list[PassingCheck]
     A check is left out if another check of the same address seems to reach the application.
     """
     checks = list(checks)
-    reached = {one.address for one in checks if one.note is None}
-    return [one for one in checks if one.address not in reached]
+    reached_addresses = {check.address for check in checks if check.note is None}
+    return [check for check in checks if check.address not in reached_addresses]
 
 
 def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNote, str]]:
@@ -96,13 +96,13 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
     Each message names the checks and says how to make them reach the application.
     """
     groups: dict[tuple[OriginNote, int, bool], dict[Monitor, None]] = {}
-    for one in checks:
-        if one.note is not None:
-            key = one.note, one.status, is_page_check(one.monitor)
-            groups.setdefault(key, {})[one.monitor] = None
+    for check in checks:
+        if check.note is not None:
+            key = check.note, check.status, is_page_check(check.monitor)
+            groups.setdefault(key, {})[check.monitor] = None
     for (note, status, _), monitors in groups.items():
-        first, *rest = dict.fromkeys(map(checked_url, monitors))
-        urls = f"{first} (and {plural(len(rest), 'other URL')})" if rest else first
-        related = [one for key, some in groups.items() if key[0] == note for one in some]
-        related = [one for one in related if one in monitors or is_options_check(one)]
-        yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, related, status)}"
+        first_url, *extras = dict.fromkeys(map(checked_url, monitors))
+        urls = f"{first_url} (and {plural(len(extras), 'other URL')})" if extras else first_url
+        group = [monitor for key, group in groups.items() if key[0] == note for monitor in group]
+        group = [m for m in group if m in monitors or is_options_check(m)]
+        yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, group, status)}"

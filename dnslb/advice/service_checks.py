@@ -1,6 +1,6 @@
 """Advice on checks of a database that see less than the operator may expect."""
 
-POSTGRES_POOLER = (
+POSTGRES_POOLER_ADVICE = (
     "a connection pooler such as PgBouncer handles the login on PostgreSQL's behalf, "
     "so the address can stay in DNS while PostgreSQL is down. To detect that, use an exec "
     "check that logs in and runs a query, or Patroni's API; docs/guides/recipes.md shows both"

@@ -41,7 +41,7 @@ T = TypeVar("T")
 NEVER = math.inf
 BACKOFF = Backoff(first_s=0.5, max_s=10.0)
 PROBLEMS_NAMED_MAX = 5
-READ_AT_ONCE_BYTES_MAX = 64 * 1024
+INLINE_PARSE_BYTES_MAX = 64 * 1024
 """A larger monitor list is parsed in a thread, so that checks keep running."""
 
 
@@ -51,7 +51,7 @@ class _UpstreamVotes(NamedTuple):
     votes: bytes
     complete: bool
     """Whether every monitor in the upstream's list has been checked."""
-    suspected: frozenset[int] = frozenset()
+    suspect_indices: frozenset[int] = frozenset()
     """The monitors that are still voted up although their last check failed.
 
     The legacy report format cannot express this.
@@ -77,7 +77,7 @@ class UpstreamSession:
         self.sync_at_mono = 0.0
         # When the votes are next due to be posted, even if unchanged.
         self.post_at_mono = NEVER
-        self.posts = 0
+        self.post_count = 0
         """The number of POSTs that the upstream has accepted."""
         self.supports_rechecks = trio.Event()
         """Set once the upstream is known to support long polls for recheck requests."""
@@ -101,7 +101,7 @@ class UpstreamSession:
             return failure
         if self.announced is None:
             return None
-        activity = "reporting on" if self.posts else "no report sent yet for"
+        activity = "reporting on" if self.post_count else "no report sent yet for"
         return f"{self.name}: {activity} {plural(len(self.announced.monitors), 'health check')}"
 
     async def sync(self) -> bool:
@@ -115,32 +115,32 @@ class UpstreamSession:
             self.supports_rechecks.set()
         if response == self._list_response:
             return False
-        read = partial(
-            read_monitors, response.body, rich=response.rich, interval_s=self._interval_s
+        parse_list = partial(
+            read_monitors, response.body, is_rich=response.is_rich, interval_s=self._interval_s
         )
         try:
-            if len(response.body) <= READ_AT_ONCE_BYTES_MAX:
-                announced = read()
+            if len(response.body) <= INLINE_PARSE_BYTES_MAX:
+                fetched_list = parse_list()
             else:
-                announced = await trio.to_thread.run_sync(read)
+                fetched_list = await trio.to_thread.run_sync(parse_list)
         except SourceError as error:
             message = f"{self.name}: the response is invalid ({error})"
-            raise UpstreamError(message, reached=True) from error
+            raise UpstreamError(message, was_reached=True) from error
         self._list_response = response
         self._posted = None
-        if self.announced is not None and announced.monitors == self.announced.monitors:
+        if self.announced is not None and fetched_list.monitors == self.announced.monitors:
             # Keep the existing monitor list object, because the prober treats a new object as a
             # changed list.
-            announced = replace(announced, monitors=self.announced.monitors)
-        self.announced = announced
-        form = "" if announced.rich else " (in the Go healthd's format)"
-        checks = plural(len(announced.monitors), "health check")
-        log.info("received %s from %s%s", checks, self.name, form)
-        for problem in announced.problems[:PROBLEMS_NAMED_MAX]:
+            fetched_list = replace(fetched_list, monitors=self.announced.monitors)
+        self.announced = fetched_list
+        format_note = "" if fetched_list.is_rich else " (in the Go healthd's format)"
+        checks = plural(len(fetched_list.monitors), "health check")
+        log.info("received %s from %s%s", checks, self.name, format_note)
+        for problem in fetched_list.problems[:PROBLEMS_NAMED_MAX]:
             log.warning("%s: %s", self.name, problem)
-        if (more := len(announced.problems) - PROBLEMS_NAMED_MAX) > 0:
+        if (overflow := len(fetched_list.problems) - PROBLEMS_NAMED_MAX) > 0:
             log.warning(
-                "%s: this agent skips %d more health checks that it cannot run", self.name, more
+                "%s: this agent skips %d more health checks that it cannot run", self.name, overflow
             )
         return True
 
@@ -160,68 +160,68 @@ class UpstreamSession:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
         if self.announced is None or report is None:
             return False
-        seen = self._votes_for_upstream(self.announced, report)
-        known = self._posted or _UpstreamVotes(bytes(len(self.announced.monitors)), seen.complete)
-        return seen[:2] != known[:2] or not seen.suspected <= known.suspected
+        votes = self._votes_for_upstream(self.announced, report)
+        prev = self._posted or _UpstreamVotes(bytes(len(self.announced.monitors)), votes.complete)
+        return votes[:2] != prev[:2] or not votes.suspect_indices <= prev.suspect_indices
 
     async def post(self, report: Report | None) -> None:
         """Post all votes, with a blank status for each monitor that has not been checked yet.
 
         Raises `UpstreamError`.
         """
-        announced = self.announced
-        assert announced is not None
-        view = _UpstreamVotes(bytes(len(announced.monitors)), False)
+        fetched_list = self.announced
+        assert fetched_list is not None
+        view = _UpstreamVotes(bytes(len(fetched_list.monitors)), False)
         indices: list[int | None] = []
         if report is not None:
-            view = self._votes_for_upstream(announced, report)
-            indices = self._indices(announced, report)
-        posted = self._posted
-        changed = set()
-        if posted is not None and posted.votes != view.votes:
-            pairs = zip(view.votes, posted.votes, strict=True)
-            changed = {i for i, (vote, before) in enumerate(pairs) if vote != before}
+            view = self._votes_for_upstream(fetched_list, report)
+            indices = self._indices(fetched_list, report)
+        posted_votes = self._posted
+        changes = set()
+        if posted_votes is not None and posted_votes.votes != view.votes:
+            pairs = zip(view.votes, posted_votes.votes, strict=True)
+            changes = {i for i, (vote, posted_vote) in enumerate(pairs) if vote != posted_vote}
         body = write_statuses(
-            announced,
+            fetched_list,
             view.votes,
             _reindexed(report.reasons, indices) if report else {},
-            changed=changed,
-            complete=view.complete,
-            expiring=_reindexed(report.expiring, indices) if report else {},
+            changed_indexes=changes,
+            is_complete=view.complete,
+            expiries=_reindexed(report.expiring, indices) if report else {},
             origins=_reindexed(report.origins, indices) if report else {},
             has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):
-            await self.upstream.post(body, rich=announced.rich)
+            await self.upstream.post(body, rich=fetched_list.is_rich)
         self._posted = view
-        self.posts += 1
+        self.post_count += 1
         log.debug(
-            "%s accepted %d check results, %d changed", self.name, len(view.votes), len(changed)
+            "%s accepted %d check results, %d changed", self.name, len(view.votes), len(changes)
         )
 
     @contextlib.contextmanager
-    def _logging_failures(self, what: str) -> Iterator[None]:
+    def _logging_failures(self, operation: str) -> Iterator[None]:
         """Log the failures of an operation, once per distinct error, and log its recovery.
 
-        ``what`` is a verb phrase that the upstream's name completes, such as "send reports to".
+        ``operation`` is a verb phrase that the upstream's name completes, such as "send reports to".
         """
         try:
             yield
         except UpstreamError as error:
-            if self._failures.get(what) != str(error):
-                log.warning("cannot %s %s; retrying", what, error)
-            self._failures[what] = str(error)
+            if self._failures.get(operation) != str(error):
+                log.warning("cannot %s %s; retrying", operation, error)
+            self._failures[operation] = str(error)
             raise
-        if self._failures.pop(what, None) is not None:
-            log.info("recovered; now able to %s %s", what, self.name)
+        if self._failures.pop(operation, None) is not None:
+            log.info("recovered; now able to %s %s", operation, self.name)
 
     def _votes_for_upstream(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons
         if report.monitors is announced.monitors:
-            suspected = [i for i in reasons if votes[i] == UP] if announced.rich else ()
-            return _UpstreamVotes(votes, report.complete, frozenset(suspected))
+            suspect_indices = [i for i in reasons if votes[i] == UP] if announced.is_rich else ()
+            return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices))
         index = self._indices(announced, report)
-        suspects = {j for j in reasons if votes[j] == UP} if announced.rich else set()
+        suspects = {j for j in reasons if votes[j] == UP} if announced.is_rich else set()
         return _UpstreamVotes(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
             report.complete and None not in index,
@@ -230,12 +230,12 @@ class UpstreamSession:
 
     def _indices(self, announced: FetchedMonitorList, report: Report) -> list[int | None]:
         """Return the index in ``report`` of each monitor in the upstream's list; None if absent."""
-        known = self._index_cache
-        if known is None or known[0] is not report.monitors or known[1] is not announced.monitors:
+        cache = self._index_cache
+        if cache is None or cache[0] is not report.monitors or cache[1] is not announced.monitors:
             index_of = report.monitors.index_of
             indices = [index_of.get(monitor) for monitor in announced.monitors.monitors]
-            known = self._index_cache = (report.monitors, announced.monitors, indices)
-        return known[2]
+            cache = self._index_cache = (report.monitors, announced.monitors, indices)
+        return cache[2]
 
 
 Resolve = Callable[[str], Awaitable[Sequence[str]]]
@@ -247,7 +247,7 @@ ABSENCES_MAX = 30
 
 Some DNS servers return only a subset of the addresses in each response.
 """
-RESOLVE_S = 10.0
+RESOLVE_INTERVAL_S = 10.0
 """The interval between lookups; short enough to find a replica's new address before reports expire.
 """
 RESOLVE_GAP_S = 1.0
@@ -261,12 +261,12 @@ class NotResolved(SourceError):
 async def addresses_of(host: str) -> tuple[str, ...]:
     """Resolve ``host`` with the system resolver, and return its distinct addresses in order."""
     try:
-        found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        address_infos = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except OSError as error:
         raise NotResolved((error.strerror or str(error)).lower()) from error
     except UnicodeError as error:
         raise NotResolved("not a valid host name") from error
-    return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found))
+    return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in address_infos))
 
 
 class ResolvedUpstream:
@@ -327,20 +327,20 @@ class ResolvedUpstream:
             while True:
                 self._lookup_requested = trio.Event()
                 try:
-                    found = await self._resolve(self._host)
+                    addresses = await self._resolve(self._host)
                 except NotResolved as error:
                     failures += 1
                     self._note_failure(error)
                 else:
                     failures = 0
                     self._note_resolved()
-                    for address in self._update_sessions(found):
+                    for address in self._update_sessions(addresses):
                         nursery.start_soon(self._run_session, address, serve)
                 if failures and not self._sessions:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
                     continue
                 await trio.sleep(RESOLVE_GAP_S)
-                with trio.move_on_after(RESOLVE_S - RESOLVE_GAP_S):
+                with trio.move_on_after(RESOLVE_INTERVAL_S - RESOLVE_GAP_S):
                     await self._lookup_requested.wait()
 
     async def _run_session(
@@ -353,12 +353,12 @@ class ResolvedUpstream:
         finally:
             await session.upstream.aclose()
 
-    def _update_sessions(self, found: Sequence[str]) -> list[str]:
+    def _update_sessions(self, addresses: Sequence[str]) -> list[str]:
         """Close the sessions of vanished addresses, open sessions to new ones, and return the new
         ones.
         """
         self._absences = {
-            address: 0 if address in found else self._absences.get(address, 0) + 1
+            address: 0 if address in addresses else self._absences.get(address, 0) + 1
             for address in self._sessions
         }
         for address, absences in self._absences.items():
@@ -366,16 +366,16 @@ class ResolvedUpstream:
                 log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
                 del self._sessions[address]
                 self._scopes.pop(address).cancel()
-        new = [address for address in dict.fromkeys(found) if address not in self._sessions]
-        added = new[: max(0, ADDRESSES_MAX - len(self._sessions))]
-        for address in added:
+        new_ips = [address for address in dict.fromkeys(addresses) if address not in self._sessions]
+        additions = new_ips[: max(0, ADDRESSES_MAX - len(self._sessions))]
+        for address in additions:
             log.info("%s: reporting to %s", self.url, address)
             self._sessions[address] = self._open_session(address)
             self._scopes[address] = trio.CancelScope()
-        before, self._skipped_count = self._skipped_count, len(new) - len(added)
-        if self._skipped_count and self._skipped_count != before:
+        previous_count, self._skipped_count = self._skipped_count, len(new_ips) - len(additions)
+        if self._skipped_count and self._skipped_count != previous_count:
             log.warning("%s", self._skipped_message())
-        return added
+        return additions
 
     def _skipped_message(self) -> str:
         return (
@@ -384,10 +384,10 @@ class ResolvedUpstream:
         )
 
     def _note_failure(self, error: NotResolved) -> None:
-        known = len(self._sessions)
+        count = len(self._sessions)
         consequence = (
-            f"reporting to the previously resolved {'address' if known == 1 else 'addresses'}"
-            if known
+            f"reporting to the previously resolved {'address' if count == 1 else 'addresses'}"
+            if count
             else "no reports are sent"
         )
         message = f"{self.url}: the host name cannot be resolved ({error}); {consequence} meanwhile"
@@ -405,7 +405,7 @@ log = logging.getLogger(__name__)
 
 FAILBACK_S = 30.0
 """How often an agent that has failed over checks whether a preferred upstream has recovered."""
-GAP_S = 0.05
+POST_GAP_S = 0.05
 """The minimum time between two POSTs; changes in between are sent together."""
 
 
@@ -450,8 +450,8 @@ class HealthAgent:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._source.run, self._deliver, self._monitors)
-                for group in self._resolved_upstreams:
-                    nursery.start_soon(group.run, partial(self._serve_with_retries, group))
+                for upstream in self._resolved_upstreams:
+                    nursery.start_soon(upstream.run, partial(self._serve_with_retries, upstream))
                 if self._sessions:
                     nursery.start_soon(self._serve_with_failover)
         finally:
@@ -461,7 +461,7 @@ class HealthAgent:
     def status_line(self) -> str:
         """Return the status of all upstreams in one line."""
         lines = [session.status_line() for session in self._sessions]
-        lines += [line for group in self._resolved_upstreams for line in group.status_lines()]
+        lines += [line for upstream in self._resolved_upstreams for line in upstream.status_lines()]
         text = "; ".join(filter(None, lines))
         return text or "no dnslb instance has responded to this agent yet"
 
@@ -477,29 +477,29 @@ class HealthAgent:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._poll_recheck_requests, session)
             while True:
-                posts = session.posts
+                posts_before = session.post_count
                 # The session has already logged the error.
                 with contextlib.suppress(UpstreamError):
                     await self._serve(session)
                 group.request_lookup()
-                failures = failures + 1 if session.posts == posts else 1
+                failures = failures + 1 if session.post_count == posts_before else 1
                 await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
 
     async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
-        sessions, at, failures = self._sessions, 0, 0
+        sessions, index, failures = self._sessions, 0, 0
         while True:
-            session = sessions[at]
-            posts = session.posts
-            failback = await self._serve_until_failback(session, sessions[:at])
+            session = sessions[index]
+            posts_before = session.post_count
+            failback = await self._serve_until_failback(session, sessions[:index])
             if failback is not None:
                 log.info("switching back to the preferred upstream %s", sessions[failback].name)
-                at, failures = failback, 0
+                index, failures = failback, 0
                 continue
-            failures = failures + 1 if session.posts == posts else 1
-            at = (at + 1) % len(sessions)
-            rounds, rest = divmod(failures, len(sessions))
-            if rounds and not rest:
+            failures = failures + 1 if session.post_count == posts_before else 1
+            index = (index + 1) % len(sessions)
+            rounds, remainder = divmod(failures, len(sessions))
+            if rounds and not remainder:
                 await trio.sleep(BACKOFF.delay_s(rounds, self._jitter()))
 
     async def _serve_until_failback(
@@ -515,9 +515,9 @@ class HealthAgent:
             nonlocal failback
             while True:
                 await trio.sleep(FAILBACK_S)
-                for i, other in enumerate(preferred):
+                for i, candidate in enumerate(preferred):
                     with contextlib.suppress(UpstreamError):
-                        await other.sync()
+                        await candidate.sync()
                         failback = i
                         nursery.cancel_scope.cancel()
                         return
@@ -545,7 +545,7 @@ class HealthAgent:
             if has_changes or self._clock.now().mono >= session.post_at_mono:
                 await session.post(report)
                 session.post_at_mono = self._clock.now().mono + self._keep_alive_s
-                await trio.sleep(GAP_S)
+                await trio.sleep(POST_GAP_S)
             due_at_mono = min(session.sync_at_mono, session.post_at_mono)
             with trio.move_on_after(max(0.0, due_at_mono - self._clock.now().mono)):
                 await self._latest_report.wait_changed(revision)
@@ -572,11 +572,11 @@ class HealthAgent:
                     session.on_upstream_restarted()
                     self._latest_report.set(self._latest_report.value)  # Wakes `_serve`.
                 self._recheck_if_up(session.monitors_by_ids(ids))
-                forced = [
+                forced_ids = [
                     id_.removeprefix(FORCE_RECHECK) for id_ in ids if id_.startswith(FORCE_RECHECK)
                 ]
-                self._recheck(session.monitors_by_ids(forced))
-                await trio.sleep(GAP_S)
+                self._recheck(session.monitors_by_ids(forced_ids))
+                await trio.sleep(POST_GAP_S)
         finally:
             await listener.aclose()
 
@@ -591,7 +591,7 @@ class HealthAgent:
         except UpstreamError as error:
             # If the upstream responded with an invalid monitor list, keep the previous list and go
             # on: the upstream may still accept our votes.
-            if session.announced is None or not error.reached:
+            if session.announced is None or not error.was_reached:
                 raise
         session.sync_at_mono = self._clock.now().mono + self._sync_interval_s
         if session.post_at_mono == NEVER:
@@ -602,11 +602,11 @@ class HealthAgent:
         """Set the monitors to check: this upstream's list or, in mode "all", the union of all
         lists.
         """
-        active = [one for group in self._resolved_upstreams for one in group.sessions] or [session]
-        lists = [one.announced.monitors for one in active if one.announced is not None]
-        if [id(one) for one in lists] == [id(one) for one in self._active_monitor_lists]:
+        active = [s for group in self._resolved_upstreams for s in group.sessions] or [session]
+        lists = [item.announced.monitors for item in active if item.announced is not None]
+        if [id(item) for item in lists] == [id(item) for item in self._active_monitor_lists]:
             return
         self._active_monitor_lists = lists
-        wanted = lists[0] if len(lists) == 1 else MonitorList.union(lists)
-        if wanted is not self._monitors.value and wanted != self._monitors.value:
-            self._monitors.set(wanted)
+        merged_list = lists[0] if len(lists) == 1 else MonitorList.union(lists)
+        if merged_list is not self._monitors.value and merged_list != self._monitors.value:
+            self._monitors.set(merged_list)

@@ -25,7 +25,7 @@ from dnslb.advice.check_failures import client_certificate_expiry
 from dnslb.agent.agent import HealthAgent, ResolvedUpstream, UpstreamSession
 from dnslb.agent.options import HELP_PAGE, Options, read_options
 from dnslb.agent.upstream import Upstream
-from dnslb.config.syntax.arguments import asks_for_help
+from dnslb.config.syntax.arguments import requests_help
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
 from dnslb.config.tables.client_certificate import read_client_certificate
@@ -52,7 +52,7 @@ log = logging.getLogger(__name__)
 
 def run(argv: Sequence[str]) -> int:
     """Run an agent with the arguments that follow ``dnslb agent``, and return its exit code."""
-    if asks_for_help(argv):
+    if requests_help(argv):
         print(HELP_PAGE.render())
         return 0
     findings = ProblemCollector()
@@ -71,7 +71,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _start(
-    options: Options, context: ReloadingContext, trust: TrustStore, findings: ProblemCollector
+    options: Options, context: ReloadingContext, trust_store: TrustStore, findings: ProblemCollector
 ) -> int:
     """Log the startup warnings, run the agent until it stops, and return its exit code."""
     log.info("dnslb %s starting as an agent", __version__)
@@ -87,12 +87,12 @@ def _start(
             options.keep_alive_s,
             REPORT_MAX_AGE_S,
         )
-    faults: list[str] = []
+    errors: list[str] = []
     try:
-        trio.run(_run, options, context, trust)
+        trio.run(_run, options, context, trust_store)
     except* LocalError as group:
-        faults += [str(error) for error in leaf_exceptions(group)]
-    return _print_errors(faults) if faults else 0
+        errors += [str(error) for error in leaf_exceptions(group)]
+    return _print_errors(errors) if errors else 0
 
 
 async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -> None:
@@ -102,18 +102,18 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
         upstream = Upstream(url, options.name, context.context, address=address)
         return UpstreamSession(upstream, interval_s=options.interval_s)
 
-    to_all = options.mode == "all"
-    from_systemd = os.environ.get("STATE_DIRECTORY")
-    state_dir = options.state_dir or (Path(from_systemd) if from_systemd else None)
+    reports_to_all = options.mode == "all"
+    systemd_state_dir = os.environ.get("STATE_DIRECTORY")
+    state_dir = options.state_dir or (Path(systemd_state_dir) if systemd_state_dir else None)
     prober = Prober(
-        options.name, clock=clock, trust=trust, on_late=_LateChecks().note, state_dir=state_dir
+        options.name, clock=clock, trust=trust, on_late=_LateCheckLogger().note, state_dir=state_dir
     )
     agent = HealthAgent(
-        [] if to_all else [open_session(url) for url in options.upstreams],
+        [] if reports_to_all else [open_session(url) for url in options.upstreams],
         prober,
         clock,
         groups=[ResolvedUpstream(url, partial(open_session, url)) for url in options.upstreams]
-        if to_all
+        if reports_to_all
         else [],
         sync_interval_s=options.sync_interval_s,
         keep_alive_s=options.keep_alive_s,
@@ -130,8 +130,8 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
             # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
             await notifier.ready_with_retry(agent.status_line())
             nursery.start_soon(notifier.run, agent.status_line)
-            async for number in signals:
-                log.info("agent %s is stopping: %s", options.name, signal.Signals(number).name)
+            async for signum in signals:
+                log.info("agent %s is stopping: %s", options.name, signal.Signals(signum).name)
                 notifier.stopping("stopping")
                 nursery.cancel_scope.cancel()
                 break
@@ -140,9 +140,9 @@ async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -
 async def warn_of_expiry(prober: Prober) -> None:
     """Log a daily warning while the checks' client certificate expires soon or has expired."""
     while True:
-        for path, expires_wall in (expiring := prober.expiring_client_certificates).items():
+        for path, expires_wall in (expiries := prober.expiring_client_certificates).items():
             log.warning("%s", client_certificate_expiry(path, expires_wall))
-        await trio.sleep(DAY_S if expiring else EXPIRY_CHECK_S)
+        await trio.sleep(DAY_S if expiries else EXPIRY_CHECK_S)
 
 
 async def _serve_metrics(
@@ -170,7 +170,7 @@ async def _serve_metrics(
         await server.serve(listeners, task_status=task_status)
 
 
-class _LateChecks:
+class _LateCheckLogger:
     """Logs once when checks fall behind schedule, and once when they catch up."""
 
     def __init__(self) -> None:
@@ -209,8 +209,8 @@ class _TextFormatter(logging.Formatter):
         self._has_timestamps = has_timestamps
 
     def format(self, record: logging.LogRecord) -> str:
-        at = f"{_format_timestamp(record)} " if self._has_timestamps else ""
-        return f"{at}{record.levelname.lower()} {super().format(record)}"
+        timestamp = f"{_format_timestamp(record)} " if self._has_timestamps else ""
+        return f"{timestamp}{record.levelname.lower()} {super().format(record)}"
 
 
 class _JsonFormatter(logging.Formatter):
@@ -222,8 +222,8 @@ class _JsonFormatter(logging.Formatter):
 
 
 def _format_timestamp(record: logging.LogRecord) -> str:
-    at = datetime.fromtimestamp(record.created, UTC)
-    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    created_at = datetime.fromtimestamp(record.created, UTC)
+    return created_at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _set_up_logging(options: Options) -> None:
@@ -235,5 +235,5 @@ def _set_up_logging(options: Options) -> None:
     root.handlers[:] = [handler]
     root.setLevel(logging.INFO)
     logging.getLogger("dnslb").setLevel(logging.DEBUG if options.debug else logging.INFO)
-    for noisy in ("httpx", "httpcore"):
-        logging.getLogger(noisy).setLevel(logging.WARNING)
+    for logger_name in ("httpx", "httpcore"):
+        logging.getLogger(logger_name).setLevel(logging.WARNING)

@@ -60,12 +60,12 @@ def _upstream(text: str) -> str:
 def _seconds(low: float, high: float) -> ValueKind[float]:
     """Return the flag type for a duration given as a plain number of seconds, as in healthagent."""
 
-    def read(text: str) -> float:
+    def parse(text: str) -> float:
         if not low <= (value := float(text)) <= high:
             raise ValueError
         return value
 
-    return ValueKind("S", f"{low:g} to {high:g} seconds", read)
+    return ValueKind("S", f"{low:g} to {high:g} seconds", parse)
 
 
 def _parse_host_port(text: str) -> tuple[str, int]:
@@ -163,7 +163,7 @@ MAY_BE_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
 _FILES = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
 # Logging flags that are accepted and ignored. The Go healthagent has them from golang/glog, and its
 # README and container image set -logtostderr.
-_IGNORED: dict[str, Flag[Any]] = {
+_IGNORED_FLAGS: dict[str, Flag[Any]] = {
     **{name: Flag(name, SWITCH, None, "") for name in ("logtostderr", "alsologtostderr")},
     **{
         name: Flag(name, TEXT, None, "")
@@ -187,23 +187,23 @@ def read_options(arguments: Sequence[str], host_name: str, findings: ProblemColl
 
     Invalid options keep their defaults.
     """
-    given = read_arguments(arguments, {**FLAGS, **_IGNORED}, findings)
+    parsed_flags = read_arguments(arguments, {**FLAGS, **_IGNORED_FLAGS}, findings)
     # A mistyped flag must not also be reported as missing.
     reports_missing = not findings.has_errors
-    given.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
-    upstreams = given.get(Options.upstreams.name)
+    parsed_flags.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
+    upstreams = parsed_flags.get(Options.upstreams.name)
     if upstreams is None and reports_missing:
         findings.error("", "missing upstream: expected --upstream https://host[:port]")
     elif upstreams is not None and (count := len(set(upstreams.raw))) > UPSTREAMS_MAX:
         findings.error("", f"too many upstreams: got {count}, expected at most {UPSTREAMS_MAX}")
     values = SettingValues()
-    for name, one in given.items():
-        if name in FLAGS and (one.raw[-1] or name not in MAY_BE_EMPTY):
-            read_value(FLAGS[name], one, values, {}, findings)
-    for flag, what in _FILES:
+    for name, argument in parsed_flags.items():
+        if name in FLAGS and (argument.raw[-1] or name not in MAY_BE_EMPTY):
+            read_value(FLAGS[name], argument, values, {}, findings)
+    for flag, description in _FILES:
         if reports_missing and not values.is_given(flag):
-            findings.error("", f"missing {what}: expected --{flag.name} FILE")
+            findings.error("", f"missing {description}: expected --{flag.name} FILE")
     if (state_dir := values[Options.state_dir]) is not None and not os.path.isdir(state_dir):
         findings.error("", f"--state-dir: {str(state_dir)!r} is not a directory")
     urls = values[Options.upstreams]
-    return values.make(Options, upstreams=tuple(dict.fromkeys(urls)))
+    return values.build_section(Options, upstreams=tuple(dict.fromkeys(urls)))

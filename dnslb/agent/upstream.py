@@ -38,21 +38,21 @@ EXTRA_TIMEOUT_S = (0.0, 3.0, 9.0)
 
 With a fixed timeout, no request would ever succeed while the agent or its upstream is short of CPU.
 """
-ANSWER_BYTES_MAX = 8 * 1024 * 1024
+RESPONSE_BYTES_MAX = 8 * 1024 * 1024
 # An idle connection stays open for longer than the usual gap between two requests, but not beyond
 # common server idle timeouts.
-KEPT_OPEN_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 
 
 class UpstreamError(SourceError):
     """A request to an upstream failed; the message names the upstream.
 
-    ``reached`` is True if the upstream responded, so that other requests may still succeed.
+    ``was_reached`` is True if the upstream responded, so that other requests may still succeed.
     """
 
-    def __init__(self, message: str, *, reached: bool = False) -> None:
+    def __init__(self, message: str, *, was_reached: bool = False) -> None:
         super().__init__(message)
-        self.reached = reached
+        self.was_reached = was_reached
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class MonitorListResponse:
     """An upstream's unparsed monitor list, and the protocol features that it announced."""
 
     body: bytes
-    rich: bool
+    is_rich: bool
     supports_rechecks: bool = False
     """Whether the upstream supports `Upstream.poll_rechecks`."""
     accepts_reasons: bool = False
@@ -96,7 +96,7 @@ class Upstream:
         self._context = context
         self._timeout_s = timeout_s
         self._timeouts = 0
-        self._http = HttpClient(shows_certificate=True, idle_s_max=KEPT_OPEN_S)
+        self._http = HttpClient(has_client_cert=True, idle_s_max=IDLE_TIMEOUT_S)
 
     async def fetch(self) -> MonitorListResponse:
         """Fetch the monitor list, in the rich format if the upstream supports it.
@@ -129,7 +129,7 @@ class Upstream:
         try:
             return decode_recheck_ids(response.body)
         except SourceError as error:
-            raise UpstreamError(f"{self.name}: {error}", reached=True) from error
+            raise UpstreamError(f"{self.name}: {error}", was_reached=True) from error
 
     async def post(self, body: bytes, *, rich: bool) -> None:
         """Post the statuses, and return once they are accepted. Raises `UpstreamError`."""
@@ -155,31 +155,31 @@ class Upstream:
                 server_name=self._server_name,
             )
             response = await self._http.send(
-                request, s_max=timeout_s, bytes_max=ANSWER_BYTES_MAX, may_repeat=True
+                request, s_max=timeout_s, bytes_max=RESPONSE_BYTES_MAX, may_repeat=True
             )
         except ResponseTooLarge as failure:
             self._timeouts = 0
-            message = f"{self.name}: the response is larger than {ANSWER_BYTES_MAX} bytes"
-            raise UpstreamError(message, reached=True) from failure
+            message = f"{self.name}: the response is larger than {RESPONSE_BYTES_MAX} bytes"
+            raise UpstreamError(message, was_reached=True) from failure
         except HttpFailure as failure:
             self._timeouts += isinstance(failure, ResponseTimeout)
-            why = str(failure)
+            reason = str(failure)
             if is_from_untrusted_ca(failure):
-                why = "the server's certificate was not issued by the CA in --ca"
-            raise UpstreamError(f"{self.name}: {why}") from failure
+                reason = "the server's certificate was not issued by the CA in --ca"
+            raise UpstreamError(f"{self.name}: {reason}") from failure
         self._timeouts = 0
         self._check(response)
         return response
 
-    def _check(self, answer: ClientResponse) -> None:
-        if 200 <= answer.status <= 299:
+    def _check(self, reply: ClientResponse) -> None:
+        if 200 <= reply.status <= 299:
             return
-        detail = bounded_message(answer.body[:1000].decode("utf-8", "replace")).rstrip(".")
-        response = f'HTTP {answer.status}, "{detail}"' if detail else f"HTTP {answer.status}"
-        why = {
+        detail = bounded_message(reply.body[:1000].decode("utf-8", "replace")).rstrip(".")
+        response = f'HTTP {reply.status}, "{detail}"' if detail else f"HTTP {reply.status}"
+        hint = {
             403: f"the server rejected agent {self._agent!r} ({response})",
             429: f"the server's rate limit was exceeded ({response})",
-        }.get(answer.status, f"the server returned {response}")
-        if VERSION_HEADER.lower() in answer.headers:  # Only the control API sends this header.
-            why = "this is a member's Raft port, but --upstream must be its healthd-listen address"
-        raise UpstreamError(f"{self.name}: {why}", reached=True)
+        }.get(reply.status, f"the server returned {response}")
+        if VERSION_HEADER.lower() in reply.headers:  # Only the control API sends this header.
+            hint = "this is a member's Raft port, but --upstream must be its healthd-listen address"
+        raise UpstreamError(f"{self.name}: {hint}", was_reached=True)

@@ -26,22 +26,22 @@ def grouped(rows: Iterable[messages.Attention]) -> list[messages.Attention]:
     """Replace each group of similar alerts by one that takes the place and key of its first."""
     rows = list(rows)
     kinds: dict[tuple[str, str], dict[str, list[messages.Attention]]] = {}
-    for row in rows:
-        default = "" if entry_of(row["kind"]).scope in _REPEATED else row["subject"]
-        cause = row.get("group", {}).get("cause", default)
-        kinds.setdefault((row["kind"], row["severity"]), {}).setdefault(cause, []).append(row)
-    shown: dict[int, messages.Attention] = {}
+    for alert in rows:
+        default = "" if entry_of(alert["kind"]).scope in _REPEATED else alert["subject"]
+        cause = alert.get("group", {}).get("cause", default)
+        kinds.setdefault((alert["kind"], alert["severity"]), {}).setdefault(cause, []).append(alert)
+    alerts_by_id: dict[int, messages.Attention] = {}
     for by_cause in kinds.values():
         groups = list(by_cause.values())
-        if len(groups) > _CAUSES_MAX or any(one["subject"] == MORE for g in groups for one in g):
-            groups = [[row for group in groups for row in group]]
+        if len(groups) > _CAUSES_MAX or any(a["subject"] == MORE for g in groups for a in g):
+            groups = [[alert for group in groups for alert in group]]
         for group in groups:
             if len(group) < _GROUP_MIN:
-                shown |= {id(row): row for row in group}
+                alerts_by_id |= {id(alert): alert for alert in group}
             else:
-                first = next(row for row in group if row["subject"] != MORE)
-                shown[id(first)] = _merged(first, group)
-    return [shown[id(row)] for row in rows if id(row) in shown]
+                first_alert = next(alert for alert in group if alert["subject"] != MORE)
+                alerts_by_id[id(first_alert)] = _merged(first_alert, group)
+    return [alerts_by_id[id(alert)] for alert in rows if id(alert) in alerts_by_id]
 
 
 def shown_subject(row: messages.Attention) -> str:
@@ -53,19 +53,19 @@ def shown_subject(row: messages.Attention) -> str:
 
 
 def _merged(first: messages.Attention, group: Sequence[messages.Attention]) -> messages.Attention:
-    listed = [row for row in group if row["subject"] != MORE]
+    alerts = [alert for alert in group if alert["subject"] != MORE]
     # An older daemon does not count the alerts that it leaves out.
-    count = sum(row.get("group", {}).get("count", 1) for row in group)
-    labels = [row.get("group", {}).get("label") or shown_subject(row) for row in listed]
-    named = list(dict.fromkeys(filter(None, labels)))[:_SUBJECTS_MAX]
-    label = ", ".join(named) + and_more(count - len(named), grouped=True) if named else ""
-    held = [one for row in listed for one in row.get("about", {}).get("held", ())]
+    count = sum(alert.get("group", {}).get("count", 1) for alert in group)
+    labels = [alert.get("group", {}).get("label") or shown_subject(alert) for alert in alerts]
+    subjects = list(dict.fromkeys(filter(None, labels)))[:_SUBJECTS_MAX]
+    label = ", ".join(subjects) + and_more(count - len(subjects), grouped=True) if subjects else ""
+    ids = [held_id for alert in alerts for held_id in alert.get("about", {}).get("held", ())]
     return {
         **first,
-        "since": min(row["since"] for row in group),
+        "since": min(alert["since"] for alert in group),
         "sentence": f"{count:,} alerts, such as: {first['sentence']}",
-        "next": _next_step(listed, held, is_complete=len(listed) == len(group)),
-        "about": {**first.get("about", {}), "held": held} if held else first.get("about", {}),
+        "next": _next_step(alerts, ids, is_complete=len(alerts) == len(group)),
+        "about": {**first.get("about", {}), "held": ids} if ids else first.get("about", {}),
         "group": {"label": label, "count": count},
     }
 
@@ -74,7 +74,7 @@ def _next_step(
     rows: Sequence[messages.Attention], held: Sequence[str], *, is_complete: bool
 ) -> str:
     """Return one step for all alerts of a group."""
-    entry, steps = entry_of(rows[0]["kind"]), {row["next"] for row in rows}
+    entry, steps = entry_of(rows[0]["kind"]), {alert["next"] for alert in rows}
     if held and is_complete:
         return f"review them with dnslbctl changes; to apply them all, run {approve_step(held)}"
     if held:

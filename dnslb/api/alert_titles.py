@@ -52,14 +52,14 @@ def display_subject(kind: str, subject: str, server: str = "") -> str:
     if has_change_id(kind):
         return f"change {subject}"
     # With several providers, the subject ends with the provider's name in parentheses.
-    shown, _, suffix = subject.removesuffix(")").partition(" (")
+    base_subject, _, suffix = subject.removesuffix(")").partition(" (")
     if not suffix:
-        shown = subject.removeprefix("-") if kind == Kind.CONFIG_RESTART else subject
-    if shown in _PLACEHOLDER_SUBJECTS:
+        base_subject = subject.removeprefix("-") if kind == Kind.CONFIG_RESTART else subject
+    if base_subject in _PLACEHOLDER_SUBJECTS:
         return suffix and f"provider {suffix}"
     if suffix == MORE:
-        return f"other names in {shown}"
-    return f"{shown} at {suffix}" if suffix else shown
+        return f"other names in {base_subject}"
+    return f"{base_subject} at {suffix}" if suffix else base_subject
 
 
 def outage_subject(subject: str, severity: str, names: Sequence[str]) -> str:
@@ -68,8 +68,8 @@ def outage_subject(subject: str, severity: str, names: Sequence[str]) -> str:
     if not names:
         return address
     # The alert may mention only the first few of many names, so their number is not known.
-    listed = " and ".join(names) if len(names) <= _NAMES_MAX else f"{names[0]} and other names"
-    return listed if severity == "critical" or not address else f"{address} in {listed}"
+    name_list = " and ".join(names) if len(names) <= _NAMES_MAX else f"{names[0]} and other names"
+    return name_list if severity == "critical" or not address else f"{address} in {name_list}"
 
 
 def alert_label(kind: str, severity: str, shown_subject: str) -> str:

@@ -54,17 +54,17 @@ def to_time(wall_s: float) -> str:
     Whole seconds are written without a fraction.
     """
     cycles, milliseconds = divmod(round(wall_s * 1000), _CYCLE_S * 1000)
-    at = _EPOCH + timedelta(milliseconds=milliseconds)
-    after_year = at.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
-    return f"{at.year + cycles * _CYCLE_YEARS:04}{after_year.removesuffix('.000')}Z"
+    moment = _EPOCH + timedelta(milliseconds=milliseconds)
+    after_year = moment.isoformat(timespec="milliseconds")[4:].removesuffix("+00:00")
+    return f"{moment.year + cycles * _CYCLE_YEARS:04}{after_year.removesuffix('.000')}Z"
 
 
 def from_time(text: str) -> float:
     """Parse an RFC 3339 time with ``Z`` or an offset into a Unix timestamp. Raises `Malformed`."""
     try:
-        if (found := re.fullmatch(_TIME, text)) is None:
+        if (match := re.fullmatch(_TIME, text)) is None:
             raise ValueError
-        year, month, day, clock, sign, hours, minutes = found.groups("0")
+        year, month, day, clock, sign, hours, minutes = match.groups("0")
         cycles, years = divmod(int(year) - _EPOCH.year, _CYCLE_YEARS)
         date = datetime(_EPOCH.year + years, int(month), int(day), tzinfo=UTC)
         offset_s = (int(hours) * 3600 + int(minutes) * 60) * (-1 if sign == "-" else 1)
@@ -77,9 +77,9 @@ def from_time(text: str) -> float:
 
 def to_second_of_day(clock: str) -> float:
     """Parse ``HH:MM`` or ``HH:MM:SS[.fff]`` into seconds since midnight. Raises ValueError."""
-    whole, dot, fraction = clock.partition(".")
-    parts = [_number(part) for part in whole.split(":")]
-    if any(len(part) != 2 for part in whole.split(":")) or (dot and len(parts) != 3):
+    whole_seconds, dot, fraction = clock.partition(".")
+    parts = [_number(part) for part in whole_seconds.split(":")]
+    if any(len(part) != 2 for part in whole_seconds.split(":")) or (dot and len(parts) != 3):
         raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
     hour, minute, second = (*parts, 0) if len(parts) == 2 else parts
     if hour > 23 or minute > 59 or second > 60:

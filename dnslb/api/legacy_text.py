@@ -29,24 +29,24 @@ def about(
 
     ``step`` is the alert's next step, and ``names`` contains the names of all load balancers.
     """
-    found: messages.About = {}
-    if held := step.partition(_APPROVE)[2].partition(",")[0].split():
-        found["held"] = held
+    details: messages.About = {}
+    if held_ids := step.partition(_APPROVE)[2].partition(",")[0].split():
+        details["held"] = held_ids
     # The subject may be an RRset, written as "NAME TYPE".
-    if concerned := _names_in([subject.partition(" ")[0], *step.split()], names):
-        found["name"] = concerned[0]
-    if kind == "outage" and (mentioned := _names_in(sentence.split(), names)):
-        found["names"] = mentioned
-    if silent := _SILENT_SERVER.search(sentence):
-        found["server"] = silent[1]
+    if affected_names := _names_in([subject.partition(" ")[0], *step.split()], names):
+        details["name"] = affected_names[0]
+    if kind == "outage" and (outage_names := _names_in(sentence.split(), names)):
+        details["names"] = outage_names
+    if server_match := _SILENT_SERVER.search(sentence):
+        details["server"] = server_match[1]
     if kind in JOINING and _CONTROL in step:
-        found["command"] = _CONTROL + step.rpartition(_CONTROL)[2]
-    return found
+        details["command"] = _CONTROL + step.rpartition(_CONTROL)[2]
+    return details
 
 
 def _names_in(words: Iterable[str], names: Container[str]) -> list[str]:
-    bare = (word.rstrip(",:;.") for word in words)
-    return [*dict.fromkeys(word for word in bare if word in names)]
+    bare_words = (word.rstrip(",:;.") for word in words)
+    return [*dict.fromkeys(word for word in bare_words if word in names)]
 
 
 def not_serving(unasked: Iterable[str]) -> list[str]:
@@ -103,13 +103,13 @@ def split_change_reason(reason: str) -> tuple[str, str]:
 
     For any other text, the first part is empty.
     """
-    found = _CHANGE_REASON.fullmatch(reason)
-    return (found[1], found[2]) if found else ("", reason)
+    match = _CHANGE_REASON.fullmatch(reason)
+    return (match[1], match[2]) if match else ("", reason)
 
 
 def _address_list(addresses: Sequence[str]) -> str:
-    shown, more = ", ".join(addresses[:_ADDRESSES_MAX]), len(addresses) - _ADDRESSES_MAX
-    return f"{shown} and {more} more" if more > 0 else shown
+    listing, overflow = ", ".join(addresses[:_ADDRESSES_MAX]), len(addresses) - _ADDRESSES_MAX
+    return f"{listing} and {overflow} more" if overflow > 0 else listing
 
 
 def blocked_reason(reason: str, blocker: str) -> str:
@@ -135,15 +135,15 @@ def change_in_past_tense(message: str) -> str:
     ``NAME A: withdraws 192.0.2.1: WHY`` becomes ``NAME A: withdrew 192.0.2.1; WHY``. Members must
     still store and exchange the original. Any other text is returned unchanged.
     """
-    if (found := _CHANGE_EVENT.fullmatch(message)) is None:
+    if (match := _CHANGE_EVENT.fullmatch(message)) is None:
         return message
-    rrset, change, why = found.groups()
+    rrset, change, reason = match.groups()
     if change == "sets the TTL":
-        return f"{rrset}: changed the TTL{' ' if why.startswith('from ') else '; '}{why}"
+        return f"{rrset}: changed the TTL{' ' if reason.startswith('from ') else '; '}{reason}"
     change = change.replace(", withdraws ", " and withdraws ").replace("withdraws ", "withdrew ")
     # A CNAME target's trailing dot would read as the end of a sentence.
     change = re.sub(r"\.(?=[, ]|$)", "", change.replace("adds ", "added "))
-    return f"{rrset}: {change}; {why}"
+    return f"{rrset}: {change}; {reason}"
 
 
 def change_in_event(message: str) -> tuple[str, ...]:
@@ -200,10 +200,10 @@ def refusal(why: str, step: str) -> str:
 
 def parse_refusal(text: str) -> ParsedRefusal:
     """Parse a `refusal` of any release."""
-    why, _, step = text.removesuffix(".").rpartition(": ")
-    if not why:
+    reason, _, step = text.removesuffix(".").rpartition(": ")
+    if not reason:
         return ParsedRefusal("other", text, "")
     if step == OTHER_CLUSTER_STEP:
-        return ParsedRefusal("other-cluster", why, step)
+        return ParsedRefusal("other-cluster", reason, step)
     step = _RAFT_COMMAND.sub(lambda found: found[0].replace("_", "-"), step)
-    return ParsedRefusal("replaced" if _REPLACE in step else "other", why, step)
+    return ParsedRefusal("replaced" if _REPLACE in step else "other", reason, step)

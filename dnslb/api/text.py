@@ -46,8 +46,8 @@ def join_limited(values: Sequence[str], most: int = 6, *, keep_dots: bool = Fals
     loses its trailing dot, which would read as the end of a sentence, unless ``keep_dots``.
     """
     most += len(values) == most + 1
-    shown = ", ".join([value if keep_dots else value.removesuffix(".") for value in values[:most]])
-    return shown + and_more(len(values) - most) if values else "nothing"
+    text = ", ".join([value if keep_dots else value.removesuffix(".") for value in values[:most]])
+    return text + and_more(len(values) - most) if values else "nothing"
 
 
 def is_or_are(things: Sized) -> str:

@@ -23,21 +23,21 @@ USAGE = CONFIG_CONVERT.usage
 
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb config convert``, and return 0. Raises `DnslbError` on failure."""
-    action, *rest = argv or [""]
+    action, *action_args = argv or [""]
     if action != "convert":
         raise DnslbError(
             "the only subcommand of 'dnslb config' is "
             f"convert{f', not {action[:80]!r}' if action else ''}\nusage: {USAGE}"
         )
-    given = parse_arguments(rest, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
-    given.reject_repeated_options()
-    file = read_yaml(given.single_positional("file", USAGE))
+    arguments = parse_arguments(action_args, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
+    arguments.reject_repeated_options()
+    file = read_yaml(arguments.single_positional("file", USAGE))
     if isinstance(file, Problem):
         raise ConfigProblems((file,))
-    conversion = convert(file, given[CONVERT_OWNER_ID])
+    conversion = convert(file, arguments[CONVERT_OWNER_ID])
     for warning in conversion.warnings:
         print(f"dnslb: warning: {warning}", file=sys.stderr)
-    path = given[OUTPUT]
+    path = arguments[OUTPUT]
     if path is None:
         sys.stderr.flush()
         print(conversion.toml, end="")

@@ -52,7 +52,7 @@ def cli() -> None:
     sys.exit(run(sys.argv[1:]))
 
 
-_HELP = frozenset(("-h", "-help", "--help", "help"))
+_HELP_ARGUMENTS = frozenset(("-h", "-help", "--help", "help"))
 _VERSION = ("-version", "--version", "version")
 _CONTROL_COMMANDS = frozenset(
     ("status", "why", "endpoints", "changes", "events", "members", "console", "reload", "sync")
@@ -146,33 +146,33 @@ def _dispatch(argv: list[str]) -> int:
     from dnslb.config.syntax.errors import typo_hint  # noqa: PLC0415 - after SIGHUP is blocked
     from dnslb.errors import DnslbError  # noqa: PLC0415
 
-    first = argv[0] if argv else ""
-    if first == "__complete":
+    command = argv[0] if argv else ""
+    if command == "__complete":
         from dnslb.cli.framework.completion import print_candidates  # noqa: PLC0415 - rare
 
         return print_candidates(argv[1:])
-    if _HELP.intersection(argv):
+    if _HELP_ARGUMENTS.intersection(argv):
         from dnslb.cli.framework.help_lookup import requested_help  # noqa: PLC0415 - rare
 
         if (text := requested_help(argv)) is not None:
             print(text)
             return 0
-    if first in _VERSION:
+    if command in _VERSION:
         print(f"dnslb {__version__}")
         return 0
-    if not first or first.startswith("-"):
+    if not command or command.startswith("-"):
         return _run_daemon(argv)
-    if first not in COMMAND_MODULES:
-        hint = typo_hint(first, COMMAND_MODULES) or (
+    if command not in COMMAND_MODULES:
+        hint = typo_hint(command, COMMAND_MODULES) or (
             "; see 'dnslb --help', or use dnslbctl to inspect or control a running daemon"
         )
-        if first in _CONTROL_COMMANDS:
-            hint = f"; did you mean dnslbctl {first}?"
-        elif first.endswith(".toml"):
-            hint = f"; to run the daemon with that file, use dnslb run --config {first}"
-        shown = "" if "@" in first else f" {first[:80]!r}"  # A URL may contain a password.
-        raise DnslbError(f"unknown command{shown}{hint}")
-    module = COMMAND_MODULES[first]
+        if command in _CONTROL_COMMANDS:
+            hint = f"; did you mean dnslbctl {command}?"
+        elif command.endswith(".toml"):
+            hint = f"; to run the daemon with that file, use dnslb run --config {command}"
+        suffix = "" if "@" in command else f" {command[:80]!r}"  # A URL may contain a password.
+        raise DnslbError(f"unknown command{suffix}{hint}")
+    module = COMMAND_MODULES[command]
     return _run_daemon(argv[1:]) if module is None else _load(module)(argv[1:])
 
 
@@ -190,7 +190,7 @@ def _run_daemon(argv: Sequence[str]) -> int:
         logging.getLogger(__name__).info(
             "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
         )
-        for fault in config.faults:
+        for fault in config.lb_errors:
             logging.getLogger(__name__).error("%s", fault)
         for warning in config.warnings:
             logging.getLogger(__name__).warning("%s", warning)

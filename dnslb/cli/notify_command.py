@@ -23,8 +23,8 @@ def run(argv: Sequence[str]) -> int:
     if action != "test":
         raise DnslbError(f"expected notify test, {describe_found(action)}\nusage: {USAGE}")
     config = load_required_config(arguments, os.environ)
-    notify = config.notify
-    if notify is None:
+    notify_config = config.notify
+    if notify_config is None:
         raise DnslbError(
             "notify test: the configuration has no [notify] table, so no alerts are sent"
         )
@@ -33,14 +33,14 @@ def run(argv: Sequence[str]) -> int:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
     from dnslb.cli.framework.async_runner import run_async  # noqa: PLC0415 - errors come first
 
-    if notify.receiver is not None:
+    if notify_config.receiver is not None:
         run_async(lambda: _send_test_alert(config))
-        print(f"{notify.receiver} accepted a test alert and its resolution")
-    if notify.heartbeat is not None:
-        url = notify.heartbeat.reveal()
-        run_async(lambda: _send_heartbeat(url, f"{notify.heartbeat_receiver}"))
+        print(f"{notify_config.receiver} accepted a test alert and its resolution")
+    if notify_config.heartbeat is not None:
+        url = notify_config.heartbeat.reveal()
+        run_async(lambda: _send_heartbeat(url, f"{notify_config.heartbeat_receiver}"))
         print(
-            f"heartbeat sent to {notify.heartbeat_receiver}, which now expects regular "
+            f"heartbeat sent to {notify_config.heartbeat_receiver}, which now expects regular "
             "heartbeats; keep dnslb running, or it may raise an alert"
         )
     return 0
@@ -50,8 +50,8 @@ async def _send_heartbeat(url: str, receiver: str) -> None:
     from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415 - as above
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
-    if (refused := await WebhookClient(url).ask("GET", wall_s())) is not None:
-        raise DnslbError(f"notify test: {receiver} {refused.why}")
+    if (failure := await WebhookClient(url).send("GET", wall_s())) is not None:
+        raise DnslbError(f"notify test: {receiver} {failure.reason}")
 
 
 async def _send_test_alert(config: Config) -> None:
@@ -65,15 +65,15 @@ async def _send_test_alert(config: Config) -> None:
 
     assert config.notify is not None
     notify = replace(config.notify, installation=config.notify.installation or config.owner_id)
-    delivery, wall = Delivery(notify, config.instance_id), wall_s()
+    delivery, now_wall = Delivery(notify, config.instance_id), wall_s()
     sentence = f"test alert from {config.instance_id}: nothing is wrong"
-    row = StatusAlert(
-        "warning", Kind.TEST, config.instance_id, wall, sentence, "no action is needed"
+    alert = StatusAlert(
+        "warning", Kind.TEST, config.instance_id, now_wall, sentence, "no action is needed"
     )
     incident = Incident(
-        f"test-{int(wall)}", "warning", wall, sentence, (), label_of(row), Kind.TEST
+        f"test-{int(now_wall)}", "warning", now_wall, sentence, (), label_of(alert), Kind.TEST
     )
-    resolved = Notification(incident, "resolved")
-    for message in (Notification(incident, "firing", (row,)), resolved):
-        if (refused := await delivery.deliver(message, wall)) is not None:
-            raise DnslbError(f"notify test: {refused.why}")
+    resolution = Notification(incident, "resolved")
+    for message in (Notification(incident, "firing", (alert,)), resolution):
+        if (failure := await delivery.deliver(message, now_wall)) is not None:
+            raise DnslbError(f"notify test: {failure.reason}")

@@ -27,27 +27,27 @@ def fork_and_act_as_init() -> None:
     otherwise remain zombies until the container stops. The daemon cannot reap them itself, because
     it would steal exit codes from the code that waits for its subprocesses.
     """
-    blocked = {*FORWARDED_SIGNALS, signal.SIGCHLD}
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
-    child = os.fork()
-    if child == 0:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    blocked_signals = {*FORWARDED_SIGNALS, signal.SIGCHLD}
+    old_mask = signal.pthread_sigmask(signal.SIG_BLOCK, blocked_signals)
+    child_pid = os.fork()
+    if child_pid == 0:
+        signal.pthread_sigmask(signal.SIG_SETMASK, old_mask)
         return
     while True:
-        received = signal.sigwaitinfo(blocked)
-        if received.si_signo == signal.SIGCHLD:
-            _reap(child)
+        siginfo = signal.sigwaitinfo(blocked_signals)
+        if siginfo.si_signo == signal.SIGCHLD:
+            _reap(child_pid)
         # Forward the signal, unless it came from the terminal and so reached the child too.
-        elif received.si_code != _SI_KERNEL:
-            os.kill(child, received.si_signo)
+        elif siginfo.si_code != _SI_KERNEL:
+            os.kill(child_pid, siginfo.si_signo)
 
 
-def _reap(child: int) -> None:
-    """Reap all exited processes. If ``child`` is among them, exit with its exit code."""
+def _reap(child_pid: int) -> None:
+    """Reap all exited processes. If ``child_pid`` is among them, exit with its exit code."""
     while True:
         pid, status = os.waitpid(-1, os.WNOHANG)
         if pid == 0:
             return
-        if pid == child:
+        if pid == child_pid:
             code = os.waitstatus_to_exitcode(status)
             os._exit(code if code >= 0 else 128 - code)

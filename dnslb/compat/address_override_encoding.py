@@ -40,8 +40,8 @@ def encode_stored_subject(subject: str) -> str:
 
 def decode_subject(endpoint_id: str) -> str:
     """Return the address or target that was encoded as this id, or any other id unchanged."""
-    found = _ADDRESS_AS_ID.fullmatch(endpoint_id)
-    return endpoint_id if found is None else found[1] or found[2]
+    match = _ADDRESS_AS_ID.fullmatch(endpoint_id)
+    return endpoint_id if match is None else match[1] or match[2]
 
 
 def encode_override(override: Override) -> Override:

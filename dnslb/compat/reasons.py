@@ -76,12 +76,12 @@ def encode_reason(reason: Reason) -> str:
 @lru_cache(4096)
 def decode_reason(message: str) -> Reason:
     """Parse a message from any release into a `Reason`, even if it was truncated."""
-    found = _MESSAGE.match(message)
-    assert found is not None, "the phrase of the kind 'other' is empty"
-    detail, redirected_to = message[found.end() :], found["redirected_to"] or ""
-    cause = _CAUSES.get(found["cause"])
-    if found["status"] is None:
-        return Reason(_KINDS[found["phrase"]], detail, redirected_to=redirected_to, cause=cause)
-    leads_to = found["leads_to"] or ""
+    match = _MESSAGE.match(message)
+    assert match is not None, "the phrase of the kind 'other' is empty"
+    detail, redirected_to = message[match.end() :], match["redirected_to"] or ""
+    cause = _CAUSES.get(match["cause"])
+    if match["status"] is None:
+        return Reason(_KINDS[match["phrase"]], detail, redirected_to=redirected_to, cause=cause)
+    leads_to = match["leads_to"] or ""
     kind: ReasonKind = "external-redirect" if leads_to else "status"
-    return Reason(kind, detail, int(found["status"]), leads_to, redirected_to, cause)
+    return Reason(kind, detail, int(match["status"]), leads_to, redirected_to, cause)

@@ -43,9 +43,9 @@ def encode_flaps(flaps: Flaps) -> StoredFlaps:
     return StoredFlaps(flaps.count or -flaps.failures, flaps.returned_age_s, flaps.changed_age_s)
 
 
-def decode_flaps(stored: StoredFlaps) -> Flaps:
-    count = stored.count
-    return Flaps(max(count, 0), stored.returned_age_s, stored.changed_age_s, max(-count, 0))
+def decode_flaps(record: StoredFlaps) -> Flaps:
+    count = record.count
+    return Flaps(max(count, 0), record.returned_age_s, record.changed_age_s, max(-count, 0))
 
 
 _HOLDER = "@"
@@ -65,8 +65,8 @@ def encode_places(
     removes a zone's entry, is stored as "".
     """
     holders = {
-        _HOLDER + zone: "" if one is None else one.provider + _FINAL * one.is_final
-        for zone, one in naming.items()
+        _HOLDER + zone: "" if holder is None else holder.provider + _FINAL * holder.is_final
+        for zone, holder in naming.items()
     }
     return {**places, **holders}
 
@@ -110,7 +110,7 @@ class StoredDecisions:
 
 
 def encode_guard(guard: GuardMemory) -> StoredGuard:
-    flaps = {member: encode_flaps(one) for member, one in guard.flaps.items()}
+    flaps = {member: encode_flaps(history) for member, history in guard.flaps.items()}
     return StoredGuard(guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out)
 
 
@@ -119,13 +119,13 @@ def encode_decisions(record: RecordDecisions) -> StoredDecisions:
     return StoredDecisions(record.owned, encode_guard(record.guard), places)
 
 
-def decode_decisions(stored: StoredDecisions) -> RecordDecisions:
-    guard = stored.guard
-    flaps = {member: decode_flaps(one) for member, one in guard.flaps.items()}
+def decode_decisions(record: StoredDecisions) -> RecordDecisions:
+    guard = record.guard
+    flaps = {member: decode_flaps(history) for member, history in guard.flaps.items()}
     memory = GuardMemory(
         guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out
     )
-    return RecordDecisions(stored.owned, memory, *decode_places(stored.places))
+    return RecordDecisions(record.owned, memory, *decode_places(record.places))
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,16 +152,16 @@ class StoredPrecedent:
     commands: tuple[CommandRecord, ...] | UnsetType = UNSET
 
 
-_WAY = "visit://"
+_AUTO_CHECK_PREFIX = "visit://"
 """The prefix of the pseudo discovery source under which an auto-detected check is stored.
 
 Older releases can read it, and discard it like any source that they do not have.
 """
-_Found = Mapping[str, tuple[Target, ...] | None]
+_TargetsBySource = Mapping[str, tuple[Target, ...] | None]
 
 
 def encode_auto_checks(
-    ways: Mapping[str, StoredAutoCheck | None],
+    checks: Mapping[str, StoredAutoCheck | None],
 ) -> dict[str, tuple[Target, ...] | None]:
     """Encode auto-detected checks as if they were discovered endpoints, which older releases
     preserve.
@@ -169,29 +169,34 @@ def encode_auto_checks(
     For each name, the first `Target` describes the check, and its priority field holds the HTTP
     status code. The remaining targets are the addresses that have passed the check.
     """
-    return {_WAY + name: None if one is None else _to_targets(one) for name, one in ways.items()}
+    return {
+        _AUTO_CHECK_PREFIX + name: None if c is None else _to_targets(c)
+        for name, c in checks.items()
+    }
 
 
-def _to_targets(known: StoredAutoCheck) -> tuple[Target, ...]:
-    way = known.way
-    first = Target("", way.port, way.protocol, name=way.leads_to, priority=way.status)
-    return (first, *map(Target, known.lived))
+def _to_targets(stored_check: StoredAutoCheck) -> tuple[Target, ...]:
+    check = stored_check.way
+    head = Target("", check.port, check.protocol, name=check.leads_to, priority=check.status)
+    return (head, *map(Target, stored_check.lived))
 
 
-def decode_auto_checks(found: _Found) -> dict[str, StoredAutoCheck | None]:
+def decode_auto_checks(targets_by_source: _TargetsBySource) -> dict[str, StoredAutoCheck | None]:
     """Return the auto-detected checks that `encode_auto_checks` put among the
     discovered endpoints.
     """
-    ways: dict[str, StoredAutoCheck | None] = {}
-    for source, targets in found.items():
+    auto_checks: dict[str, StoredAutoCheck | None] = {}
+    for source, targets in targets_by_source.items():
         if is_auto_check_source(source):
-            ways[source.removeprefix(_WAY)] = _to_known(*targets) if targets else None
-    return ways
+            auto_checks[source.removeprefix(_AUTO_CHECK_PREFIX)] = (
+                _to_auto_check(*targets) if targets else None
+            )
+    return auto_checks
 
 
-def _to_known(first: Target, *lived: Target) -> StoredAutoCheck:
-    way = AutoCheck(first.protocol or "https", first.port, first.priority, first.name)
-    return StoredAutoCheck(way, tuple(one.host for one in lived))
+def _to_auto_check(head: Target, *passed_targets: Target) -> StoredAutoCheck:
+    check = AutoCheck(head.protocol or "https", head.port, head.priority, head.name)
+    return StoredAutoCheck(check, tuple(target.host for target in passed_targets))
 
 
 def is_auto_check_source(source: str) -> bool:
@@ -200,4 +205,4 @@ def is_auto_check_source(source: str) -> bool:
     Auto-detected checks are stored among the discovery sources so that older releases preserve
     them.
     """
-    return source.startswith(_WAY)
+    return source.startswith(_AUTO_CHECK_PREFIX)

@@ -24,7 +24,7 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
                 checks[server.address].append(lb.visits.options_path)
         for source in lb.sources:
             checks.setdefault(source.place, []).append(source.fingerprint())
-        parts[lb.name] = {address: _digest(found) for address, found in checks.items()}
+        parts[lb.name] = {address: _digest(entries) for address, entries in checks.items()}
         parts[lb.name]["options"] = _digest(lb.policy)
     for table in config.name_tables:
         parts[format_key_path(("discover", table.domain))] = {"options": _digest(table)}

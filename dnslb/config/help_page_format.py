@@ -39,8 +39,8 @@ class HelpPage(NamedTuple):
     @property
     def flags(self) -> dict[str, Flag[Any]]:
         """All flags that the command accepts, by name."""
-        own = {option.name: option for option in self.options}
-        return {**FLAGS_BY_NAME, **own} if self.takes_daemon_flags else own
+        own_flags = {option.name: option for option in self.options}
+        return {**FLAGS_BY_NAME, **own_flags} if self.takes_daemon_flags else own_flags
 
     def render(self, listing: Sequence[str] = ()) -> str:
         """Return the help text.
@@ -57,31 +57,31 @@ class HelpPage(NamedTuple):
             lines += ["", "Options:", *two_columns(rows)]
         lines += listing
         lines += ["", "Examples:" if len(self.examples) > 1 else "Example:"]
-        return "\n".join([*lines, *(textwrap.indent(one, "  ") for one in self.examples)])
+        return "\n".join([*lines, *(textwrap.indent(example, "  ") for example in self.examples)])
 
 
 def format_option(option: Flag[Any]) -> str:
     """Return the spellings of an option with its placeholder, such as ``--since TIME``."""
     if option.name == CONFIG_FLAG:
         return "-c, --config FILE"
-    return f"{format_flag(option.name)} {option.kind.word}".rstrip()
+    return f"{format_flag(option.name)} {option.kind.placeholder}".rstrip()
 
 
-def wrap(text: str, first: str = "", others: str = "") -> list[str]:
+def wrap(text: str, indent: str = "", next_indent: str = "") -> list[str]:
     """Wrap text to the terminal width with the given indents, without splitting flag names."""
     return textwrap.wrap(
-        text, COLUMNS, initial_indent=first, subsequent_indent=others, break_on_hyphens=False
+        text, COLUMNS, initial_indent=indent, subsequent_indent=next_indent, break_on_hyphens=False
     )
 
 
 def two_columns(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
     """Yield the lines of an aligned list of terms and their explanations."""
-    width = min(max(len(head) for head, _ in rows), _HEAD_WIDTH_MAX) + 4
-    for head, text in rows:
-        first = f"  {head}  ".ljust(width)
-        if len(first) > width:
-            yield first.rstrip()
-            first = " " * width
+    width = min(max(len(label) for label, _ in rows), _HEAD_WIDTH_MAX) + 4
+    for label, text in rows:
+        prefix = f"  {label}  ".ljust(width)
+        if len(prefix) > width:
+            yield prefix.rstrip()
+            prefix = " " * width
         for line in text.splitlines():
-            yield from wrap(line, first, " " * width)
-            first = " " * width
+            yield from wrap(line, prefix, " " * width)
+            prefix = " " * width

@@ -63,8 +63,8 @@ def load_config(
     findings = ProblemCollector()
     values = gather_values(argv, environ, findings)
     _set_default_instance_id(values, findings)
-    loadbalancers, name_tables, faults = _read_names(values, environ, findings, tolerant=at_start)
-    with_templates = (*loadbalancers, *(lb for one in name_tables for lb in one.templates))
+    loadbalancers, name_tables, errors = _read_names(values, environ, findings, tolerant=at_start)
+    with_templates = (*loadbalancers, *(lb for table in name_tables for lb in table.templates))
     guard, octodns = _read_tables(values, environ, findings)
     notify = _read_notify(values, environ, findings)
     tables = read_providers(values, with_templates, environ, findings)
@@ -79,7 +79,7 @@ def load_config(
     provider = read_provider(values, octodns, findings)
     findings.raise_if_fatal()
     config = _build_config(values, with_templates, guard, provider, notify, environ, findings)
-    config = replace(config, name_tables=name_tables, faults=tuple(map(str, faults)))
+    config = replace(config, name_tables=name_tables, lb_errors=tuple(map(str, errors)))
     config = with_providers(config, tables, findings) if tables else config
     _check_proxy_is_available(config, findings)
     return config
@@ -88,8 +88,8 @@ def load_config(
 def _check_proxy_is_available(config: Config, findings: ProblemCollector) -> None:
     """Reject ``proxied = true`` without Cloudflare, because the origin would be published."""
     name = next((lb.table or lb.name for lb in config.with_templates if lb.policy.proxied), None)
-    providers = [one for one in config.providers or (config,) if one.provider]
-    if name is not None and providers and not any(one.has_proxy for one in providers):
+    providers = [provider for provider in config.providers or (config,) if provider.provider]
+    if name is not None and providers and not any(provider.has_proxy for provider in providers):
         findings.error(
             "proxied",
             f"is true for {name}, but the provider is not Cloudflare, so there is no proxy and "
@@ -111,7 +111,7 @@ def _set_default_instance_id(values: SettingValues, findings: ProblemCollector) 
             "required, because the default (this machine's host name) is not a valid instance ID",
         )
         return
-    values.typed[flag.name] = _previous_member_id(values, name, findings) or name
+    values.parsed_values[flag.name] = _previous_member_id(values, name, findings) or name
 
 
 def _previous_member_id(values: SettingValues, name: str, findings: ProblemCollector) -> str | None:
@@ -119,7 +119,7 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
     directory, address = values.get(RaftConfig.directory), values.get(RaftConfig.address)
     if values[Config.election] != "raft" or directory is None or address is None:
         return None
-    earlier = None
+    previous_id = None
     # Ignore errors, because the daemon reports an unusable Raft directory at startup.
     with contextlib.suppress(OSError):
         if not call_with_timeout((directory / name).exists):
@@ -127,16 +127,16 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
                 previous_member_id,
             )
 
-            earlier = call_with_timeout(partial(previous_member_id, directory, str(address)))
-    if earlier is not None:
+            previous_id = call_with_timeout(partial(previous_member_id, directory, str(address)))
+    if previous_id is not None:
         findings.warn(
             f"--{Config.instance_id.name}",
-            f"keeping the instance ID {earlier} although the host name is now {name}, because "
-            f"{directory / earlier} holds the Raft state of member {earlier} at the same "
-            f'address. To stop this warning, add {Config.instance_id.key} = "{earlier}" to the '
+            f"keeping the instance ID {previous_id} although the host name is now {name}, because "
+            f"{directory / previous_id} holds the Raft state of member {previous_id} at the same "
+            f'address. To stop this warning, add {Config.instance_id.key} = "{previous_id}" to the '
             "configuration",
         )
-    return earlier
+    return previous_id
 
 
 def _read_names(
@@ -148,14 +148,14 @@ def _read_names(
         LoadBalancerReader, findings, environ, tolerant, providers, defaults=defaults
     )
     reader, templates = new_reader(), new_reader(declares=True)
-    in_file = values.document.values.get("lb") if values.document else None
-    if values.document is not None and in_file is not None:
+    lb_tables = values.document.values.get("lb") if values.document else None
+    if values.document is not None and lb_tables is not None:
         table = FromFile(values.document, ("lb",))
         if not values.is_given(Config.lb):
-            reader.add_table(in_file, table)
+            reader.add_table(lb_tables, table)
         else:
             # The flag overrides the file's load balancers, but their errors are still reported.
-            LoadBalancerReader(findings, environ).add_table(in_file, table)
+            LoadBalancerReader(findings, environ).add_table(lb_tables, table)
             findings.warn(
                 values.where(Config.lb), f"replaces all load balancers in {values.document.name}"
             )
@@ -164,17 +164,17 @@ def _read_names(
         reader.add_texts(texts, origin)
     tables: tuple[NameTable, ...] = ()
     if (document := values.document) is not None and "discover" in document.values:
-        declared = document.values["discover"]
-        tables = read_name_tables(declared, FromFile(document, ("discover",)), templates)
-    return tuple(reader.loadbalancers), tables, (*reader.faults, *templates.faults)
+        discover_table = document.values["discover"]
+        tables = read_name_tables(discover_table, FromFile(document, ("discover",)), templates)
+    return tuple(reader.loadbalancers), tables, (*reader.lb_errors, *templates.lb_errors)
 
 
 def _read_defaults(values: SettingValues, findings: ProblemCollector) -> dict[str, object]:
     """Return the `Policy` fields that the top of the file sets for all load balancers."""
     if (document := values.document) is None:
         return {}
-    given = {key: document.values[key] for key in DEFAULT_KEYS if key in document.values}
-    return read_keys(given, DEFAULT_KEYS, FromFile(document, ()), {}, findings)
+    defaults = {key: document.values[key] for key in DEFAULT_KEYS if key in document.values}
+    return read_keys(defaults, DEFAULT_KEYS, FromFile(document, ()), {}, findings)
 
 
 def _read_tables(
@@ -215,25 +215,25 @@ def _build_config(
 ) -> Config:
     """Build the `Config` from validated values; all required settings are known to be present."""
     election, instance_id = v[Config.election], v[Config.instance_id]
-    raft = _raft(v) if election == "raft" else None
+    raft = _raft_config(v) if election == "raft" else None
     secrets = [*provider.secrets, v[EtcdConfig.password], *secrets_in_headers(loadbalancers)]
     if notify is not None:
         secrets += notify.secrets
     for secret in secrets:
         if secret is not None and secret.file is not None:
             findings.note_path(f"file:{secret.file}", secret.file)
-    return v.make(
+    return v.build_section(
         Config,
         loadbalancers=tuple(lb for lb in loadbalancers if not lb.table),
         guard=guard,
         agents=v[Config.agents] or (() if raft else (instance_id,)),
-        port_given=v.is_given(Config.port),
+        is_port_explicit=v.is_given(Config.port),
         control_socket=v.get(Config.control_socket) or default_control_socket(instance_id, environ),
         state_dir=raft.directory if raft else v.get(Config.state_dir) or default_state_dir(environ),
-        etcd=v.make(EtcdConfig) if v[EtcdConfig.urls] else None,
-        healthd=_healthd(v, raft) if v.get(HealthdConfig.listen) else None,
+        etcd=v.build_section(EtcdConfig) if v[EtcdConfig.urls] else None,
+        healthd=_healthd_config(v, raft) if v.get(HealthdConfig.listen) else None,
         raft=raft,
-        kubernetes=v.make(KubernetesConfig) if election == "k8s" else None,
+        kubernetes=v.build_section(KubernetesConfig) if election == "k8s" else None,
         notify=notify,
         warnings=findings.warnings,
         secrets=tuple(secret for secret in secrets if secret is not None),
@@ -242,27 +242,27 @@ def _build_config(
     )
 
 
-def _healthd(v: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
+def _healthd_config(values: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
     """Return the settings of the agent report receiver.
 
     If it is configured on the member's host name, it listens on all interfaces, as Raft does.
     """
-    listen: Address = v[HealthdConfig.listen]
+    listen: Address = values[HealthdConfig.listen]
     if raft is not None and not raft.bind.host and listen.host == raft.address.host:
         listen = Address("", listen.port)
-    return v.make(HealthdConfig, listen=listen)
+    return values.build_section(HealthdConfig, listen=listen)
 
 
-def _raft(v: SettingValues) -> RaftConfig:
-    address: Address = v[RaftConfig.address]
+def _raft_config(values: SettingValues) -> RaftConfig:
+    address: Address = values[RaftConfig.address]
     if is_host_name(address.host) and not is_loopback(address.host):
         # Listen on all interfaces instead of the member's host name. On its own host, that name may
         # resolve to loopback (as in Debian's /etc/hosts) or to an address that is not local.
         address = Address("", address.port)
-    return v.make(
+    return values.build_section(
         RaftConfig,
-        bind=v.get(RaftConfig.bind) or address,
-        directory=v[RaftConfig.directory] / v[Config.instance_id],
+        bind=values.get(RaftConfig.bind) or address,
+        directory=values[RaftConfig.directory] / values[Config.instance_id],
     )
 
 
@@ -271,19 +271,19 @@ def socket_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
 
     `dnslbctl` searches the same directories.
     """
-    runtime = environ.get("XDG_RUNTIME_DIR", "")
-    temporary = environ.get("TMPDIR") or "/tmp"
+    runtime_dir = environ.get("XDG_RUNTIME_DIR", "")
+    temp_dir = environ.get("TMPDIR") or "/tmp"
     return (
         SYSTEM_SOCKETS,
         # The XDG Base Directory Specification requires ignoring a relative path.
-        *([Path(runtime, "dnslb")] if runtime.startswith("/") else []),
-        Path(temporary, f"dnslb-{os.geteuid()}"),
+        *([Path(runtime_dir, "dnslb")] if runtime_dir.startswith("/") else []),
+        Path(temp_dir, f"dnslb-{os.geteuid()}"),
     )
 
 
 def default_control_socket(instance_id: str, environ: Mapping[str, str]) -> Path:
-    *preferred, last = socket_directories(environ)
-    directory = next((path for path in preferred if _is_usable(path)), last)
+    *preferred_dirs, fallback_dir = socket_directories(environ)
+    directory = next((path for path in preferred_dirs if _is_usable(path)), fallback_dir)
     return directory / f"{instance_id}.sock"
 
 
@@ -298,8 +298,8 @@ def default_state_dir(environ: Mapping[str, str]) -> Path:
 
 def _is_usable(directory: Path) -> bool:
     """Return whether ``directory`` is writable or can be created."""
-    existing = directory if directory.is_dir() else directory.parent
-    return existing.is_dir() and os.access(existing, os.W_OK | os.X_OK)
+    existing_dir = directory if directory.is_dir() else directory.parent
+    return existing_dir.is_dir() and os.access(existing_dir, os.W_OK | os.X_OK)
 
 
 def _home(environ: Mapping[str, str]) -> str:

@@ -24,13 +24,13 @@ READ_ONLY_RAFT_COMMANDS = frozenset(
 class AccessDenied(Exception):
     """The client is not authorized to make this request (HTTP 403).
 
-    ``kind`` and ``more`` are added to the error response.
+    ``kind`` and ``details`` are added to the error response.
     """
 
-    def __init__(self, sentence: str, kind: str = "denied", **more: str) -> None:
+    def __init__(self, sentence: str, kind: str = "denied", **details: str) -> None:
         super().__init__(sentence)
         self.kind = kind
-        self.more: Mapping[str, str] = more
+        self.details: Mapping[str, str] = details
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +52,11 @@ class AccessPolicy:
         """
         changes = not is_read_only(request)
         if request.peer.certificate is None:
-            self._check_plain(request.peer, changes)
+            self._check_plaintext(request.peer, changes)
         else:
             _check_roles(request.peer, request.peer.certificate.roles, changes)
 
-    def _check_plain(self, peer: PeerIdentity, changes: bool) -> None:
+    def _check_plaintext(self, peer: PeerIdentity, changes: bool) -> None:
         if not (self.insecure or _is_local(peer)):
             raise AccessDenied(
                 "this member has no TLS certificate, so it accepts only local clients. Run "
@@ -76,11 +76,11 @@ def _check_roles(peer: PeerIdentity, roles: frozenset[str], changes: bool) -> No
     if roles & (READ_ROLES if not changes else {OPERATOR}):
         return
     role_text = f"role {', '.join(sorted(roles))}" if roles else "no role"
-    wanted = OPERATOR if changes else f"viewer or {OPERATOR}"
+    role_hint = OPERATOR if changes else f"viewer or {OPERATOR}"
     access = "has read-only access" if roles & READ_ROLES else "has no access"
     raise AccessDenied(
-        f"{peer} {access}: its certificate has {role_text}, but this request requires {wanted}. "
-        f"Issue such a certificate with: dnslb pki issue NAME --role {wanted.split()[0]}"
+        f"{peer} {access}: its certificate has {role_text}, but this request requires {role_hint}. "
+        f"Issue such a certificate with: dnslb pki issue NAME --role {role_hint.split()[0]}"
     )
 
 

@@ -9,22 +9,22 @@ from dnslb.api.codec import to_time
 from dnslb.model.views.status import NO_FACTS, StatusAlert
 
 
-def alert_message(row: StatusAlert) -> messages.Attention:
+def alert_message(alert: StatusAlert) -> messages.Attention:
     return {
-        "severity": row.severity,
-        "kind": row.kind,
-        "subject": row.subject,
-        "since": to_time(row.since_wall),
-        "sentence": row.sentence,
-        "next": row.next,
+        "severity": alert.severity,
+        "kind": alert.kind,
+        "subject": alert.subject,
+        "since": to_time(alert.since_wall),
+        "sentence": alert.sentence,
+        "next": alert.next,
     }
 
 
-def linked_alert_message(row: StatusAlert, names: Container[str]) -> messages.Attention:
+def linked_alert_message(alert: StatusAlert, names: Container[str]) -> messages.Attention:
     """Return an alert with its cause and facts; ``names`` has all load balancers."""
-    message = alert_message(row)
-    message["part_of"], message["about"] = row.part_of, about_message(row, names)
-    facts = row.facts or NO_FACTS
+    message = alert_message(alert)
+    message["part_of"], message["about"] = alert.part_of, about_message(alert, names)
+    facts = alert.facts or NO_FACTS
     group: messages.AlertGroup = {}
     if cause := facts.provider_error or next((kind for kind, _ in facts.causes), ""):
         group["cause"] = cause
@@ -45,18 +45,18 @@ def about_message(alert: StatusAlert, names: Container[str]) -> messages.About:
     facts = alert.facts
     if facts is None:
         return legacy_text.about(alert.kind, alert.subject, alert.sentence, alert.next, names)
-    about: messages.About = {}
+    message: messages.About = {}
     if facts.held:
-        about["held"] = list(facts.held)
+        message["held"] = list(facts.held)
     # The subject may be an RRset, written as "NAME TYPE".
     candidates = (alert.subject.partition(" ")[0], facts.name)
-    if name := next((one for one in candidates if one in names), None):
-        about["name"] = name
+    if name := next((candidate for candidate in candidates if candidate in names), None):
+        message["name"] = name
     # List only names that this instance knows, since the leader's configuration may have others.
-    if known := [one for one in facts.names if one in names]:
-        about["names"] = known
+    if known_names := [candidate for candidate in facts.names if candidate in names]:
+        message["names"] = known_names
     if facts.server:
-        about["server"] = facts.server
+        message["server"] = facts.server
     if facts.command:
-        about["command"] = facts.command
-    return about
+        message["command"] = facts.command
+    return message

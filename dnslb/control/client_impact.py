@@ -16,45 +16,43 @@ _SHOWN_MAX = 3
 
 def client_impact(status: Status, in_dns: messages.DeadInDns) -> messages.Impact:
     """Return the impact on clients; ``in_dns`` has the failed addresses that DNS returns."""
-    if certain := [*_certain_effects(status, in_dns)]:
-        return {"level": "affected", "sentence": f"clients are affected: {'; '.join(certain)}"}
-    if possible := next(_possible_effects(status), None):
-        return {"level": "possible", "sentence": f"clients may be affected: {possible}"}
+    if effects := [*_certain_effects(status, in_dns)]:
+        return {"level": "affected", "sentence": f"clients are affected: {'; '.join(effects)}"}
+    if possible_effect := next(_possible_effects(status), None):
+        return {"level": "possible", "sentence": f"clients may be affected: {possible_effect}"}
     text = "none known: no failed address is in DNS"
-    if any(
-        row.severity != "info" and entry_of(row.kind).stops_failover for row in status.attention
-    ):
+    if any(a.severity != "info" and entry_of(a.kind).stops_failover for a in status.attention):
         text += ", but a server that fails now may not be withdrawn"
     return {"level": "none", "sentence": text}
 
 
-def _names(names: Sequence[str], one: str, several: str) -> str:
-    return f"{join_limited(sorted(names), _SHOWN_MAX)} {one if len(names) == 1 else several}"
+def _names(names: Sequence[str], one: str, plural_form: str) -> str:
+    return f"{join_limited(sorted(names), _SHOWN_MAX)} {one if len(names) == 1 else plural_form}"
 
 
 def _subjects(status: Status, kind: Kind) -> list[str]:
-    return [row.subject for row in status.attention if row.kind == kind]
+    return [alert.subject for alert in status.attention if alert.kind == kind]
 
 
 def _certain_effects(status: Status, in_dns: messages.DeadInDns) -> Iterator[str]:
     views = status.loadbalancers
-    if down := [name for name, view in views.items() if view.state == "down"]:
-        yield f"{_names(down, 'has', 'have')} no healthy server in DNS"
+    if down_names := [name for name, view in views.items() if view.state == "down"]:
+        yield f"{_names(down_names, 'has', 'have')} no healthy server in DNS"
     degraded = [
         (o["name"], o["addresses"]) for o in in_dns["of"] if views[o["name"]].state != "down"
     ]
     if not in_dns["names"]:
         # Only the watchdog counts addresses that were removed or have never passed their check.
-        rows = (row for row in status.attention if row.subject in views)
-        degraded = [(r.subject, [*r.facts.failed]) for r in rows if r.facts and r.facts.failed]
+        alerts = (alert for alert in status.attention if alert.subject in views)
+        degraded = [(r.subject, [*r.facts.failed]) for r in alerts if r.facts and r.facts.failed]
     if degraded:
         name, addresses = degraded[0]
         noun = "address" if len(addresses) == 1 else "addresses"
         text = f"some clients of {name} get the failed {noun} {join_limited(addresses, _SHOWN_MAX)}"
-        more = in_dns["names"] - len(in_dns["of"]) + len(degraded) - 1
+        overflow = in_dns["names"] - len(in_dns["of"]) + len(degraded) - 1
         yield (
-            f"{text}, and DNS has failed addresses for {plural(more, 'more name')}"
-            if more
+            f"{text}, and DNS has failed addresses for {plural(overflow, 'more name')}"
+            if overflow
             else text
         )
     if zones := _subjects(status, Kind.SIGNATURES_ENDED):
@@ -68,72 +66,72 @@ def _possible_effects(status: Status) -> Iterator[str]:
         yield f"no name server of {join_limited(zones, _SHOWN_MAX)} gives dnslb a usable response"
     if _subjects(status, Kind.SERVER_SILENT):
         yield "the DNS server does not respond to dnslb, and may not be answering clients either"
-    if unknown := [view for view in views if view.state == "unknown" and not view.unserved]:
-        names = join_limited(sorted(view.name for view in unknown), _SHOWN_MAX)
-        yield f"the health of {names} is unknown{_minority_view(status, unknown)}"
-    if unserved := [view.name for view in views if view.unserved]:
-        yield f"DNS does not serve dnslb's records for {join_limited(unserved, _SHOWN_MAX)}"
+    if unknown_lbs := [view for view in views if view.state == "unknown" and not view.unserved]:
+        names = join_limited(sorted(view.name for view in unknown_lbs), _SHOWN_MAX)
+        yield f"the health of {names} is unknown{_minority_view(status, unknown_lbs)}"
+    if unserved_names := [view.name for view in views if view.unserved]:
+        yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
     if not _subjects(status, Kind.NO_PROVIDER):
-        yield from _doubts_about_records(status)
+        yield from _record_uncertainties(status)
     if family_down := [view for view in views if view.families_lost]:
         yield f"{family_down[0].name} has no healthy {family_down[0].families_lost[0]} address"
-    for row in status.attention:
-        if row.severity != "info" and entry_of(row.kind).may_affect_clients:
-            yield entry_of(row.kind).title
+    for alert in status.attention:
+        if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
+            yield entry_of(alert.kind).title
 
 
-def _doubts_about_records(status: Status) -> Iterator[str]:
+def _record_uncertainties(status: Status) -> Iterator[str]:
     views = status.loadbalancers.values()
-    if unconfirmed := [
-        v.name for v in views if any(one.is_unconfirmed for one in v.down_addresses)
+    if unconfirmed_names := [
+        view.name for view in views if any(addr.is_unconfirmed for addr in view.down_addresses)
     ]:
-        names = join_limited(unconfirmed, _SHOWN_MAX)
+        names = join_limited(unconfirmed_names, _SHOWN_MAX)
         yield f"an unconfirmed write may have added a failed address to {names}"
-    if empty := {view.name for view in views if view.published == ()}:
-        held = _subjects(status, Kind.HELD_WILDCARD)
-        covered = {one.key.name for one in status.changes if held and one.id in held}
-        if bare := [*(empty - covered)]:
+    if empty_names := {view.name for view in views if view.published == ()}:
+        ids = _subjects(status, Kind.HELD_WILDCARD)
+        wildcard_lbs = {change.key.name for change in status.changes if ids and change.id in ids}
+        if bare_names := [*(empty_names - wildcard_lbs)]:
             yield (
-                _names(bare, "has no addresses of its own", "have no addresses of their own")
+                _names(bare_names, "has no addresses of its own", "have no addresses of their own")
                 + " in DNS"
             )
-        yield f"{_names([*covered], 'is', 'are')} still answered by a wildcard"
+        yield f"{_names([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
     for view in views:
-        unwanted = view.published != view.desired and {*(view.published or ())} - {*view.desired}
-        if unwanted and (other := unwanted.difference(e.endpoint.address for e in view.endpoints)):
-            address = join_limited([min(other)])
+        surplus = view.published != view.desired and {*(view.published or ())} - {*view.desired}
+        if surplus and (strays := surplus.difference(e.endpoint.address for e in view.endpoints)):
+            address = join_limited([min(strays)])
             yield f"{view.name} points to {address}, which is not one of its endpoints"
-    if unread := sum(view.published is None for view in views):
-        yield f"the records of {plural(unread, 'name')} have not been read"
+    if unread_count := sum(view.published is None for view in views):
+        yield f"the records of {plural(unread_count, 'name')} have not been read"
 
 
-def _minority_view(status: Status, unknown: Sequence[LoadBalancerView]) -> str:
+def _minority_view(status: Status, unknown_lbs: Sequence[LoadBalancerView]) -> str:
     """Describe what the reporting agents see, if they are too few for a majority."""
     fresh = [agent for agent in status.agents if agent.fresh]
     if not fresh or 2 * len(fresh) > len(status.agents):
         return ""
     reporters = (
-        f" without a majority of agents; {_names([one.name for one in fresh], 'reports', 'report')}"
+        f" without a majority of agents; {_names([a.name for a in fresh], 'reports', 'report')}"
     )
     if not any(DOWN in agent.votes for agent in fresh):
         return f"{reporters} that no check is failing"
-    failed = (
-        f"{one.endpoint.address.removesuffix('.')} "
-        f"({'in' if one.published else 'may be in' if view.published is None else 'not in'} "
+    failures = (
+        f"{entry.endpoint.address.removesuffix('.')} "
+        f"({'in' if entry.published else 'may be in' if view.published is None else 'not in'} "
         f"DNS for {view.name})"
-        for view in unknown
-        for one in view.endpoints
-        if one.verdict.downs
+        for view in unknown_lbs
+        for entry in view.endpoints
+        if entry.verdict.downs
     )
-    shown = [*islice(dict.fromkeys(islice(failed, 100)), _SHOWN_MAX + 1)]
-    more = " and more" if len(shown) > _SHOWN_MAX else ""
-    return f"{reporters} failed checks of {', '.join(shown[:_SHOWN_MAX])}{more}" if shown else ""
+    sample = [*islice(dict.fromkeys(islice(failures, 100)), _SHOWN_MAX + 1)]
+    tail = " and more" if len(sample) > _SHOWN_MAX else ""
+    return f"{reporters} failed checks of {', '.join(sample[:_SHOWN_MAX])}{tail}" if sample else ""
 
 
 def flapping_message(status: Status) -> messages.Flapping | None:
     """Count the flapping addresses and name the worst, or return None if there is none."""
-    found = [(n, view.name, a) for view in status.loadbalancers.values() for a, n in view.flapping]
-    if not found:
+    flaps = [(n, view.name, a) for view in status.loadbalancers.values() for a, n in view.flapping]
+    if not flaps:
         return None
-    _, name, address = max(found)
-    return {"addresses": len(found), "name": name, "address": address}
+    _, name, address = max(flaps)
+    return {"addresses": len(flaps), "name": name, "address": address}

@@ -17,7 +17,7 @@ from dnslb.net.http.messages import ServerRequest
 from dnslb.ports import Cluster, Operations
 
 PRESENCE_POLL_S = 0.2
-_ABANDONED = "the client has disconnected"
+_DISCONNECT_REASON = "the client has disconnected"
 
 
 async def run_command(
@@ -30,7 +30,7 @@ async def run_command(
     cluster: Cluster,
 ) -> CommandReply:
     """Run the command of ``request``, unless its client goes first. Raises `CommandRefused`."""
-    id_, given, age_s = parse_command_parameters(request.parameters)
+    id_, client_stamp, age_s = parse_command_parameters(request.parameters)
 
     async def run() -> CommandReply:
         stamp = await operations.stamp(age_s + mono_s() - arrived_mono, timeout_s)
@@ -39,13 +39,13 @@ async def run_command(
         # A request may have waited unread for any time. Its stamp is right only if the client was
         # still there when it was made (`safety.md` 5.9).
         if await request.has_left():
-            raise CommandRefused(_ABANDONED)
+            raise CommandRefused(_DISCONNECT_REASON)
         own_id = id_ or (secrets.token_hex(8) if stamp else "")
-        stamped = replace(command, id=own_id, stamp=earliest(given, stamp))
-        left_s = max(timeout_s - int(mono_s() - arrived_mono), min(timeout_s, 1.0))
-        return await operations.perform(stamped, left_s)
+        stamped_command = replace(command, id=own_id, stamp=earliest(client_stamp, stamp))
+        remaining_s = max(timeout_s - int(mono_s() - arrived_mono), min(timeout_s, 1.0))
+        return await operations.perform(stamped_command, remaining_s)
 
-    return await _while_present(request, run)
+    return await _while_connected(request, run)
 
 
 def _require_leader(cluster: Cluster) -> None:
@@ -59,19 +59,19 @@ def _require_leader(cluster: Cluster) -> None:
         raise NoLeader("no leader is known, so the command cannot run; nothing was changed")
 
 
-async def _while_present(
+async def _while_connected(
     request: ServerRequest, run: Callable[[], Awaitable[CommandReply]]
 ) -> CommandReply:
-    outcome: CommandReply | Exception = CommandRefused(_ABANDONED)
+    outcome: CommandReply | Exception = CommandRefused(_DISCONNECT_REASON)
 
-    async def watch() -> None:
+    async def watch_connection() -> None:
         await trio.sleep(PRESENCE_POLL_S)
         while not await request.has_left():  # noqa: ASYNC110 - trio cannot wait for a hangup alone
             await trio.sleep(PRESENCE_POLL_S)
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(watch)
+        nursery.start_soon(watch_connection)
         try:
             outcome = await run()
         except Exception as error:  # noqa: BLE001 - raised again below, outside an exception group

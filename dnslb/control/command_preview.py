@@ -55,7 +55,7 @@ class TargetedEndpoints(NamedTuple):
     @property
     def targeted_addresses(self) -> frozenset[str]:
         """The addresses of the targeted endpoints."""
-        return frozenset(one.endpoint.address for one in self.endpoints)
+        return frozenset(entry.endpoint.address for entry in self.endpoints)
 
     @property
     def remainder(self) -> DrainRemainder:
@@ -74,54 +74,54 @@ def find_targets(commands: Sequence[Command], status: Status) -> Iterator[Target
     """
     if commands[0].kind not in _ENDPOINT_COMMANDS:
         return
-    wanted = [
-        (index, one.lb and to_qualified_name(one.lb), normalize_selector(one.subjects[0]))
-        for index, one in enumerate(commands)
+    selectors = [
+        (index, cmd.lb and to_qualified_name(cmd.lb), normalize_selector(cmd.subjects[0]))
+        for index, cmd in enumerate(commands)
     ]
-    plain = {name and plain_name(name) for _, name, _ in wanted}
+    plain_names = {name and plain_name(name) for _, name, _ in selectors}
     for name, view in status.loadbalancers.items():
-        if None in plain or plain_name(name) in plain:
+        if None in plain_names or plain_name(name) in plain_names:
             spellings = (None, *name_spellings(name, status.provider_of(name)))
-            yield _match_targets(view, [(i, text) for i, of, text in wanted if of in spellings])
+            yield _match_targets(view, [(i, text) for i, lb, text in selectors if lb in spellings])
 
 
 def _match_targets(
-    view: LoadBalancerView, wanted: Sequence[tuple[int, str]]
+    view: LoadBalancerView, selectors: Sequence[tuple[int, str]]
 ) -> TargetedEndpoints | None:
     """Match commands against the endpoints of one load balancer; return None if none matches.
 
-    ``wanted`` holds each command's position in the list and its endpoint selector.
+    ``selectors`` holds each command's position in the list and its endpoint selector.
     """
-    by_name: dict[str, list[EndpointView]] = {called: [] for _, called in wanted}
-    for one in view.endpoints:
-        for called in by_name.keys() & {*one.endpoint.names}:
-            by_name[called].append(one)
-    indexes = tuple(i for i, called in wanted if by_name[called])
+    by_name: dict[str, list[EndpointView]] = {selector: [] for _, selector in selectors}
+    for entry in view.endpoints:
+        for selector in by_name.keys() & {*entry.endpoint.names}:
+            by_name[selector].append(entry)
+    indexes = tuple(i for i, selector in selectors if by_name[selector])
     if not indexes:
         return None
-    named = dict.fromkeys(one for _, called in wanted for one in by_name[called])
-    down = {one.endpoint.address for one in view.endpoints if one.counts_as != "living"}
-    healthy = frozenset(one.endpoint.address for one in view.endpoints) - down
-    leaving = {one.endpoint.address for one in named}
-    return TargetedEndpoints(view, tuple(named), indexes, healthy, healthy - leaving)
+    targets = dict.fromkeys(entry for _, selector in selectors for entry in by_name[selector])
+    down_addrs = {entry.endpoint.address for entry in view.endpoints if entry.counts_as != "living"}
+    up_addresses = frozenset(entry.endpoint.address for entry in view.endpoints) - down_addrs
+    target_ips = {entry.endpoint.address for entry in targets}
+    return TargetedEndpoints(view, tuple(targets), indexes, up_addresses, up_addresses - target_ips)
 
 
 class PreviewBuilder:
     """Builds the preview of a list of commands that are all of one kind.
 
-    ``found`` holds the results of `find_targets`, and ``changes`` the leader's DNS changes.
+    ``matches`` holds the results of `find_targets`, and ``changes`` the leader's DNS changes.
     """
 
     def __init__(
         self,
         commands: Sequence[Command],
-        found: Sequence[TargetedEndpoints],
+        matches: Sequence[TargetedEndpoints],
         status: Status,
         changes: Collection[messages.Change],
         now: Now,
     ) -> None:
         self._commands = commands
-        self._matches = sorted(found, key=lambda one: one.commands)
+        self._matches = sorted(matches, key=lambda match: match.commands)
         self._status = status
         self._changes = {change["id"]: change for change in changes if change["state"] == "held"}
         self._now = now
@@ -150,16 +150,16 @@ class PreviewBuilder:
             self._preview_batch(command.kind)
         return self._preview
 
-    def _add_effect(self, text: str, name: str = "", *, warns: bool = False) -> None:
+    def _add_effect(self, text: str, name: str = "", *, is_warning: bool = False) -> None:
         effect: messages.Effect = {"text": text}
         if name:
             effect["name"] = name
-        if warns:
+        if is_warning:
             effect["warns"] = True
         self._preview["effects"].append(effect)
 
     def _warn(self, text: str, name: str = "") -> None:
-        self._add_effect(text, name, warns=True)
+        self._add_effect(text, name, is_warning=True)
 
     # ------------------------------------------------------------------------------ one endpoint
 
@@ -170,131 +170,133 @@ class PreviewBuilder:
             elif command.kind == "clear":
                 self._preview["forbids"] = "it no longer has an override"
             else:
-                where = f" of {command.lb}" if command.lb else ""
-                self._preview["forbids"] = f"{command.subjects[0]} is not an endpoint{where}"
+                lb_suffix = f" of {command.lb}" if command.lb else ""
+                self._preview["forbids"] = f"{command.subjects[0]} is not an endpoint{lb_suffix}"
             return
-        one = self._matches[0]
+        match = self._matches[0]
         match command.kind:
             case "drain":
-                self._drain_one(one)
+                self._drain_one(match)
             case "force-up":
-                self._force_up(one)
+                self._force_up(match)
             case "force-down":
-                self._force_down(one)
+                self._force_down(match)
             case "clear":
-                self._clear_one(one, command)
+                self._clear_one(match, command)
             case _:
                 pass
 
-    def _drain_one(self, one: TargetedEndpoints) -> None:
-        if not one.healthy & one.targeted_addresses:
-            states = frozenset(endpoint.counts_as for endpoint in one.endpoints)
+    def _drain_one(self, match: TargetedEndpoints) -> None:
+        if not match.healthy & match.targeted_addresses:
+            states = frozenset(endpoint.counts_as for endpoint in match.endpoints)
             state = _UNUSED_STATES.get(states, "not known to be up")
-            if all(e.override and e.override.kind == "force-down" for e in one.endpoints):
+            if all(e.override and e.override.kind == "force-down" for e in match.endpoints):
                 state = "already forced down"
             self._add_effect(f"the endpoint is {state}, so no capacity is lost")
-            if one.remainder == "nothing":
+            if match.remainder == "nothing":
                 self._preview["forbids"] = "cannot drain the last address in DNS"
         else:
             self._add_effect(
-                f"{_format_healthy_change(one)} (min-published {one.view.min_published})"
+                f"{_format_healthy_change(match)} (min-published {match.view.min_published})"
             )
-            if one.remainder == "nothing":
+            if match.remainder == "nothing":
                 self._preview["forbids"] = "cannot drain the last healthy endpoint"
-            self._warn_below_minimum(one)
-        if self._preview["forbids"] is None and any(row.published for row in one.endpoints):
-            zone = self._status.zones.get(one.view.zone or "")
-            follow = f"clients may use the cached address for {one.view.ttl} s (TTL)"
-            if zone is not None and one.view.name in zone.proxied:
-                follow = "the name is proxied, so clients do not wait for a TTL"
-            if one.view.rule in ("keep", "all"):
+            self._warn_below_minimum(match)
+        if self._preview["forbids"] is None and any(entry.published for entry in match.endpoints):
+            zone = self._status.zones.get(match.view.zone or "")
+            ttl_note = f"clients may use the cached address for {match.view.ttl} s (TTL)"
+            if zone is not None and match.view.name in zone.proxied:
+                ttl_note = "the name is proxied, so clients do not wait for a TTL"
+            if match.view.rule in ("keep", "all"):
                 self._add_effect("it is in DNS as a last resort, which the drain overrides")
-            self._add_effect(f"withdrawn from DNS immediately; {follow}")
-            self._warn_priority_failover(one)
-            self._warn_unapproved_failback(one)
+            self._add_effect(f"withdrawn from DNS immediately; {ttl_note}")
+            self._warn_priority_failover(match)
+            self._warn_unapproved_failback(match)
 
-    def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
-        if one.remainder == "few":
+    def _warn_below_minimum(self, match: TargetedEndpoints) -> None:
+        if match.remainder == "few":
             self._warn(
                 "the remaining healthy endpoints (fewer than min-published) take all the load"
             )
             self._preview["confirm"] = True
-            self._preview["insist"] += one.commands
+            self._preview["insist"] += match.commands
 
-    def _warn_priority_failover(self, one: TargetedEndpoints) -> None:
+    def _warn_priority_failover(self, match: TargetedEndpoints) -> None:
         """Warn if the drain would cause a failover to standby endpoints.
 
         dnslb publishes only the healthy endpoints with the lowest priority number.
         """
-        left = [e.endpoint.priority for e in one.view.endpoints if e.endpoint.address in one.remain]
-        if left and min(left) > min(e.endpoint.priority for e in one.endpoints):
-            takes_over = _count(left.count(min(left)), "endpoint")
-            self._warn(f"priority {min(left)} takes over with {takes_over}")
+        left = [
+            e.endpoint.priority for e in match.view.endpoints if e.endpoint.address in match.remain
+        ]
+        if left and min(left) > min(e.endpoint.priority for e in match.endpoints):
+            standby_text = _count(left.count(min(left)), "endpoint")
+            self._warn(f"priority {min(left)} takes over with {standby_text}")
 
-    def _warn_unapproved_failback(self, one: TargetedEndpoints) -> None:
+    def _warn_unapproved_failback(self, match: TargetedEndpoints) -> None:
         """Warn if the drain would publish addresses that await manual failback.
 
         They are the only healthy addresses of the active priority that are not desired. dnslb
         publishes them when no other address is healthy or unknown (`safety.md` 4.3).
         """
-        view = one.view
-        active = [e.endpoint.priority for e in one.endpoints if e.endpoint.address in view.desired]
-        left = [e.endpoint for e in view.endpoints if e.endpoint.address in one.remain]
-        if not active or not left or any(e.counts_as == "unknown" for e in view.endpoints):
+        view = match.view
+        tiers = [e.endpoint.priority for e in match.endpoints if e.endpoint.address in view.desired]
+        survivors = [e.endpoint for e in view.endpoints if e.endpoint.address in match.remain]
+        if not tiers or not survivors or any(e.counts_as == "unknown" for e in view.endpoints):
             return
         if any(
-            e.address in view.desired or e.priority > min(active) or is_target(e.address)
-            for e in left
+            e.address in view.desired or e.priority > min(tiers) or is_target(e.address)
+            for e in survivors
         ):
             return
-        best = min(e.priority for e in left)
-        added = sorted({e.address for e in left if e.priority == best})
-        verb = "is" if len(added) == 1 else "are"
-        self._warn(f"{_join(added)} {verb} published instead, without failback approval")
+        best_priority = min(e.priority for e in survivors)
+        added_addresses = sorted({e.address for e in survivors if e.priority == best_priority})
+        verb = "is" if len(added_addresses) == 1 else "are"
+        self._warn(f"{_join(added_addresses)} {verb} published instead, without failback approval")
 
-    def _force_up(self, one: TargetedEndpoints) -> None:
-        row = one.endpoints[0]
-        if is_target(row.endpoint.address):
+    def _force_up(self, match: TargetedEndpoints) -> None:
+        endpoint_view = match.endpoints[0]
+        if is_target(endpoint_view.endpoint.address):
             self._add_effect(
                 "it counts as healthy, provided that agents have resolved its host name "
                 "before; the CNAME still points to only one target"
             )
         else:
             self._add_effect("it is published regardless of its health checks")
-        if row.verdict.state != "up":
-            votes = self._votes(row)
+        if endpoint_view.verdict.state != "up":
+            votes = self._votes(endpoint_view)
             self._warn(
                 f"{votes.count('d')} of {len(votes)} agents report it down; clients will be "
                 "sent to it anyway"
             )
             self._preview["confirm"] = True
 
-    def _force_down(self, one: TargetedEndpoints) -> None:
-        if not one.remain and one.healthy & one.targeted_addresses:
+    def _force_down(self, match: TargetedEndpoints) -> None:
+        if not match.remain and match.healthy & match.targeted_addresses:
             self._warn(
                 "it is the last healthy endpoint; when-all-down will decide what is published"
             )
             self._preview["confirm"] = True
             return
-        self._add_effect(f"it is treated as down; {_format_healthy_change(one)}")
-        if len(one.remain) < (least := one.view.min_published):
-            self._warn(f"min-published is {least}, so at least that many addresses stay in DNS")
+        self._add_effect(f"it is treated as down; {_format_healthy_change(match)}")
+        if len(match.remain) < (minimum := match.view.min_published):
+            self._warn(f"min-published is {minimum}, so at least that many addresses stay in DNS")
 
-    def _clear_one(self, one: TargetedEndpoints, command: Command) -> None:
-        row = one.endpoints[0]
-        if isinstance(row.override, Cordon):
-            self._preview["forbids"] = uncordon_advice(row.override)
+    def _clear_one(self, match: TargetedEndpoints, command: Command) -> None:
+        endpoint_view = match.endpoints[0]
+        if isinstance(endpoint_view.override, Cordon):
+            self._preview["forbids"] = uncordon_advice(endpoint_view.override)
             return
-        if row.override is None and not self._is_overridden(command):
+        if endpoint_view.override is None and not self._is_overridden(command):
             self._preview["forbids"] = "it no longer has an override"
             return
         self._add_effect("health checks apply again")
-        votes, state = self._votes(row), row.verdict.state
+        votes, state = self._votes(endpoint_view), endpoint_view.verdict.state
         effect = "no DNS change"
-        if state == "up" and not row.published:
-            is_cname = is_target(row.endpoint.address)
+        if state == "up" and not endpoint_view.published:
+            is_cname = is_target(endpoint_view.endpoint.address)
             effect = "it can be published again" if is_cname else "it returns to DNS"
-        elif state == "down" and row.published:
+        elif state == "down" and endpoint_view.published:
             effect = "it leaves DNS"
         text = f"{votes.count('u')} of {len(votes)} agents report it up, so its state is {state}"
         self._add_effect(f"{text}: {effect}")
@@ -309,8 +311,8 @@ class PreviewBuilder:
             return True
         return (lb, decode_subject(normalize_selector(subject))) in overrides
 
-    def _votes(self, row: EndpointView) -> str:
-        return VoteLookup(self._status, self._now).letters(row)
+    def _votes(self, endpoint_view: EndpointView) -> str:
+        return VoteLookup(self._status, self._now).letters(endpoint_view)
 
     # --------------------------------------------------------------------------- several of them
 
@@ -319,21 +321,21 @@ class PreviewBuilder:
 
         Those that would be refused are listed as skipped.
         """
-        for one in self._matches:
+        for match in self._matches:
             match kind:
                 case "drain":
-                    self._drain_several(one)
+                    self._drain_several(match)
                 case "clear":
-                    self._clear_several(one)
+                    self._clear_several(match)
                 case _:
-                    self._force_several(one, kind)
-        known = {i for one in self._matches for i in one.commands}
-        missing = [i for i in range(len(self._commands)) if i not in known]
-        if missing:
+                    self._force_several(match, kind)
+        matched_indexes = {i for match in self._matches for i in match.commands}
+        unmatched = [i for i in range(len(self._commands)) if i not in matched_indexes]
+        if unmatched:
             self._warn(
-                f"skipping {_count(len(missing), 'endpoint')} no longer in the configuration"
+                f"skipping {_count(len(unmatched), 'endpoint')} no longer in the configuration"
             )
-        self._preview["left_out"] = sorted({*self._preview["left_out"], *missing})
+        self._preview["left_out"] = sorted({*self._preview["left_out"], *unmatched})
         if len(self._preview["left_out"]) == len(self._commands):
             self._preview["forbids"] = (
                 "none of them has an override that can be cleared individually"
@@ -341,64 +343,66 @@ class PreviewBuilder:
                 else "none of them can be drained"
             )
 
-    def _drain_several(self, one: TargetedEndpoints) -> None:
-        if one.remainder == "nothing":
-            self._warn("skipped: no healthy endpoint would remain", one.name)
-            self._preview["left_out"] += one.commands
+    def _drain_several(self, match: TargetedEndpoints) -> None:
+        if match.remainder == "nothing":
+            self._warn("skipped: no healthy endpoint would remain", match.name)
+            self._preview["left_out"] += match.commands
         else:
-            least = one.view.min_published
-            self._add_effect(f"{_format_healthy_change(one)} (min-published {least})", one.name)
-            self._warn_below_minimum(one)
-            self._warn_priority_failover(one)
-            self._warn_unapproved_failback(one)
-        self._list_subjects(one.commands)
+            least = match.view.min_published
+            self._add_effect(f"{_format_healthy_change(match)} (min-published {least})", match.name)
+            self._warn_below_minimum(match)
+            self._warn_priority_failover(match)
+            self._warn_unapproved_failback(match)
+        self._list_subjects(match.commands)
 
-    def _force_several(self, one: TargetedEndpoints, kind: str) -> None:
+    def _force_several(self, match: TargetedEndpoints, kind: str) -> None:
         if kind == "force-up":
-            down = sum(row.verdict.state != "up" for row in one.endpoints)
-            self._add_effect(f"{_count(len(one.endpoints), 'endpoint')} forced into DNS", one.name)
-            if down:
+            n_down = sum(entry.verdict.state != "up" for entry in match.endpoints)
+            self._add_effect(
+                f"{_count(len(match.endpoints), 'endpoint')} forced into DNS", match.name
+            )
+            if n_down:
                 self._warn(
-                    f"clients will be sent to {_count(down, 'endpoint')} not known to be healthy"
+                    f"clients will be sent to {_count(n_down, 'endpoint')} not known to be healthy"
                 )
-            self._preview["confirm"] |= down > 0
+            self._preview["confirm"] |= n_down > 0
         else:
-            self._add_effect(_format_healthy_change(one), one.name)
-            if one.healthy and not one.remain:
+            self._add_effect(_format_healthy_change(match), match.name)
+            if match.healthy and not match.remain:
                 self._warn(
                     "no healthy endpoint remains; when-all-down will decide what is published"
                 )
                 self._preview["confirm"] = True
-        self._list_subjects(one.commands)
+        self._list_subjects(match.commands)
 
-    def _clear_several(self, one: TargetedEndpoints) -> None:
+    def _clear_several(self, match: TargetedEndpoints) -> None:
         """Preview clearing the overrides of several endpoints of one load balancer.
 
         Endpoints under a site-wide override are skipped, because clearing it would also affect
         endpoints that the operator did not select.
         """
-        if cordoned := sum(isinstance(row.override, Cordon) for row in one.endpoints):
+        if cordon_count := sum(isinstance(entry.override, Cordon) for entry in match.endpoints):
             self._warn(
-                f"{cordoned} skipped (cordoned in Kubernetes); use kubectl uncordon", one.name
+                f"{cordon_count} skipped (cordoned in Kubernetes); use kubectl uncordon", match.name
             )
-        held = [r for r in one.endpoints if r.override and not isinstance(r.override, Cordon)]
-        direct = [row for row in held if row.override and not row.override.site]
-        if of_site := len(held) - len(direct):
+        held = [r for r in match.endpoints if r.override and not isinstance(r.override, Cordon)]
+        direct = [entry for entry in held if entry.override and not entry.override.site]
+        if site_count := len(held) - len(direct):
             self._warn(
-                f"{of_site} skipped (site-wide override); to clear the whole site, select just "
+                f"{site_count} skipped (site-wide override); to clear the whole site, select just "
                 "one of its endpoints and press c",
-                one.name,
+                match.name,
             )
         called = [normalize_selector(command.subjects[0]) for command in self._commands]
-        cleared = [
-            i for i in one.commands if any(r.endpoint.matches_selector(called[i]) for r in direct)
+        cleared_indexes = [
+            i for i in match.commands if any(r.endpoint.matches_selector(called[i]) for r in direct)
         ]
         if direct:
-            restored = sum(row.verdict.state == "up" and not row.published for row in direct)
+            restored = sum(entry.verdict.state == "up" and not entry.published for entry in direct)
             text = f"health checks apply again: {restored} of {len(direct)} endpoints return to DNS"
-            self._add_effect(text, one.name)
-            self._list_subjects(cleared)
-        self._preview["left_out"] += [i for i in one.commands if i not in cleared]
+            self._add_effect(text, match.name)
+            self._list_subjects(cleared_indexes)
+        self._preview["left_out"] += [i for i in match.commands if i not in cleared_indexes]
 
     def _list_subjects(self, indexes: Collection[int]) -> None:
         """List the subjects of these commands, so the operator sees every affected endpoint."""
@@ -408,27 +412,25 @@ class PreviewBuilder:
     # ------------------------------------------------------------------------------- whole sites
 
     def _drain_site(self) -> None:
-        endpoints = _count(sum(len(one.endpoints) for one in self._matches), "endpoint")
+        endpoints = _count(sum(len(match.endpoints) for match in self._matches), "endpoint")
         names = _count(len(self._matches), "name")
         self._add_effect(
             f"withdraws {endpoints} from {names}; endpoints added to the site later are drained too"
         )
-        if emptied := [one.name for one in self._matches if one.healthy and not one.remain]:
+        if emptied := [match.name for match in self._matches if match.healthy and not match.remain]:
             self._warn(
                 f"the site stays in DNS for {_join(emptied)}: there is no healthy "
                 "endpoint outside this site"
             )
-        too_few = [
-            one.name for one in self._matches if 0 < len(one.remain) < one.view.min_published
-        ]
-        if too_few:
-            self._warn(f"{_join(too_few)} would have fewer healthy addresses than min-published")
+        short_lbs = [m.name for m in self._matches if 0 < len(m.remain) < m.view.min_published]
+        if short_lbs:
+            self._warn(f"{_join(short_lbs)} would have fewer healthy addresses than min-published")
             self._preview["insist"] = [0]
         self._preview["confirm"] = True
 
     def _clear_site(self, site: str) -> None:
         if any(
-            one.endpoint == to_subject(site) for one in self._status.operator.overrides.values()
+            entry.endpoint == to_subject(site) for entry in self._status.operator.overrides.values()
         ):
             self._add_effect("health checks apply again to all of its endpoints")
         else:
@@ -444,57 +446,57 @@ class PreviewBuilder:
             return
         if not all(map(_HELD_ID.fullmatch, subjects)):
             raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
-        held = [self._changes[id_] for id_ in subjects if id_ in self._changes]
-        missing = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
-        self._preview["left_out"] = missing
-        if not held:
+        held_changes = [self._changes[id_] for id_ in subjects if id_ in self._changes]
+        unmatched = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
+        self._preview["left_out"] = unmatched
+        if not held_changes:
             id_list = ", ".join(subjects[:3])
             self._preview["forbids"] = (
                 f"{id_list} is no longer held, or was replaced by another change"
             )
         elif kind == "drop":
-            records = "these records" if len(held) > 1 else "this record"
+            records = "these records" if len(held_changes) > 1 else "this record"
             self._add_effect(f"DNS stays as it is for {records}")
             self._add_effect("dnslb asks for approval again if the proposed change differs")
         else:
-            self._approve(held)
-            if missing:
+            self._approve(held_changes)
+            if unmatched:
                 self._add_effect(
-                    f"{_count(len(missing), 'change')} skipped: no longer held, or replaced "
+                    f"{_count(len(unmatched), 'change')} skipped: no longer held, or replaced "
                     "by another change"
                 )
 
     def _preview_failback(self, kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
-        waiting = {row.subject for row in self._status.attention if row.kind == Kind.HELD_RETURN}
-        if subject not in waiting:
+        held_names = {a.subject for a in self._status.attention if a.kind == Kind.HELD_RETURN}
+        if subject not in held_names:
             self._preview["forbids"] = "this site or name has no failback waiting for approval"
         elif kind == "approve":
             self._add_effect("the addresses return to DNS immediately")
         else:
             self._add_effect("the addresses stay out of DNS until you approve the failback")
 
-    def _approve(self, held: Sequence[messages.Change]) -> None:
+    def _approve(self, held_changes: Sequence[messages.Change]) -> None:
         self._preview["confirm"] = True
-        removed = sum(len({*c["before"]} - {*c["after"]}) for c in held)
-        added = sum(len({*c["after"]} - {*c["before"]}) for c in held)
-        withdrawn = _count(removed, "address", "addresses")
-        self._add_effect(f"applied immediately: {withdrawn} withdrawn, {added} added")
-        empty = [change for change in held if not change["after"]]
-        for change in empty[:3]:
+        removed_count = sum(len({*c["before"]} - {*c["after"]}) for c in held_changes)
+        added_count = sum(len({*c["after"]} - {*c["before"]}) for c in held_changes)
+        withdrawn_text = _count(removed_count, "address", "addresses")
+        self._add_effect(f"applied immediately: {withdrawn_text} withdrawn, {added_count} added")
+        emptying_changes = [change for change in held_changes if not change["after"]]
+        for change in emptying_changes[:3]:
             addresses = ", ".join(change["before"][:_ADDRESSES_MAX])
             record = f"{change['name']} {change['type']}"
             self._warn(f"deletes the record {record} with {addresses}")
-        if len(empty) > 3:
-            self._warn(f"and deletes {_count(len(empty) - 3, 'more record')}")
-        if removed:
+        if len(emptying_changes) > 3:
+            self._warn(f"and deletes {_count(len(emptying_changes) - 3, 'more record')}")
+        if removed_count:
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add_effect("the approval covers exactly these addresses and expires in ten minutes")
-        for change in held if len(held) > 1 else ():
-            before, after = {*change["before"]}, {*change["after"]}
-            out = [f"-{address}" for address in change["before"] if address not in after]
-            into = [f"+{address}" for address in change["after"] if address not in before]
-            self._add_effect(" ".join(out + into), f"{change['name']} {change['type']}")
+        for change in held_changes if len(held_changes) > 1 else ():
+            old_values, new_values = {*change["before"]}, {*change["after"]}
+            removals = [f"-{address}" for address in change["before"] if address not in new_values]
+            additions = [f"+{address}" for address in change["after"] if address not in old_values]
+            self._add_effect(" ".join(removals + additions), f"{change['name']} {change['type']}")
 
     def _release(self, command: Command) -> None:
         name = command.subjects[0]
@@ -509,7 +511,7 @@ class PreviewBuilder:
             self._add_effect("dnslb stops managing the name; its records stay in DNS")
 
 
-def _format_healthy_change(one: TargetedEndpoints) -> str:
-    before, after = len(one.healthy), len(one.remain)
+def _format_healthy_change(match: TargetedEndpoints) -> str:
+    before, after = len(match.healthy), len(match.remain)
     change = f"stay at {after}" if before == after else f"drop from {before} to {after}"
     return f"healthy endpoints {change}"

@@ -10,7 +10,7 @@ from dnslb.model.views.status import LoadBalancerView, Status
 from dnslb.model.votes.health import DOWN
 
 _HOSTS_SHOWN_MAX = 3
-_RATE_LIMIT = (
+_RATE_LIMIT_NOTE = (
     "HTTP {status} can also come from a rate limit, such as nginx's limit_req. If the server works "
     "for other clients, exempt the agents from the limit, or allow a burst"
 )
@@ -21,21 +21,21 @@ def request_notes(status: Status, view: LoadBalancerView) -> list[str]:
     failures = list(_bad_responses(status, view))
     notes = []
     if hosts := [f'"Host: {host}"' for host in dict.fromkeys(_host(m) for m, _ in failures)]:
-        more = ", ..." if hosts[_HOSTS_SHOWN_MAX:] else ""
-        notes.append(f"the failing HTTP checks send {', '.join(hosts[:_HOSTS_SHOWN_MAX])}{more}")
-    limited = sorted({why.status for _, why in failures if why.may_be_rate_limit})
-    return notes + [_RATE_LIMIT.format(status=one) for one in limited]
+        suffix = ", ..." if hosts[_HOSTS_SHOWN_MAX:] else ""
+        notes.append(f"the failing HTTP checks send {', '.join(hosts[:_HOSTS_SHOWN_MAX])}{suffix}")
+    limit_codes = sorted({reason.status for _, reason in failures if reason.may_be_rate_limit})
+    return notes + [_RATE_LIMIT_NOTE.format(status=code) for code in limit_codes]
 
 
 def _bad_responses(status: Status, view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
     reports = [agent.report for agent in status.agents if agent.fresh and agent.report is not None]
-    indexes = (i for one in view.endpoints for i in (one.monitor_index, *one.others))
+    indexes = (i for entry in view.endpoints for i in (entry.monitor_index, *entry.others))
     for monitor in (status.monitors.monitors[i] for i in indexes if i is not None):
         for report in reports if monitor.protocol in HTTP_PORTS else ():
             i = report.monitors.index_of.get(monitor)
-            why = None if i is None or report.votes[i] != DOWN else report.reasons.get(i)
-            if why is not None and why.kind not in ("refused", "timeout", "unresolved"):
-                yield monitor, why
+            reason = None if i is None or report.votes[i] != DOWN else report.reasons.get(i)
+            if reason is not None and reason.kind not in ("refused", "timeout", "unresolved"):
+                yield monitor, reason
 
 
 def _host(monitor: Monitor) -> str:

@@ -149,7 +149,7 @@ class ControlHandlers:
                 permission.check(request)
             return await self._routes(request)
         except AccessDenied as error:
-            return self._error(403, str(error), kind=error.kind, more=error.more)
+            return self._error(403, str(error), kind=error.kind, details=error.details)
         except Malformed as error:
             return self._error(400, str(error))
         except (ObjectNotFound, HistoryUnavailable) as error:
@@ -166,7 +166,7 @@ class ControlHandlers:
         Raises `HistoryUnavailable` if the journal cannot be read.
         """
         if self._history_queries is not None:
-            self._watchers.earlier = await load_recent_changes(
+            self._watchers.older_changes = await load_recent_changes(
                 self._history_queries, self._leader_cache.received_changes, self._clock.now().wall
             )
 
@@ -189,10 +189,10 @@ class ControlHandlers:
         status, now = self._operations.status.value, self._clock.now()
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
             raise _no_loadbalancer(lb, status)
-        called, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
+        selector, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
         return self._stream(
             endpoint_chunks(
-                status, now, self._built_in_agent, lb=lb, called=called, services=services
+                status, now, self._built_in_agent, lb=lb, selector=selector, services=services
             )
         )
 
@@ -206,14 +206,14 @@ class ControlHandlers:
         return await self._from_leader_or_local(request, self._changes)
 
     async def _changes(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
-        everything = parse_flag_parameter(parameters, "all")
+        include_all = parse_flag_parameter(parameters, "all")
         now = self._clock.now()
-        own = (
+        local_changes = (
             serializers.change_message(change)
             for change in self._operations.status.value.changes
-            if everything or serializers.is_listed_by_default(change, now)
+            if include_all or serializers.is_listed_by_default(change, now)
         )
-        return list_chunks(append_older_changes(own, self._watchers.earlier))
+        return list_chunks(append_older_changes(local_changes, self._watchers.older_changes))
 
     async def overrides(self, request: ServerRequest) -> Response:
         return self._stream(
@@ -224,29 +224,29 @@ class ControlHandlers:
         if len(request.segments) != 3:
             raise Malformed(f"invalid path: expected {PREFIX}/why/NAME")
         name, now = request.segments[2], self._clock.now()
-        at = request.parameters.get("at")
-        if at is not None and self._history_queries is not None:
-            at_wall = parse_past_time(at, now)
+        time_text = request.parameters.get("at")
+        if time_text is not None and self._history_queries is not None:
+            at_wall = parse_past_time(time_text, now)
             if at_wall < now.wall:
                 result = await self._history_queries.why(self._resolve_name(name), at_wall)
                 return _with_gap_warning(self._json(result.value), result.missing)
         self._loadbalancer(name)
-        return await self._from_leader_or_local(request, self._why)
+        return await self._from_leader_or_local(request, self._why_chunks)
 
-    async def _why(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
+    async def _why_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
         view, now = self._loadbalancer(unquote(path.rpartition("/")[2])), self._clock.now()
-        status, at = self._operations.status.value, parameters.get("at")
-        at_wall = now.wall if at is None else parse_past_time(at, now)
+        status, time_text = self._operations.status.value, parameters.get("at")
+        at_wall = now.wall if time_text is None else parse_past_time(time_text, now)
         message = why_message_at(status, view, at_wall, now, self._built_in_agent)
         if parse_flag_parameter(parameters, "services"):
-            for endpoint, one in zip(message["endpoints"], view.endpoints, strict=False):
-                serializers.add_service(endpoint, one)
+            for endpoint, endpoint_view in zip(message["endpoints"], view.endpoints, strict=False):
+                serializers.add_service(endpoint, endpoint_view)
         return iter((to_json(message) + b"\n",))
 
     async def availability(self, request: ServerRequest) -> Response:
         parameters, now = request.parameters, self._clock.now()
         since_wall = parse_past_time(parameters.get("since", "7d"), now)
-        rows, missing = await self._history.availability(since_wall, now.wall)
+        rows, gap_warning = await self._history.availability(since_wall, now.wall)
         if "lb" in parameters:
             name = _to_name(parameters["lb"])
             names = self._operations.status.value.matching_names(name, {row["lb"] for row in rows})
@@ -255,7 +255,7 @@ class ControlHandlers:
                 raise ObjectNotFound(
                     f"the journal has no data for load balancer {name} in that period"
                 )
-        return _with_gap_warning(self._stream(list_chunks(rows)), missing)
+        return _with_gap_warning(self._stream(list_chunks(rows)), gap_warning)
 
     async def snapshot(self, request: ServerRequest) -> Response:
         """Return a backup of the state.
@@ -266,7 +266,7 @@ class ControlHandlers:
             if self._take_snapshot is None:
                 raise CommandRefused("this instance has no state to back up")
             backup = await self._take_snapshot()
-            return self._json({"snapshot": backup.data.decode(), "stale": backup.stale})
+            return self._json({"snapshot": backup.data.decode(), "stale": backup.stale_reason})
         except DnslbError as error:
             return self._error(409, str(error))
 
@@ -293,9 +293,9 @@ class ControlHandlers:
             return self._stream(await read_local(request.path, request.parameters))
         try:
             body = await self._leader_cache.read(self._forward, request.path, request.parameters)
-        except CommandRefused as refused:
-            ours = self._stream(await read_local(request.path, request.parameters))
-            return _with_header(ours, STALE_HEADER, str(refused))
+        except CommandRefused as refusal:
+            local_response = self._stream(await read_local(request.path, request.parameters))
+            return _with_header(local_response, STALE_HEADER, str(refusal))
         if body is None:
             return self._stream(await read_local(request.path, request.parameters))
         return Response(200, body, headers=self._headers())
@@ -312,7 +312,7 @@ class ControlHandlers:
                 )
             if path == f"{PREFIX}/answers":
                 return to_json(served_dns_message(self._operations.status.value))
-            read_local = self._changes if path == f"{PREFIX}/changes" else self._why
+            read_local = self._changes if path == f"{PREFIX}/changes" else self._why_chunks
             parts = []
             for part in await read_local(path, parameters):
                 parts.append(part)
@@ -323,60 +323,60 @@ class ControlHandlers:
 
     async def events(self, request: ServerRequest) -> Response:
         parameters = request.parameters
-        after = parse_count_parameter(parameters, "after")
+        after_seq = parse_count_parameter(parameters, "after")
         follow = parse_flag_parameter(parameters, "follow")
-        last = parse_count_parameter(parameters, "last") if "last" in parameters else None
+        tail = parse_count_parameter(parameters, "last") if "last" in parameters else None
         log = self._operations.log
         entries, revision = log.value, log.revision
         result: HistoryResult[list[LogEntry]] = HistoryResult([])
         if "since" in parameters:
             since_wall = parse_past_time(parameters["since"], self._clock.now())
             if self._history_queries is None:
-                missing = (
+                gap_warning = (
                     "the journal (event history on disk) is disabled on this instance, so "
                     "only recent events are available"
                 )
                 result = HistoryResult(
-                    [entry for entry in entries if entry.at_wall >= since_wall], missing
+                    [entry for entry in entries if entry.at_wall >= since_wall], gap_warning
                 )
             else:
                 result = await self._history_queries.events(since_wall, entries)
-            after = revision
-        elif last is not None:
-            after = max(after, revision - last)
-        earlier = result.value if last is None else result.value[max(0, len(result.value) - last) :]
-        body = self._event_lines(after, follow, request.closing, earlier)
+            after_seq = revision
+        elif tail is not None:
+            after_seq = max(after_seq, revision - tail)
+        backlog = result.value if tail is None else result.value[max(0, len(result.value) - tail) :]
+        body = self._event_lines(after_seq, follow, request.closing, backlog)
         return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), result.missing)
 
     async def _event_lines(
-        self, after: int, follow: bool, closing: trio.Event, earlier: Sequence[LogEntry] = ()
+        self, after_seq: int, follow: bool, closing: trio.Event, backlog: Sequence[LogEntry] = ()
     ) -> AsyncIterator[bytes]:
-        """Yield one JSON line for each event whose sequence number is greater than ``after``.
+        """Yield one JSON line for each event whose sequence number is greater than ``after_seq``.
 
-        While following, an empty line is sent periodically as a heartbeat. ``earlier`` holds
+        While following, an empty line is sent periodically as a heartbeat. ``backlog`` holds
         historical events to send first. They may come from previous runs, so their sequence numbers
         can be less than 1.
         """
-        for chunk in _event_chunks(earlier, after + 1 - len(earlier)):
+        for chunk in _event_chunks(backlog, after_seq + 1 - len(backlog)):
             yield chunk
         log = self._operations.log
-        if after > log.revision:
+        if after_seq > log.revision:
             # The client's sequence number is from a previous run of the daemon, so start from the
             # beginning.
-            after = 0
+            after_seq = 0
         while True:
-            last_round = closing.is_set() or not follow
+            is_last_round = closing.is_set() or not follow
             entries, revision = log.value, log.revision
-            first = revision - len(entries) + 1
-            start = max(after + 1 - first, 0)
-            for chunk in _event_chunks(entries[start:], first + start):
+            first_seq = revision - len(entries) + 1
+            start = max(after_seq + 1 - first_seq, 0)
+            for chunk in _event_chunks(entries[start:], first_seq + start):
                 yield chunk
-            after = revision
-            if last_round:
+            after_seq = revision
+            if is_last_round:
                 return
-            with trio.move_on_after(FOLLOW_HEARTBEAT_S) as quiet:
+            with trio.move_on_after(FOLLOW_HEARTBEAT_S) as idle_timeout:
                 await log.wait_changed(revision)
-            if quiet.cancelled_caught:
+            if idle_timeout.cancelled_caught:
                 yield b"\n"
 
     async def watch(self, request: ServerRequest) -> Response:
@@ -395,12 +395,12 @@ class ControlHandlers:
         if changes is None:
             changes = [*map(serializers.change_message, status.changes)]
         for commands in parse_preview_request(request.body, now.wall):
-            found = []
+            matches = []
             try:
-                for one in find_targets(commands, status):
+                for match in find_targets(commands, status):
                     await trio.lowlevel.checkpoint()
-                    found += [] if one is None else [one]
-                previews.append(PreviewBuilder(commands, found, status, changes, now).message())
+                    matches += [] if match is None else [match]
+                previews.append(PreviewBuilder(commands, matches, status, changes, now).message())
             except InvalidValue as error:
                 raise Malformed(str(error)) from error
         return self._json(previews)
@@ -412,8 +412,8 @@ class ControlHandlers:
 
     async def command(self, request: ServerRequest) -> Response:
         arrived_mono = mono_s()
-        by = await self._client_name(request.peer)
-        command, timeout_s = parse_command(request.body, by, self._clock.now().wall)
+        issuer = await self._client_name(request.peer)
+        command, timeout_s = parse_command(request.body, issuer, self._clock.now().wall)
         try:
             reply = await run_command(
                 request,
@@ -425,9 +425,9 @@ class ControlHandlers:
             )
         except (NoLeader, NotLeader, CommandRefused) as error:
             return self._refusal(error)
-        clean = {} if reply.clean is None else {"clean": reply.clean}
+        extra = {} if reply.clean is None else {"clean": reply.clean}
         return self._json(
-            {"ok": reply.ok, "sentences": list(reply.sentences), **clean}, 200 if reply.ok else 409
+            {"ok": reply.ok, "sentences": list(reply.sentences), **extra}, 200 if reply.ok else 409
         )
 
     async def raft(self, request: ServerRequest) -> Response:
@@ -476,9 +476,9 @@ class ControlHandlers:
         name, status = _to_name(text), self._operations.status.value
         if name in status.loadbalancers:
             return name
-        name, *others = status.matching_names(name, status.loadbalancers) or [name]
-        if others:
-            names = ", ".join([name, *others])
+        name, *other_names = status.matching_names(name, status.loadbalancers) or [name]
+        if other_names:
+            names = ", ".join([name, *other_names])
             raise ObjectNotFound(
                 f"{plain_name(name)} exists at several providers; specify one of: {names}"
             )
@@ -510,7 +510,7 @@ class ControlHandlers:
         if isinstance(error, NoLeader):
             return self._error(503, str(error), kind="no-leader")
         leader = {"id": error.leader_id, "address": error.leader_address}
-        return self._error(421, str(error), kind="not-leader", more={"leader": leader})
+        return self._error(421, str(error), kind="not-leader", details={"leader": leader})
 
     def _error(
         self,
@@ -518,25 +518,25 @@ class ControlHandlers:
         sentence: str,
         *,
         kind: str = "",
-        more: Mapping[str, object] = MappingProxyType({}),
+        details: Mapping[str, object] = MappingProxyType({}),
         headers: tuple[tuple[str, str], ...] = (),
     ) -> Response:
-        body = {"error": sentence, "kind": kind or _KINDS.get(status, "failed"), **more}
+        body = {"error": sentence, "kind": kind or _KINDS.get(status, "failed"), **details}
         return Response(status, to_json(body) + b"\n", headers=(*self._headers(), *headers))
 
 
 def _event_chunks(entries: Sequence[LogEntry], first_seq: int) -> Iterator[bytes]:
-    for begin in range(0, len(entries), 200):
-        numbered = enumerate(entries[begin : begin + 200], first_seq + begin)
-        yield b"".join(to_json(serializers.event_message(seq, e)) + b"\n" for seq, e in numbered)
+    for offset in range(0, len(entries), 200):
+        seq_entries = enumerate(entries[offset : offset + 200], first_seq + offset)
+        yield b"".join(to_json(serializers.event_message(seq, e)) + b"\n" for seq, e in seq_entries)
 
 
 def _no_loadbalancer(name: str, status: Status) -> ObjectNotFound:
     """Return the error for an unknown name, which may be a released name or only a first label."""
-    if released := [one for one in status.released if f"{one}.".startswith(f"{name}.")]:
-        how = "declared" if table_of(released[0], status.name_tables) else "configured"
+    if released_names := [lb for lb in status.released if f"{lb}.".startswith(f"{name}.")]:
+        origin = "declared" if table_of(released_names[0], status.name_tables) else "configured"
         return ObjectNotFound(
-            f"{released[0]} is no longer {how}, but its records are still in DNS; "
+            f"{released_names[0]} is no longer {origin}, but its records are still in DNS; "
             "see dnslbctl release --help"
         )
     if table := table_of(name, status.name_tables):
@@ -544,8 +544,8 @@ def _no_loadbalancer(name: str, status: Status) -> ObjectNotFound:
             f'{name} is not declared: no source of [discover."{table.domain}"] lists it with an '
             "address, or dnslbctl status shows why it was refused"
         )
-    if full := min((lb for lb in status.loadbalancers if lb.startswith(f"{name}.")), default=None):
-        return ObjectNotFound(f"unknown load balancer {name}; give the full name, such as {full}")
+    if match := min((lb for lb in status.loadbalancers if lb.startswith(f"{name}.")), default=None):
+        return ObjectNotFound(f"unknown load balancer {name}; give the full name, such as {match}")
     return ObjectNotFound(f"unknown load balancer {name}; see dnslbctl endpoints")
 
 
@@ -556,8 +556,8 @@ def _to_name(text: str) -> str:
         raise Malformed(str(error)) from error
 
 
-def _with_gap_warning(response: Response, missing: str) -> Response:
-    return _with_header(response, MISSING_HEADER, missing) if missing else response
+def _with_gap_warning(response: Response, gap_warning: str) -> Response:
+    return _with_header(response, MISSING_HEADER, gap_warning) if gap_warning else response
 
 
 def _with_header(response: Response, name: str, sentence: str) -> Response:

@@ -52,12 +52,12 @@ _SUBJECTS: Mapping[CommandKind, tuple[int, int, str]] = {
 }
 
 
-def parse_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
+def parse_command(body: bytes, issuer: str, wall_s: float) -> tuple[Command, float]:
     """Parse a command request. Return the command and how many seconds to wait for its effect.
 
     Raises `Malformed` if the request is invalid.
     """
-    return _to_command(_object(body), by, wall_s)
+    return _to_command(_decode_object(body), issuer, wall_s)
 
 
 def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp | None, float]:
@@ -77,8 +77,8 @@ def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp 
 
 def parse_preview_request(body: bytes, wall_s: float) -> list[list[Command]]:
     """Parse a preview request into lists of commands. Raises `Malformed` if it is invalid."""
-    orders = _object(body).get("orders")
-    lists = orders if isinstance(orders, list) else []
+    raw_commands = _decode_object(body).get("orders")
+    lists = raw_commands if isinstance(raw_commands, list) else []
     if not 0 < len(lists) <= PREVIEW_LISTS_MAX:
         raise Malformed(f"orders: expected 1 to {PREVIEW_LISTS_MAX} lists of commands")
     return [[*_parse_command_list(commands, wall_s)] for commands in lists]
@@ -100,21 +100,21 @@ def _parse_command_list(commands: object, wall_s: float) -> Iterator[Command]:
         yield command
 
 
-def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[Command, float]:
+def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tuple[Command, float]:
     for key in fields:
         if key not in _KEYS:
             raise Malformed(f"unknown key {key[:40]!r}; valid keys: {', '.join(sorted(_KEYS))}")
-    kind = next((known for known in COMMAND_KINDS if known == fields.get("kind")), None)
+    kind = next((candidate for candidate in COMMAND_KINDS if candidate == fields.get("kind")), None)
     if kind is None:
         raise Malformed(f"kind: expected one of {', '.join(COMMAND_KINDS)}")
     subjects = _texts(fields, "subjects")
-    least, most, expected = _SUBJECTS[kind]
-    if not least <= len(subjects) <= most:
+    count_min, count_max, expected = _SUBJECTS[kind]
+    if not count_min <= len(subjects) <= count_max:
         raise Malformed(f"subjects: {kind} takes {expected}")
     command = Command(
         kind=kind,
         subjects=subjects,
-        by=by,
+        by=issuer,
         reason=_reason(fields),
         lb=_text(fields, "lb") or None,
         expires_wall=_expiry(fields, wall_s),
@@ -129,20 +129,20 @@ def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[C
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
 
 
-def parse_cluster_command(body: bytes, by: str) -> ClusterCommand:
+def parse_cluster_command(body: bytes, issuer: str) -> ClusterCommand:
     """Parse a Raft command, leaving its arguments as strings.
 
     Raises `Malformed` if it is invalid.
     """
-    fields = _object(body)
+    fields = _decode_object(body)
     for key in fields:
         if key not in ("command", "arguments", "async"):
             raise Malformed(f"unknown key {key[:40]!r}; valid keys: arguments, async, command")
     name = _text(fields, "command")
     if not name:
         raise Malformed("command: expected the name of a raft command")
-    most = DATA_LENGTH_MAX if name == "apply_log" else TEXT_LENGTH_MAX
-    return ClusterCommand(name, _texts(fields, "arguments", most), by, _flag(fields, "async"))
+    limit = DATA_LENGTH_MAX if name == "apply_log" else TEXT_LENGTH_MAX
+    return ClusterCommand(name, _texts(fields, "arguments", limit), issuer, _flag(fields, "async"))
 
 
 def parse_flag_parameter(parameters: Mapping[str, str], name: str) -> bool:
@@ -164,7 +164,7 @@ def parse_count_parameter(parameters: Mapping[str, str], name: str) -> int:
     return int(value)
 
 
-def _object(body: bytes) -> dict[str, object]:
+def _decode_object(body: bytes) -> dict[str, object]:
     value = codec.decode(body, codec.REQUEST_BYTES_MAX)
     if not isinstance(value, dict):
         raise Malformed("expected a JSON object")
@@ -224,9 +224,9 @@ def _number(fields: Mapping[str, object], key: str) -> float | None:
 def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
     """Return the wall-clock time at which the override expires, or None if it never does."""
     for_s = _number(fields, "for_seconds")
-    at = _text(fields, "expires_at")
-    if for_s is not None and at:
+    expiry_text = _text(fields, "expires_at")
+    if for_s is not None and expiry_text:
         raise Malformed("expires_at and for_seconds are mutually exclusive")
     if for_s is not None:
         return wall_s + for_s
-    return codec.from_time(at) if at else None
+    return codec.from_time(expiry_text) if expiry_text else None

@@ -44,7 +44,7 @@ from dnslb.model.views.status import (
 from dnslb.model.votes.availability import AvailabilityStats
 from dnslb.model.votes.health import UNKNOWN, Report
 
-TROUBLED_MAX = 20
+UNHEALTHY_SHOWN_MAX = 20
 OVERRIDES_MAX = 20
 ENDED_SHOWN_S = 3600.0
 STATE_ORDER = ("down", "unknown", "degraded", "healthy")
@@ -62,7 +62,7 @@ class InstanceInfo:
     version: str
     election: str
     port: int
-    started: Now
+    start_time: Now
     """The start time of the process, on all three clocks."""
     socket: str = ""
     owner_id: str | None = None
@@ -85,7 +85,7 @@ def status_message(
     lbs = list(status.loadbalancers.values())
     changes = [change.state for change in status.changes]
     leader = cluster.leader
-    unhealthy = sorted(
+    unhealthy_lbs = sorted(
         (view for view in lbs if view.state != "healthy"),
         key=lambda view: (view.frozen is None, STATE_ORDER.index(view.state), view.name),
     )
@@ -100,16 +100,16 @@ def status_message(
         "term": cluster.term,
         "provider": info.provider,
         "fenced": info.fenced,
-        "paused": status.paused,
+        "paused": status.is_paused,
         "dry_run": status.dry_run,
-        "uptime_seconds": round(now.boot - info.started.boot, 3),
+        "uptime_seconds": round(now.boot - info.start_time.boot, 3),
         "port": info.port,
         "loadbalancers": _count_by_state(lbs),
         "pending_changes": changes.count("pending") + changes.count("applying"),
         "held_changes": changes.count("held"),
         "withdrawing": sum(map(_is_withdrawing, lbs)),
         "stale": leader is None,
-        "attention": [linked_alert_message(row, status.loadbalancers) for row in status.attention],
+        "attention": [linked_alert_message(a, status.loadbalancers) for a in status.attention],
         "at": to_time(now.wall),
         "revision": status.revision,
         "cluster_id": cluster.cluster_id,
@@ -122,7 +122,7 @@ def status_message(
         },
         "published_addresses": sum(len(view.published or ()) for view in lbs),
         "unread_names": sum(view.published is None for view in lbs),
-        "troubled": [summary_message(view) for view in unhealthy[:TROUBLED_MAX]],
+        "troubled": [summary_message(view) for view in unhealthy_lbs[:UNHEALTHY_SHOWN_MAX]],
         "agents": [agent_message(agent, now) for agent in status.agents],
         "zones": [zone_message(zone) for zone in status.zones.values()],
         "pauses": [pause_message(pause) for pause in status.operator.pauses.values()],
@@ -130,7 +130,7 @@ def status_message(
         "released": list(status.released),
         "sites": [site_message(site) for site in status.sites],
         **served_dns_message(status),
-        "overrides": [override_list_entry(one, status) for one in overrides[:OVERRIDES_MAX]],
+        "overrides": [override_list_entry(entry, status) for entry in overrides[:OVERRIDES_MAX]],
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
     }
@@ -265,7 +265,7 @@ def endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages
         "priority": view.endpoint.priority,
         "flaps": view.flaps,
         "site": view.endpoint.site or None,
-        "history": votes.recent.levels(view.monitor_index).together,
+        "history": votes.recent_results.levels(view.monitor_index).combined_levels,
         "settles_at": time_or_none(view.settles_wall),
     }
     if view.asks:
@@ -309,9 +309,9 @@ def is_listed_by_default(change: ChangeView, now: Now) -> bool:
     """
     if change.state in _OPEN_STATES:
         return True
-    ended = change.published_wall or change.applied_wall or change.created_wall
+    ended_wall = change.published_wall or change.applied_wall or change.created_wall
     is_cached = change.cached_until_wall is not None and now.wall < change.cached_until_wall
-    return change.state != "superseded" and (now.wall - ended <= ENDED_SHOWN_S or is_cached)
+    return change.state != "superseded" and (now.wall - ended_wall <= ENDED_SHOWN_S or is_cached)
 
 
 def change_message(change: ChangeView) -> messages.Change:
@@ -341,21 +341,21 @@ def change_message(change: ChangeView) -> messages.Change:
     return message
 
 
-def availability_message(row: AvailabilityStats) -> messages.Availability:
-    endpoint = Endpoint.from_id(row.endpoint) if row.endpoint else None
-    withdrawal_s = row.withdrawal_s
+def availability_message(stats: AvailabilityStats) -> messages.Availability:
+    endpoint = Endpoint.from_id(stats.endpoint) if stats.endpoint else None
+    withdrawal_s = stats.withdrawal_s
     return {
-        "lb": row.lb,
+        "lb": stats.lb,
         "endpoint": None if endpoint is None else endpoint.label,
         "address": None if endpoint is None else endpoint.address,
-        "available": None if row.share is None else round(row.share, 6),
-        "up_seconds": round(row.up_s, 3),
-        "down_seconds": round(row.down_s, 3),
-        "unknown_seconds": round(row.unknown_s, 3),
-        "outages": row.outages,
-        "longest_outage_seconds": round(row.longest_s, 3),
+        "available": None if stats.uptime_ratio is None else round(stats.uptime_ratio, 6),
+        "up_seconds": round(stats.up_s, 3),
+        "down_seconds": round(stats.down_s, 3),
+        "unknown_seconds": round(stats.unknown_s, 3),
+        "outages": stats.outages,
+        "longest_outage_seconds": round(stats.longest_s, 3),
         "withdrawal_seconds": None if withdrawal_s is None else round(withdrawal_s, 3),
-        "covers_since": time_or_none(row.covers_since),
+        "covers_since": time_or_none(stats.covers_since),
     }
 
 
@@ -422,9 +422,9 @@ def decision_message(decision: Decision) -> messages.PastDecision:
     }
 
 
-WORDS: Final[tuple[Vote, Vote, Vote]] = ("unknown", "up", "down")
-LETTERS: Final = "?ud"
-_TO_LETTERS: Final = LETTERS.encode().ljust(256, b"?")
+VOTE_NAMES: Final[tuple[Vote, Vote, Vote]] = ("unknown", "up", "down")
+VOTE_LETTERS: Final = "?ud"
+_TO_LETTERS: Final = VOTE_LETTERS.encode().ljust(256, b"?")
 
 RoundTripLookup = Callable[[Monitor], float | None]
 """Returns the round-trip time of a monitor's last check in seconds, or None if it is unknown."""
@@ -447,7 +447,7 @@ def no_http_status(monitor: Monitor) -> int:
     return 0
 
 
-def _why_no_vote(report: Report, index: int) -> str:
+def _no_vote_reason(report: Report, index: int) -> str:
     """Explain why an agent cast no vote, when its report gives no reason (as in older releases)."""
     monitor = report.monitors.monitors[index]
     if monitor.protocol == EXEC:
@@ -473,14 +473,14 @@ class VoteLookup:
     An agent without a fresh report votes unknown. Right after a reload, a report may refer to the
     previous monitor list; its votes are then looked up by monitor instead of by index.
 
-    ``own`` supplies the built-in agent's round-trip times. They are not part of `Status`, which
+    ``built_in`` supplies the built-in agent's round-trip times. They are not part of `Status`, which
     would otherwise change with every check and wake all watchers.
     """
 
-    def __init__(self, status: Status, now: Now, own: BuiltInAgent | None = None) -> None:
+    def __init__(self, status: Status, now: Now, built_in: BuiltInAgent | None = None) -> None:
         # The vote history of the last few minutes.
-        self.recent = status.recent.at(now.wall)
-        self._own = own
+        self.recent_results = status.recent.advanced_to(now.wall)
+        self._built_in_agent = built_in
         self._monitors = status.monitors
         self._agents = status.agents
         self._ages = [
@@ -494,16 +494,16 @@ class VoteLookup:
 
         The string is empty if the agent's report is based on a different list of monitors.
         """
-        found = []
+        vote_strings = []
         for agent in self._agents:
             report = agent.report
             if report is None or not agent.fresh:
-                found.append("?" * len(self._monitors))
+                vote_strings.append("?" * len(self._monitors))
             elif report.monitors is self._monitors:
-                found.append(report.votes.translate(_TO_LETTERS).decode("ascii"))
+                vote_strings.append(report.votes.translate(_TO_LETTERS).decode("ascii"))
             else:
-                found.append("")
-        return found
+                vote_strings.append("")
+        return vote_strings
 
     def _vote(self, agent: AgentView, monitor_index: int | None) -> tuple[int | None, str]:
         """Return an agent's latest vote on a monitor (None if it has none) and its message."""
@@ -517,32 +517,32 @@ class VoteLookup:
             return None, "not checked yet"
         vote, message = report.votes[index], str(report.reasons.get(index, ""))
         if vote == UNKNOWN and not message:
-            message = _why_no_vote(report, index)
+            message = _no_vote_reason(report, index)
         return vote, message
 
     def for_endpoint(self, view: EndpointView) -> dict[str, AgentVote]:
         """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
-        recent = self.recent.levels(view.monitor_index).by_agent
+        recent_levels = self.recent_results.levels(view.monitor_index).by_agent
         for agent, age_s in zip(self._agents, self._ages, strict=True):
             vote, message = self._vote(agent, view.monitor_index)
-            word = WORDS[vote or 0]
+            vote_name = VOTE_NAMES[vote or 0]
             if vote is not None and not agent.fresh:
-                why = "not reporting"
+                reason = "not reporting"
                 if agent.is_disregarded:
-                    why = agent.sentence.removeprefix(f"{agent.name} ")
-                message = f"{why}; its last vote was {word}"
-                word = "unknown"
-            votes[agent.name] = {"vote": word, "age_seconds": age_s, "message": message}
-            if agent.name in recent:
-                votes[agent.name]["history"] = recent[agent.name]
-        own = self._own
-        if own is not None and own.name in votes:
-            rtt_s = own.round_trip_s(view.endpoint.monitor)
+                    reason = agent.sentence.removeprefix(f"{agent.name} ")
+                message = f"{reason}; its last vote was {vote_name}"
+                vote_name = "unknown"
+            votes[agent.name] = {"vote": vote_name, "age_seconds": age_s, "message": message}
+            if agent.name in recent_levels:
+                votes[agent.name]["history"] = recent_levels[agent.name]
+        built_in = self._built_in_agent
+        if built_in is not None and built_in.name in votes:
+            rtt_s = built_in.round_trip_s(view.endpoint.monitor)
             if rtt_s is not None:
-                votes[own.name]["round_trip_seconds"] = round(rtt_s, 6)
-            if status := own.status_of(view.endpoint.monitor):
-                votes[own.name]["status"] = status
+                votes[built_in.name]["round_trip_seconds"] = round(rtt_s, 6)
+            if status := built_in.status_of(view.endpoint.monitor):
+                votes[built_in.name]["status"] = status
         return votes
 
     def letters(self, view: EndpointView) -> str:
@@ -554,7 +554,7 @@ class VoteLookup:
             return "?" * len(self._agents)
         return "".join(
             [
-                letters[index] if letters else LETTERS[self._vote(agent, index)[0] or 0]
+                letters[index] if letters else VOTE_LETTERS[self._vote(agent, index)[0] or 0]
                 for letters, agent in zip(self._letters, self._agents, strict=True)
             ]
         )
@@ -583,55 +583,55 @@ def endpoints_per_chunk(status: Status) -> int:
 def endpoint_chunks(
     status: Status,
     now: Now,
-    own: BuiltInAgent | None = None,
+    built_in: BuiltInAgent | None = None,
     *,
     lb: str | None = None,
-    called: str | None = None,
+    selector: str | None = None,
     services: bool = False,
 ) -> Iterator[bytes]:
     """Yield a JSON list of `messages.Endpoint` in chunks.
 
     ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
-    ``called`` restricts it to the endpoints that match this selector. With ``services``, each
+    ``selector`` restricts it to the endpoints that match this selector. With ``services``, each
     endpoint names its service; see `add_service`.
     """
     lbs = None if lb is None else status.matching_names(lb, status.loadbalancers)
-    votes = VoteLookup(status, now, own)
-    called = None if called is None else normalize_selector(called)
+    votes = VoteLookup(status, now, built_in)
+    selector = None if selector is None else normalize_selector(selector)
     chunk_size = endpoints_per_chunk(status)
     separator = b"["
-    piece: list[bytes] = []
+    chunk: list[bytes] = []
     for view in status.loadbalancers.values():
         if lbs is not None and view.name not in lbs:
             continue
         for endpoint in view.endpoints:
-            if called is None or endpoint.endpoint.matches_selector(called):
+            if selector is None or endpoint.endpoint.matches_selector(selector):
                 message = endpoint_message(view.name, endpoint, votes)
                 if view.published is None:
                     message["unread"] = True
                 if services:
                     add_service(message, endpoint)
-                piece.append(to_json(message))
-            if len(piece) >= chunk_size:
-                yield separator + b",\n".join(piece)
+                chunk.append(to_json(message))
+            if len(chunk) >= chunk_size:
+                yield separator + b",\n".join(chunk)
                 separator = b",\n"
-                piece = []
-        if not piece and called is not None:
+                chunk = []
+        if not chunk and selector is not None:
             # No endpoint has matched yet, so yield an empty chunk to let other tasks run.
             yield b""
-    yield (separator if piece or separator == b"[" else b"") + b",\n".join(piece) + b"]\n"
+    yield (separator if chunk or separator == b"[" else b"") + b",\n".join(chunk) + b"]\n"
 
 
-def list_chunks(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]:
-    """Yield a JSON list of small objects in chunks of ``per_piece`` items."""
+def list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator[bytes]:
+    """Yield a JSON list of small objects in chunks of ``chunk_size`` items."""
     separator = b"["
-    piece: list[bytes] = []
-    for row in rows:
-        piece.append(to_json(row))
-        if len(piece) >= per_piece:
-            yield separator + b",\n".join(piece)
-            separator, piece = b",\n", []
-    yield (separator if piece or separator == b"[" else b"") + b",\n".join(piece) + b"]\n"
+    chunk: list[bytes] = []
+    for item in items:
+        chunk.append(to_json(item))
+        if len(chunk) >= chunk_size:
+            yield separator + b",\n".join(chunk)
+            separator, chunk = b",\n", []
+    yield (separator if chunk or separator == b"[" else b"") + b",\n".join(chunk) + b"]\n"
 
 
 # ------------------------------------------------------------------------------ the watch stream
@@ -652,7 +652,7 @@ def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
         view.flaps,
         view.reason,
         view.endpoint.site or None,
-        *votes.recent.levels(view.monitor_index).run,
+        *votes.recent_results.levels(view.monitor_index).run,
         time_or_none(view.settles_wall),
         view.omission,
     ]
@@ -660,7 +660,7 @@ def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
 
 def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
     """Return a load balancer's fields for the watch stream, without its endpoints."""
-    head: messages.WatchLoadBalancer = {
+    fields: messages.WatchLoadBalancer = {
         "zone": view.zone,
         "state": view.state,
         "published": None if view.published is None else list(view.published),
@@ -672,10 +672,10 @@ def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
         "min_published": view.min_published,
     }
     if view.sources:
-        head["sources"] = list(view.sources)
+        fields["sources"] = list(view.sources)
     if view.declared_by:
-        head["declared_by"] = declared_by_message(view)
-    return head
+        fields["declared_by"] = declared_by_message(view)
+    return fields
 
 
 def declared_by_message(view: LoadBalancerView) -> list[messages.DeclaredBy]:
@@ -685,17 +685,17 @@ def declared_by_message(view: LoadBalancerView) -> list[messages.DeclaredBy]:
 def watch_lb_chunks(status: Status, votes: VoteLookup) -> Iterator[bytes]:
     """Yield all load balancers as JSON, ``{"name":{...,"rows":[...]},...}``, in chunks."""
     chunk_size = endpoints_per_chunk(status)
-    piece: list[bytes] = [b"{"]
-    rows = 0
-    for number, view in enumerate(status.loadbalancers.values()):
-        head = to_json(watch_lb_fields(view))[:-1] + b',"rows":['
-        piece.append((b"," if number else b"") + to_json(view.name) + b":" + head)
+    chunk: list[bytes] = [b"{"]
+    row_count = 0
+    for lb_index, view in enumerate(status.loadbalancers.values()):
+        header = to_json(watch_lb_fields(view))[:-1] + b',"rows":['
+        chunk.append((b"," if lb_index else b"") + to_json(view.name) + b":" + header)
         for index, endpoint in enumerate(view.endpoints):
-            piece.append((b"," if index else b"") + to_json(watch_row(endpoint, votes)))
-            rows += 1
-            if rows >= chunk_size:
-                yield b"".join(piece)
-                piece, rows = [], 0
-        piece.append(b"]}")
-    piece.append(b"}")
-    yield b"".join(piece)
+            chunk.append((b"," if index else b"") + to_json(watch_row(endpoint, votes)))
+            row_count += 1
+            if row_count >= chunk_size:
+                yield b"".join(chunk)
+                chunk, row_count = [], 0
+        chunk.append(b"]}")
+    chunk.append(b"}")
+    yield b"".join(chunk)

@@ -20,11 +20,11 @@ NAMES_MAX = 20
 
 def served_dns_message(status: Status) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
-    failed = _to_message([*_failed_addresses_in_dns(status)])
+    failed_in_dns = _to_message([*_failed_addresses_in_dns(status)])
     return {
         "dns": _state_of(status),
-        "dead_in_dns": failed,
-        "impact": client_impact(status, failed),
+        "dead_in_dns": failed_in_dns,
+        "impact": client_impact(status, failed_in_dns),
         "asked_zones": sum(zone.unverified is None for zone in status.zones.values()),
     }
 
@@ -32,7 +32,7 @@ def served_dns_message(status: Status) -> messages.Answers:
 def _state_of(status: Status) -> messages.DnsState:
     if status.lease is None and not status.dry_run:
         return "unknown"
-    if any(row.kind == NO_PROVIDER for row in status.attention):
+    if any(alert.kind == NO_PROVIDER for alert in status.attention):
         return "unknown"
     lbs, zones = status.loadbalancers.values(), status.zones.values()
     is_written = not any(change.state in ("pending", "applying") for change in status.changes)
@@ -62,39 +62,39 @@ def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
         if not view.down_since or view.unserved:
             continue
         zone = status.zones.get(view.zone or "")
-        found = [a for a in view.down_since if a in served_addresses(view, rtype_of(a), zone)]
-        if found:
-            since_wall = min(view.down_since[address] for address in found)
+        addresses = [a for a in view.down_since if a in served_addresses(view, rtype_of(a), zone)]
+        if addresses:
+            since_wall = min(view.down_since[address] for address in addresses)
             yield _FailedAddresses(
-                since_wall, view.name, tuple(found), bool(zone and zone.is_observed)
+                since_wall, view.name, tuple(addresses), bool(zone and zone.is_observed)
             )
 
 
 def served_addresses(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
     """Return the addresses that clients get: the provider's, unless a name server differs."""
-    known: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.answered
-    written = (one for one in view.published or () if rtype_of(one) == rtype)
-    return known.get(RRsetKey(view.name, rtype), tuple(written))
+    served_rrsets: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.answered
+    written_values = (address for address in view.published or () if rtype_of(address) == rtype)
+    return served_rrsets.get(RRsetKey(view.name, rtype), tuple(written_values))
 
 
-def _to_message(found: list[_FailedAddresses]) -> messages.DeadInDns:
+def _to_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:
     """Summarize the addresses that are down but still in DNS.
 
     If the name servers were seen to return some of them, only those are reported. Otherwise the
     summary is based on what dnslb wrote.
     """
-    failed = sorted(one for one in found if one.is_observed) or sorted(found)
+    entries = sorted(entry for entry in failures if entry.is_observed) or sorted(failures)
     return {
-        "addresses": len({address for one in failed for address in one.addresses}),
-        "names": len(failed),
-        "since": to_time(failed[0].since_wall) if failed else None,
-        "observed": all(one.is_observed for one in failed),
+        "addresses": len({address for entry in entries for address in entry.addresses}),
+        "names": len(entries),
+        "since": to_time(entries[0].since_wall) if entries else None,
+        "observed": all(entry.is_observed for entry in entries),
         "of": [
             {
-                "name": one.name,
-                "addresses": list(one.addresses),
-                "since": to_time(one.since_wall),
+                "name": entry.name,
+                "addresses": list(entry.addresses),
+                "since": to_time(entry.since_wall),
             }
-            for one in failed[:NAMES_MAX]
+            for entry in entries[:NAMES_MAX]
         ],
     }

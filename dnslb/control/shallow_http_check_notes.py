@@ -21,13 +21,13 @@ def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:
     Checks with the same cause, such as a cache, share one warning, which includes the fix. Only the
     agents' current reports are used.
     """
-    found = [
-        one
+    checks = [
+        check
         for agent in status.agents
         if agent.fresh and agent.report is not None and agent.report.origins
-        for one in unreached_applications(_passing_checks(status, view, agent.report))
+        for check in unreached_applications(_passing_checks(status, view, agent.report))
     ]
-    return [sentence for _, sentence in summarize_origins(found)]
+    return [sentence for _, sentence in summarize_origins(checks)]
 
 
 def _passing_checks(

@@ -34,7 +34,7 @@ from dnslb.ports import Cluster, Operations
 
 COMPARED_PER_SENT_ROW = 8
 """How many endpoint rows can be compared for the cost of sending one; used to size chunks."""
-EVENTS_FIRST = 200
+INITIAL_EVENTS_MAX = 200
 _SUMMARY_FIELDS = attrgetter(
     *("zone", "state", "published", "desired", "rule", "sentence", "frozen", "ttl"),
     "min_published",
@@ -64,7 +64,7 @@ class WatchState:
     """The leader's DNS changes, or None if this instance is the leader."""
     served_dns: messages.Answers | None = None
     """The leader's summary of what DNS currently serves."""
-    earlier: ChangeList = ()
+    older_changes: ChangeList = ()
     """DNS changes made before this instance became the leader."""
 
 
@@ -81,14 +81,14 @@ class EndpointIndex:
         """
         if status.monitors is self._monitors:
             return
-        found: dict[int, list[EndpointKey]] = {}
+        by_monitor: dict[int, list[EndpointKey]] = {}
         for view in status.loadbalancers.values():
             for i, endpoint in enumerate(view.endpoints):
                 for monitor in (endpoint.monitor_index, *endpoint.others):
                     if monitor is not None:
-                        found.setdefault(monitor, []).append((view.name, i))
+                        by_monitor.setdefault(monitor, []).append((view.name, i))
             yield
-        self._monitors, self._by_monitor = status.monitors, found
+        self._monitors, self._by_monitor = status.monitors, by_monitor
 
     def is_current(self, status: Status) -> bool:
         return status.monitors is self._monitors
@@ -99,7 +99,7 @@ class EndpointIndex:
 
 def snapshot_chunks(seq: int, state: WatchState) -> Iterator[bytes]:
     """Yield a ``snapshot`` event in chunks. A snapshot replaces the client's entire state."""
-    head = serializers.to_json(
+    header = serializers.to_json(
         {
             "seq": seq,
             "at": to_time(state.now.wall),
@@ -109,10 +109,10 @@ def snapshot_chunks(seq: int, state: WatchState) -> Iterator[bytes]:
             "members": serializers.member_messages(state.cluster),
             "changes": _changes(state),
             "orders": serializers.active_command_messages(state.status),
-            "events": _events(state, state.log_seq - EVENTS_FIRST),
+            "events": _events(state, state.log_seq - INITIAL_EVENTS_MAX),
         }
     )
-    yield b"event: snapshot\nid: %d\ndata: " % seq + head[:-1] + b',"lbs":'
+    yield b"event: snapshot\nid: %d\ndata: " % seq + header[:-1] + b',"lbs":'
     yield from serializers.watch_lb_chunks(state.status, VoteLookup(state.status, state.now))
     yield b"}\n\n"
 
@@ -124,29 +124,29 @@ class Delta:
     Changed endpoint rows are computed lazily, while the delta is being sent.
     """
 
-    old: Status
-    new: Status
+    old_status: Status
+    new_status: Status
     now: Now
     parts: dict[str, object]
     """The small top-level fields of `messages.WatchDelta` that changed."""
     views: tuple[LoadBalancerView, ...] = ()
     """The load balancers whose view changed."""
-    voted: Mapping[str, frozenset[int]] = field(default_factory=dict)
+    vote_changes: Mapping[str, frozenset[int]] = field(default_factory=dict)
     """Indexes of the endpoints on which an agent changed its vote, by load balancer name."""
 
     @property
     def is_empty(self) -> bool:
         """Whether the delta changes nothing for the client. Empty deltas serve as heartbeats."""
-        return not (self.parts or self.views or self.voted)
+        return not (self.parts or self.views or self.vote_changes)
 
     def chunks(self, seq: int) -> Iterator[bytes]:
         """Yield a ``delta`` event in chunks.
 
         An empty chunk marks a point where other tasks can run.
         """
-        head = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
-        yield b"event: delta\nid: %d\ndata: " % seq + head[:-1]
-        votes = VoteLookup(self.new, self.now)
+        header = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
+        yield b"event: delta\nid: %d\ndata: " % seq + header[:-1]
+        votes = VoteLookup(self.new_status, self.now)
         lbs: list[bytes] = []
         yield from self._row_chunks(votes, lbs)
         if lbs:
@@ -159,31 +159,31 @@ class Delta:
 
         Load balancers that must be sent whole are appended to ``lbs`` instead.
         """
-        per_piece = serializers.endpoints_per_chunk(self.new)
-        piece: list[bytes] = []
-        separator, compared = b',"rows":{', 0
-        for view in self._touched():
+        chunk_size = serializers.endpoints_per_chunk(self.new_status)
+        chunk: list[bytes] = []
+        separator, compared_count = b',"rows":{', 0
+        for view in self._changed_views():
             indexes = self._rows_of(view, votes, lbs)
             for position, index in enumerate(indexes):
                 opening = b"," if position else separator + serializers.to_json(view.name) + b":{"
                 row = serializers.to_json(serializers.watch_row(view.endpoints[index], votes))
-                piece.append(opening + b'"%d":' % index + row)
-                if len(piece) >= per_piece:
-                    yield b"".join(piece)
-                    piece, compared = [], 0
+                chunk.append(opening + b'"%d":' % index + row)
+                if len(chunk) >= chunk_size:
+                    yield b"".join(chunk)
+                    chunk, compared_count = [], 0
             if indexes:
-                piece.append(b"}")
+                chunk.append(b"}")
                 separator = b","
-            compared += view.total
-            if compared >= COMPARED_PER_SENT_ROW * per_piece:
-                yield b"".join(piece)
-                piece, compared = [], 0
-        yield b"".join(piece) + (b"}" if separator == b"," else b"")
+            compared_count += view.total
+            if compared_count >= COMPARED_PER_SENT_ROW * chunk_size:
+                yield b"".join(chunk)
+                chunk, compared_count = [], 0
+        yield b"".join(chunk) + (b"}" if separator == b"," else b"")
 
-    def _touched(self) -> Iterator[LoadBalancerView]:
+    def _changed_views(self) -> Iterator[LoadBalancerView]:
         yield from self.views
-        other = self.voted.keys() - {view.name for view in self.views}
-        yield from (self.new.loadbalancers[name] for name in sorted(other))
+        vote_only_names = self.vote_changes.keys() - {view.name for view in self.views}
+        yield from (self.new_status.loadbalancers[name] for name in sorted(vote_only_names))
 
     def _rows_of(self, view: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
         """Return the indexes of the load balancer's endpoints whose rows changed since the previous
@@ -192,21 +192,21 @@ class Delta:
         If endpoints were added or removed, the whole load balancer is serialized and appended to
         ``lbs``, and the result is empty.
         """
-        voted = {i for i in self.voted.get(view.name, ()) if i < len(view.endpoints)}
-        known = self.old.loadbalancers.get(view.name)
-        if known is view:
-            return sorted(voted)
+        voted_indexes = {i for i in self.vote_changes.get(view.name, ()) if i < len(view.endpoints)}
+        old_view = self.old_status.loadbalancers.get(view.name)
+        if old_view is view:
+            return sorted(voted_indexes)
         name = serializers.to_json(view.name) + b":"
-        changed = None if known is None else _changed_rows(known.endpoints, view.endpoints)
-        if known is None or changed is None:
+        indexes = None if old_view is None else _changed_rows(old_view.endpoints, view.endpoints)
+        if old_view is None or indexes is None:
             rows = [serializers.watch_row(endpoint, votes) for endpoint in view.endpoints]
             lbs.append(
                 name + serializers.to_json({**serializers.watch_lb_fields(view), "rows": rows})
             )
             return []
-        if _SUMMARY_FIELDS(known) != _SUMMARY_FIELDS(view):
+        if _SUMMARY_FIELDS(old_view) != _SUMMARY_FIELDS(view):
             lbs.append(name + serializers.to_json(serializers.watch_lb_fields(view)))
-        return sorted(voted.union(changed)) if voted else changed
+        return sorted(voted_indexes.union(indexes)) if voted_indexes else indexes
 
 
 def delta_between(
@@ -227,18 +227,18 @@ def delta_between(
     monitors = _changed_votes(old.status, new.status)
     if monitors is None or (monitors and not endpoint_index.is_current(new.status)):
         return None
-    before, after = old.status.loadbalancers, new.status.loadbalancers
-    if removed := [name for name in before if name not in after]:
-        parts["gone"] = removed
+    old_views, new_views = old.status.loadbalancers, new.status.loadbalancers
+    if removed_names := [name for name in old_views if name not in new_views]:
+        parts["gone"] = removed_names
     # The controller reuses a view until it changes, so comparing identities is enough.
-    changed = tuple(view for name, view in after.items() if before.get(name) is not view)
-    voted: dict[str, set[int]] = {}
+    views = tuple(view for name, view in new_views.items() if old_views.get(name) is not view)
+    vote_changes: dict[str, set[int]] = {}
     for monitor in monitors:
         for name, index in endpoint_index.endpoints_of(monitor):
-            if name in after:
-                voted.setdefault(name, set()).add(index)
-    frozen = {name: frozenset(indexes) for name, indexes in voted.items()}
-    return Delta(old.status, new.status, new.now, parts, changed, frozen)
+            if name in new_views:
+                vote_changes.setdefault(name, set()).add(index)
+    frozen_changes = {name: frozenset(indexes) for name, indexes in vote_changes.items()}
+    return Delta(old.status, new.status, new.now, parts, views, frozen_changes)
 
 
 def _changed_parts(old: WatchState, new: WatchState, *, ages: bool) -> dict[str, object]:
@@ -252,10 +252,10 @@ def _changed_parts(old: WatchState, new: WatchState, *, ages: bool) -> dict[str,
         parts["agents"] = _agents(new)
     if _members(old, ages=ages) != _members(new, ages=ages):
         parts["members"] = serializers.member_messages(new.cluster)
-    differ = old.leader_changes is not new.leader_changes
+    changes_differ = old.leader_changes is not new.leader_changes
     if old.leader_changes is None and new.leader_changes is None:
-        differ = old.status.changes != new.status.changes
-    if differ or old.earlier is not new.earlier:
+        changes_differ = old.status.changes != new.status.changes
+    if changes_differ or old.older_changes is not new.older_changes:
         parts["changes"] = _changes(new)
     if old.status.operator != new.status.operator:
         parts["orders"] = serializers.active_command_messages(new.status)
@@ -266,20 +266,20 @@ def _changed_parts(old: WatchState, new: WatchState, *, ages: bool) -> dict[str,
 
 def _members(state: WatchState, *, ages: bool) -> tuple[MemberView, ...]:
     members = state.cluster.members
-    return members if ages else tuple(replace(one, last_contact_s=None) for one in members)
+    return members if ages else tuple(replace(member, last_contact_s=None) for member in members)
 
 
 def _changed_rows(old: Sequence[EndpointView], new: Sequence[EndpointView]) -> list[int] | None:
     """Return the indexes of the changed rows, or None if the lists hold different endpoints."""
     if len(old) != len(new):
         return None
-    changed = []
+    indexes = []
     for index, (before, after) in enumerate(zip(old, new, strict=True)):
         if before is not after and before != after:
             if before.endpoint is not after.endpoint and before.endpoint != after.endpoint:
                 return None
-            changed.append(index)
-    return changed
+            indexes.append(index)
+    return indexes
 
 
 def _changed_votes(old: Status, new: Status) -> list[int] | None:
@@ -288,25 +288,25 @@ def _changed_votes(old: Status, new: Status) -> list[int] | None:
     """
     if old.monitors is not new.monitors or len(old.agents) != len(new.agents):
         return None
-    changed: set[int] = set()
-    for before, now in zip(old.agents, new.agents, strict=True):
-        if before is now:
+    indexes: set[int] = set()
+    for old_agent, now in zip(old.agents, new.agents, strict=True):
+        if old_agent is now:
             continue
-        if not _comparable(before, now):
+        if not _are_comparable(old_agent, now):
             return None
-        if before.report is not None and now.report is not None:
-            a, b = before.report.votes, now.report.votes
+        if old_agent.report is not None and now.report is not None:
+            a, b = old_agent.report.votes, now.report.votes
             if a is not b and a != b:
-                changed.update(i for i, (x, y) in enumerate(zip(a, b, strict=True)) if x != y)
-    return sorted(changed)
+                indexes.update(i for i, (x, y) in enumerate(zip(a, b, strict=True)) if x != y)
+    return sorted(indexes)
 
 
-def _comparable(before: AgentView, now: AgentView) -> bool:
-    if before.name != now.name or before.fresh != now.fresh:
+def _are_comparable(old_agent: AgentView, now: AgentView) -> bool:
+    if old_agent.name != now.name or old_agent.fresh != now.fresh:
         return False
-    if before.report is None or now.report is None:
-        return before.report is now.report
-    return before.report.monitors is now.report.monitors
+    if old_agent.report is None or now.report is None:
+        return old_agent.report is now.report
+    return old_agent.report.monitors is now.report.monitors
 
 
 def _status(state: WatchState) -> dict[str, object]:
@@ -320,24 +320,24 @@ def _stable_fields(message: messages.Status) -> dict[str, object]:
 def _changes(state: WatchState) -> list[messages.Change]:
     if state.leader_changes is not None:
         return state.leader_changes
-    own = (serializers.change_message(change) for change in state.status.changes)
-    return [*append_older_changes(own, state.earlier)]
+    local_changes = (serializers.change_message(change) for change in state.status.changes)
+    return [*append_older_changes(local_changes, state.older_changes)]
 
 
 def _agents(state: WatchState) -> list[messages.Agent]:
     return [serializers.agent_message(agent, state.now) for agent in state.status.agents]
 
 
-def _events(state: WatchState, after: int) -> list[dict[str, object]]:
-    """Return the retained log entries whose sequence number is greater than ``after``."""
-    first = state.log_seq - len(state.log) + 1
-    start = max(after + 1 - first, 0)
-    entries = enumerate(state.log[start:], first + start)
+def _events(state: WatchState, after_seq: int) -> list[dict[str, object]]:
+    """Return the retained log entries whose sequence number is greater than ``after_seq``."""
+    first_seq = state.log_seq - len(state.log) + 1
+    start = max(after_seq + 1 - first_seq, 0)
+    entries = enumerate(state.log[start:], first_seq + start)
     return [serializers.event_message(seq, entry) for seq, entry in entries]
 
 
 POLL_EVERY_S, POLL_S_MAX = 1.0, 0.5
-CURRENT_S = 3.0
+CACHE_FRESH_S = 3.0
 """How long the leader's last response counts as current; enough to bridge an election."""
 ForwardToLeader = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
 """Forwards a read request (path and parameters) to the leader and returns the response body.
@@ -359,7 +359,7 @@ class LeaderCache:
     """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
     The leader is polled at most once per second, with a short timeout, and its last response is
-    used in between, for at most `CURRENT_S`. After that, only its applied changes are kept, and the
+    used in between, for at most `CACHE_FRESH_S`. After that, only its applied changes are kept, and the
     member reports its own view of DNS. ``forward`` is None if there are no other instances.
     """
 
@@ -368,7 +368,7 @@ class LeaderCache:
         self._cluster = cluster
         self._clock = clock
         self._queried_at = self._changes_at = self._served_dns_at = float("-inf")
-        self._known: list[messages.Change] | None = None
+        self._changes: list[messages.Change] | None = None
         self._leader_changes_json = b"[]"
         self._last_leader: tuple[str, str] | None = None
         self._earlier_leader_changes: ChangeList = ()
@@ -388,8 +388,8 @@ class LeaderCache:
             # requested it.
             return []
         rows = value if isinstance(value, list) else []
-        known = [r for r in rows if isinstance(r, dict) and r.keys() >= _CHANGE_FIELDS]
-        return [*append_older_changes(cast(ChangeList, known), self._earlier_leader_changes)]
+        changes = [r for r in rows if isinstance(r, dict) and r.keys() >= _CHANGE_FIELDS]
+        return [*append_older_changes(cast(ChangeList, changes), self._earlier_leader_changes)]
 
     async def read(
         self, forward: ForwardToLeader, path: str, parameters: Mapping[str, str]
@@ -415,21 +415,21 @@ class LeaderCache:
         now = self._clock.now().mono
         view = self._cluster.view()
         if self._forward is None or view.role == "leader":
-            self._known = self.served_dns = None
+            self._changes = self.served_dns = None
         elif view.leader is not None and now >= self._queried_at + POLL_EVERY_S:
             self._queried_at = now
             with trio.move_on_after(POLL_S_MAX):
                 reply = await self._fetch_changes(self._forward)
-                self._known = self._known if reply == self._known else reply
+                self._changes = self._changes if reply == self._changes else reply
                 served_dns = None if reply is None else await self._fetch_served_dns(self._forward)
                 self.served_dns = self.served_dns if served_dns == self.served_dns else served_dns
                 self._served_dns_at = now
-        if now > self._served_dns_at + CURRENT_S:
+        if now > self._served_dns_at + CACHE_FRESH_S:
             self.served_dns = None
-        if self._known and now > self._changes_at + CURRENT_S:
-            applied = [change for change in self._known if change.get("applied_at")]
-            self._known = self._known if applied == self._known else applied
-        return self._known
+        if self._changes and now > self._changes_at + CACHE_FRESH_S:
+            applied_changes = [change for change in self._changes if change.get("applied_at")]
+            self._changes = self._changes if applied_changes == self._changes else applied_changes
+        return self._changes
 
     async def _fetch_served_dns(self, forward: ForwardToLeader) -> messages.Answers | None:
         try:
@@ -455,7 +455,7 @@ class LeaderCache:
                 self._changes_at = self._clock.now().mono
                 return value
             break
-        return self._known
+        return self._changes
 
 
 def with_leader_data(
@@ -465,17 +465,17 @@ def with_leader_data(
 ) -> messages.Status:
     """Return the status with the change counts and DNS state replaced by the leader's."""
     states = [change["state"] for change in changes]
-    merged: messages.Status = {
+    result: messages.Status = {
         **message,
         "pending_changes": states.count("pending") + states.count("applying"),
         "held_changes": states.count("held"),
     }
     if served_dns is not None:
-        merged["dns"], merged["dead_in_dns"] = served_dns["dns"], served_dns["dead_in_dns"]
-        merged["asked_zones"] = served_dns.get("asked_zones", 0)
+        result["dns"], result["dead_in_dns"] = served_dns["dns"], served_dns["dead_in_dns"]
+        result["asked_zones"] = served_dns.get("asked_zones", 0)
         if "impact" in served_dns:
-            merged["impact"] = served_dns["impact"]
-    return merged
+            result["impact"] = served_dns["impact"]
+    return result
 
 
 HEARTBEAT_S = 1.0
@@ -483,9 +483,9 @@ HEARTBEAT_S = 1.0
 
 After twice this time, a client may assume that the daemon hangs.
 """
-PACE_S = 0.1
+SEND_INTERVAL_S = 0.1
 """Minimum interval between two deltas."""
-LATE_S = 5.0
+CLIENT_LAG_S_MAX = 5.0
 """A client that takes longer than this to read an event gets a new snapshot."""
 
 
@@ -506,11 +506,11 @@ class WatchStreams:
         self._clock = clock
         self._leader_cache = leader_cache
         self._endpoint_index = EndpointIndex()
-        self._newest: WatchState | None = None
+        self._latest_state: WatchState | None = None
         # The number of open streams.
         self.count = 0
         # DNS changes made before this instance became the leader.
-        self.earlier: ChangeList = ()
+        self.older_changes: ChangeList = ()
 
     async def stream(self, closing: trio.Event) -> AsyncGenerator[bytes, None]:
         """Yield events until ``closing`` is set.
@@ -521,33 +521,33 @@ class WatchStreams:
         try:
             seq = 1
             sent = await self._capture_state()
-            for piece in snapshot_chunks(seq, sent):
-                yield piece
+            for chunk in snapshot_chunks(seq, sent):
+                yield chunk
             await self._rebuild_index(sent)
             sent_at, taken_at = sent.now.mono, self._clock.now().mono
-            aged_at = sent_at
+            ages_sent_at = sent_at
             while not closing.is_set():
                 await self._wait_for_update(sent, sent_at + HEARTBEAT_S)
-                newest = await self._capture_state()
-                late = taken_at - sent_at > LATE_S
-                ages = newest.now.mono >= aged_at + HEARTBEAT_S
+                state = await self._capture_state()
+                is_late = taken_at - sent_at > CLIENT_LAG_S_MAX
+                ages = state.now.mono >= ages_sent_at + HEARTBEAT_S
                 delta = (
-                    None if late else delta_between(sent, newest, self._endpoint_index, ages=ages)
+                    None if is_late else delta_between(sent, state, self._endpoint_index, ages=ages)
                 )
-                sent = newest
-                if delta and delta.is_empty and newest.now.mono < sent_at + HEARTBEAT_S:
+                sent = state
+                if delta and delta.is_empty and state.now.mono < sent_at + HEARTBEAT_S:
                     continue
                 seq += 1
-                sent_at = newest.now.mono
-                aged_at = sent_at if ages else aged_at
-                parts = delta.chunks(seq) if delta else snapshot_chunks(seq, newest)
-                for piece in parts:
-                    if piece:
-                        yield piece
+                sent_at = state.now.mono
+                ages_sent_at = sent_at if ages else ages_sent_at
+                parts = delta.chunks(seq) if delta else snapshot_chunks(seq, state)
+                for chunk in parts:
+                    if chunk:
+                        yield chunk
                     else:
                         await trio.lowlevel.checkpoint()
                 if not delta:
-                    await self._rebuild_index(newest)
+                    await self._rebuild_index(state)
                 taken_at = self._clock.now().mono
         finally:
             self.count -= 1
@@ -556,31 +556,31 @@ class WatchStreams:
         for _ in self._endpoint_index.rebuild(state.status):
             await trio.lowlevel.checkpoint()
 
-    async def _wait_for_update(self, sent: WatchState, until_mono: float) -> None:
-        """Wait for a new status or until ``until_mono``, but for at least `PACE_S`."""
-        await trio.sleep(PACE_S)
+    async def _wait_for_update(self, sent_state: WatchState, until_mono: float) -> None:
+        """Wait for a new status or until ``until_mono``, but for at least `SEND_INTERVAL_S`."""
+        await trio.sleep(SEND_INTERVAL_S)
         with trio.move_on_at(until_mono):
-            await self._operations.status.wait_changed(sent.revision)
+            await self._operations.status.wait_changed(sent_state.revision)
 
     async def _capture_state(self) -> WatchState:
         """Capture the current state, reusing the serialized status if its inputs are unchanged."""
         leader_changes = await self._leader_cache.poll_changes()
         status, log = self._operations.status, self._operations.log
-        cluster, now, last = self._cluster.view(), self._clock.now(), self._newest
+        cluster, now, last_state = self._cluster.view(), self._clock.now(), self._latest_state
         served_dns = self._leader_cache.served_dns
         if (
-            last is not None
-            and last.status is status.value
-            and last.leader_changes is leader_changes
-            and last.served_dns is served_dns
-            and _same_cluster_status(last.cluster, cluster)
+            last_state is not None
+            and last_state.status is status.value
+            and last_state.leader_changes is leader_changes
+            and last_state.served_dns is served_dns
+            and _same_cluster_status(last_state.cluster, cluster)
         ):
-            message = last.message
+            message = last_state.message
         else:
             message = status_message(self._info, status.value, cluster, now)
             if leader_changes is not None:
                 message = with_leader_data(message, leader_changes, served_dns)
-        self._newest = WatchState(
+        self._latest_state = WatchState(
             status=status.value,
             revision=status.revision,
             cluster=cluster,
@@ -590,9 +590,9 @@ class WatchStreams:
             now=now,
             leader_changes=leader_changes,
             served_dns=served_dns,
-            earlier=self.earlier,
+            older_changes=self.older_changes,
         )
-        return self._newest
+        return self._latest_state
 
 
 def _same_cluster_status(a: ClusterView, b: ClusterView) -> bool:

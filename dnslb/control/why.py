@@ -42,7 +42,7 @@ def why_message(
     votes = VoteLookup(status, now, built_in)
     own = [change for change in status.changes if change.key.name == view.name]
     zone = status.zones.get(view.zone or "")
-    served = _served_values(view, zone)
+    served_values = _served_values(view, zone)
     message: messages.Why = {
         "name": view.name,
         "published": None if view.published is None else list(view.published),
@@ -65,8 +65,8 @@ def why_message(
     }
     if view.declared_by:
         message["declared_by"] = declared_by_message(view)
-    if view.published is not None and served != sorted(view.published):
-        message["answered"] = served
+    if view.published is not None and served_values != sorted(view.published):
+        message["answered"] = served_values
     if zone is not None and (blockers := _blockers(view, zone)):
         message["blockers"] = blockers
     if notes := [*origin_notes(status, view), *request_notes(status, view)]:
@@ -89,8 +89,8 @@ def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
     keys = (RRsetKey(view.name, rtype) for rtype in MANAGED_RTYPES)
     blockers = dict.fromkeys(filter(None, map(zone.blockers.get, keys)))
     if not zone.error or zone.refused:
-        return [str(one) for one in blockers]
-    return [zone.error, *(f"earlier, {one}" for one in blockers if one.cause not in zone.error)]
+        return [str(blocker) for blocker in blockers]
+    return [zone.error, *(f"earlier, {item}" for item in blockers if item.cause not in zone.error)]
 
 
 def why_message_at(
@@ -106,38 +106,38 @@ def why_message_at(
     """
     if at_wall >= now.wall:
         return why_message(status, view, now, built_in)
-    past = [decision for decision in view.history if decision.at_wall <= at_wall]
-    if not past:
-        known = "no decisions have been recorded for it yet"
+    past_decisions = [decision for decision in view.history if decision.at_wall <= at_wall]
+    if not past_decisions:
+        coverage = "no decisions have been recorded for it yet"
         if view.history:
-            known = f"its history starts at {to_time(view.history[0].at_wall)}"
+            coverage = f"its history starts at {to_time(view.history[0].at_wall)}"
         raise HistoryUnavailable(
-            f"no decision is recorded for {view.name} at or before {to_time(at_wall)}; {known}"
+            f"no decision is recorded for {view.name} at or before {to_time(at_wall)}; {coverage}"
         )
-    decision = past[-1]
-    own = [change for change in status.changes if change.key.name == view.name]
-    before = [change for change in own if (_write_time(change) or now.wall) <= at_wall]
-    present = why_message(status, view, now)
-    present.pop("answered", None)
-    present.pop("blockers", None)
-    present.pop("notes", None)
-    present.pop("declared_by", None)
+    decision = past_decisions[-1]
+    changes = [change for change in status.changes if change.key.name == view.name]
+    past_changes = [change for change in changes if (_write_time(change) or now.wall) <= at_wall]
+    current_message = why_message(status, view, now)
+    current_message.pop("answered", None)
+    current_message.pop("blockers", None)
+    current_message.pop("notes", None)
+    current_message.pop("declared_by", None)
     return {
-        **present,
-        "published": _published_at(view, own, at_wall),
+        **current_message,
+        "published": _published_at(view, changes, at_wall),
         "desired": list(decision.desired),
         "rule": decision.rule,
         "endpoints": [],
         "term": None,
-        "plan_id": _newest_plan(before),
+        "plan_id": _newest_plan(past_changes),
         "sentence": decision.sentence,
         "at": to_time(at_wall),
         "state": "unknown",
         "frozen": None,
         "gate": None,
         "pauses": [],
-        "changes": [change_message(c) for c in before][:CHANGES_MAX],
-        "history": [decision_message(one) for one in past[:-1]],
+        "changes": [change_message(c) for c in past_changes][:CHANGES_MAX],
+        "history": [decision_message(entry) for entry in past_decisions[:-1]],
         "sources": [],
     }
 
@@ -159,8 +159,8 @@ def _read_time(text: str, now: Now) -> float:
         if text[-1:] in _UNITS and text[:-1].isascii() and text[:-1].isdecimal():
             return now.wall - int(text[:-1][:9]) * _UNITS[text[-1]]
         if len(text) <= 12 and text[2:3] == ":":
-            at = now.wall - now.wall % 86400 + to_second_of_day(text.removesuffix("Z"))
-            return at if at <= now.wall else at - 86400
+            time_wall = now.wall - now.wall % 86400 + to_second_of_day(text.removesuffix("Z"))
+            return time_wall if time_wall <= now.wall else time_wall - 86400
         return from_time(text)
     except ValueError:
         raise Malformed(
@@ -177,7 +177,7 @@ def _newest_plan(changes: list[ChangeView]) -> str | None:
 
     Return None if there is no plan, or if the newest change was made by another instance.
     """
-    planned = [one for one in changes if one.plan_id is not None or one.is_from_other_instance]
+    planned = [view for view in changes if view.plan_id is not None or view.is_from_other_instance]
     return max(planned, key=lambda change: change.created_wall).plan_id if planned else None
 
 
@@ -187,9 +187,9 @@ def _published_at(
     """Return the addresses that were in DNS at ``at_wall``, by undoing all later writes."""
     if view.published is None:
         return None
-    published = list(view.published)
-    later = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
-    for change in sorted(later, key=lambda change: _write_time(change) or 0.0, reverse=True):
-        other_type = [a for a in published if rtype_of(a) != change.key.rtype]
-        published = sorted([*other_type, *change.before])
-    return published
+    addresses = list(view.published)
+    new_changes = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
+    for change in sorted(new_changes, key=lambda change: _write_time(change) or 0.0, reverse=True):
+        other_type = [a for a in addresses if rtype_of(a) != change.key.rtype]
+        addresses = sorted([*other_type, *change.before])
+    return addresses

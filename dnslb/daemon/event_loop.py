@@ -85,7 +85,7 @@ class Dispatcher:
 
         It may replace one that a reload removed.
         """
-        self._workers = {key: one for key, one in self._workers.items() if key[0] != provider}
+        self._workers = {key: worker for key, worker in self._workers.items() if key[0] != provider}
         self._contexts[provider] = context
         finder = self._finders[provider] = ZoneFinder(context)
         if self._nursery is not None:
@@ -124,17 +124,17 @@ class Dispatcher:
         by_provider: dict[str, list[str]] = {}
         for name in names:
             by_provider.setdefault(self.settings.provider_of(name).name, []).append(name)
-        for provider, own in by_provider.items():
-            self._finders[provider].find_nowait(own)
+        for provider, provider_names in by_provider.items():
+            self._finders[provider].find_nowait(provider_names)
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Pass the zone's expected records to its provider's verifier
         (`dnslb.ports.Verifier.expect_nowait`).
         """
         verifier = self._verifiers.get(self.settings.provider_of(zone).name)
-        before = self._verifier_by_zone.pop(zone, None)
-        if before is not None and before is not verifier:
-            before.expect_nowait(zone, {})
+        old_verifier = self._verifier_by_zone.pop(zone, None)
+        if old_verifier is not None and old_verifier is not verifier:
+            old_verifier.expect_nowait(zone, {})
         if verifier is not None:
             verifier.expect_nowait(zone, expected)
             if expected:
@@ -175,51 +175,51 @@ class Mailbox:
         self._reporters_max = reporters_max
         self._events_max = events_max
         self._observe = observe
-        self._waiting: dict[str | int, Event] = {}
-        self._numbers = count()
+        self._queue: dict[str | int, Event] = {}
+        self._event_ids = count()
         self._queued_report_count = 0
         self._not_empty = trio.Event()
         self._is_handled = True
-        self._quiet = trio.Event()
+        self._idle_event = trio.Event()
         self._urgent_event_arrived = trio.Event()
         self._batchable_types: UnionType = ZoneResult
         # The number of queued reports that were replaced by a newer one.
-        self.coalesced = 0
+        self.coalesced_count = 0
         # The number of reports that were dropped because ``reporters_max`` other agents already had
         # a report queued. That limit is too high for configured agents alone to reach.
-        self.refused = 0
+        self.refused_count = 0
 
     def __len__(self) -> int:
-        return len(self._waiting)
+        return len(self._queue)
 
     def put_nowait(self, event: Event) -> None:
         """Queue an event. Raises `MailboxFull`."""
         self._observe(event)
         if isinstance(event, ReportArrived):
             self._put_report(event)
-        elif len(self._waiting) - self._queued_report_count >= self._events_max:
+        elif len(self._queue) - self._queued_report_count >= self._events_max:
             raise MailboxFull(f"the controller's event queue is full ({self._events_max} events)")
         else:
-            self._waiting[next(self._numbers)] = event
+            self._queue[next(self._event_ids)] = event
         self._not_empty.set()
         if not isinstance(event, self._batchable_types):
             self._urgent_event_arrived.set()
 
     def _put_report(self, event: ReportArrived) -> None:
         agent = event.report.agent
-        older = self._waiting.pop(agent, None)
-        if isinstance(older, ReportArrived):
-            self.coalesced += 1
-            if older.report.seen_mono > event.report.seen_mono:
+        old_event = self._queue.pop(agent, None)
+        if isinstance(old_event, ReportArrived):
+            self.coalesced_count += 1
+            if old_event.report.seen_mono > event.report.seen_mono:
                 # The report that just arrived was delayed in transit, and the one already queued is
                 # more recent. Keep the queued one (`safety.md` 4.2).
-                event = older
+                event = old_event
         elif self._queued_report_count >= self._reporters_max:
-            self.refused += 1
+            self.refused_count += 1
             return
         else:
             self._queued_report_count += 1
-        self._waiting[agent] = event
+        self._queue[agent] = event
 
     async def deliver(self, report: Report) -> None:
         """Queue a health report without blocking. Implements `dnslb.ports.Deliver`."""
@@ -228,8 +228,8 @@ class Mailbox:
 
     def get_nowait(self) -> Event | None:
         """Remove and return the oldest event, or None if the queue is empty."""
-        for key in self._waiting:
-            event = self._waiting.pop(key)
+        for key in self._queue:
+            event = self._queue.pop(key)
             if isinstance(key, str):
                 self._queued_report_count -= 1
             self._is_handled = False
@@ -242,46 +242,46 @@ class Mailbox:
         if not isinstance(event, ZoneResult):
             return event
         results = [event]
-        while len(results) < BATCH_SIZE_MAX and isinstance(self._oldest, ZoneResult):
-            results.append(self._oldest)
+        while len(results) < BATCH_SIZE_MAX and isinstance(self._oldest_event, ZoneResult):
+            results.append(self._oldest_event)
             self.get_nowait()
         return event if len(results) == 1 else ZoneResultBatch(tuple(results))
 
     @property
-    def _oldest(self) -> Event | None:
-        return next(iter(self._waiting.values()), None)
+    def _oldest_event(self) -> Event | None:
+        return next(iter(self._queue.values()), None)
 
-    async def wait_urgent(self, batchable: UnionType = ZoneResult) -> None:
-        """Wait until an urgent event is queued: one whose type is not in ``batchable``."""
+    async def wait_urgent(self, batchable_types: UnionType = ZoneResult) -> None:
+        """Wait until an urgent event is queued: one whose type is not in ``batchable_types``."""
         await trio.lowlevel.checkpoint()
-        self._batchable_types = batchable
-        if all(isinstance(event, batchable) for event in self._waiting.values()):
+        self._batchable_types = batchable_types
+        if all(isinstance(event, batchable_types) for event in self._queue.values()):
             self._urgent_event_arrived = trio.Event()
             await self._urgent_event_arrived.wait()
 
-    async def wait_filled(self) -> None:
+    async def wait_not_empty(self) -> None:
         """Wait until the queue is not empty. This is always a trio checkpoint.
 
         Calling it also signals that the controller has handled every event it took before.
         """
         self._is_handled = True
-        if not self._waiting:
-            self._quiet.set()
+        if not self._queue:
+            self._idle_event.set()
         await trio.lowlevel.checkpoint()
-        while not self._waiting:
+        while not self._queue:
             self._not_empty = trio.Event()
             await self._not_empty.wait()
 
     @property
     def is_quiet(self) -> bool:
         """Whether the queue is empty and the last event has been handled."""
-        return self._is_handled and not self._waiting
+        return self._is_handled and not self._queue
 
     async def wait_quiet(self) -> None:
         await trio.lowlevel.checkpoint()
         while not self.is_quiet:
-            self._quiet = trio.Event()
-            await self._quiet.wait()
+            self._idle_event = trio.Event()
+            await self._idle_event.wait()
 
 
 class CommitQueue:
@@ -294,45 +294,45 @@ class CommitQueue:
     def __init__(self, store: StateStore, post_event: Callable[[Event], None]) -> None:
         self._store = store
         self._post_event = post_event
-        self._waiting: deque[Commit] = deque()
+        self._queue: deque[Commit] = deque()
         self._wakeup = trio.Event()
-        self._idle = trio.Event()
+        self._idle_event = trio.Event()
         self._is_in_flight = False
 
     def propose_nowait(self, commit: Commit) -> None:
-        self._waiting.append(commit)
+        self._queue.append(commit)
         self._wakeup.set()
 
     async def run(self) -> None:
         """Submit queued commits until cancelled."""
         while True:
-            while not self._waiting:
+            while not self._queue:
                 self._wakeup = trio.Event()
                 await self._wakeup.wait()
-            commit = self._waiting.popleft()
+            commit = self._queue.popleft()
             self._is_in_flight = True
             try:
                 state = await self._store.propose(commit.changes)
             except StoreError as error:
-                uncertain = isinstance(error, StoreUncertain)
-                self._post_event(CommitFailed(commit.ticket, str(error), uncertain))
+                is_uncertain = isinstance(error, StoreUncertain)
+                self._post_event(CommitFailed(commit.ticket, str(error), is_uncertain))
             else:
                 self._post_event(Committed(commit.ticket, state))
             self._is_in_flight = False
-            if not self._waiting:
-                idle, self._idle = self._idle, trio.Event()
-                idle.set()
+            if not self._queue:
+                idle_event, self._idle_event = self._idle_event, trio.Event()
+                idle_event.set()
 
     @property
     def is_busy(self) -> bool:
         """Whether a commit is queued or in progress."""
-        return bool(self._waiting) or self._is_in_flight
+        return bool(self._queue) or self._is_in_flight
 
     async def wait_idle(self) -> None:
         """Wait until no commit is queued or in progress."""
         await trio.lowlevel.checkpoint()
         while self.is_busy:
-            await self._idle.wait()
+            await self._idle_event.wait()
 
 
 TIME_SLICE_S = 0.005
@@ -372,7 +372,7 @@ class Reconciler:
     """The main loop: passes queued events to the controller and executes the resulting actions.
 
     - ``publish``: receives each new status.
-    - ``answer``: receives the reply to each operator command.
+    - ``deliver_reply``: receives the reply to each operator command.
     - ``use_endpoints``: receives the settings whose checks must run, and the discovered endpoints.
     - ``use_names``: receives the choice of which provider's names have no ``@provider`` suffix.
     - ``monitor_list``: writes the stored monitor list. It is None if the settings disable that
@@ -390,7 +390,7 @@ class Reconciler:
         elector: Elector,
         log: EventLog,
         publish: Callable[[Status], None],
-        answer: Callable[[RespondToCommand], None],
+        deliver_reply: Callable[[RespondToCommand], None],
         use_endpoints: Callable[[Settings, DiscoveredTargets], None],
         use_names: Callable[[Naming], None] = lambda naming: None,
         monitor_list: MonitorListWorker | None = None,
@@ -403,7 +403,7 @@ class Reconciler:
         self._elector = elector
         self._log = log
         self._publish = publish
-        self._answer = answer
+        self._deliver_reply = deliver_reply
         self._use_endpoints = use_endpoints
         self._use_names = use_names
         self._monitor_list = monitor_list
@@ -427,7 +427,7 @@ class Reconciler:
             deadline = float("inf") if due_mono is None else due_mono
             # Let other tasks run between controller passes, even during a flood of events.
             with trio.CancelScope(deadline=deadline):
-                await self._mailbox.wait_filled()
+                await self._mailbox.wait_not_empty()
             if self._batch_until_mono > self._clock.now().mono:
                 with trio.CancelScope(deadline=min(deadline, self._batch_until_mono)):
                     await self._mailbox.wait_urgent(
@@ -439,34 +439,34 @@ class Reconciler:
                     await trio.lowlevel.checkpoint()
 
     async def _handle(self, event: Event) -> list[Action]:
-        began = self._clock.now()
+        start_time = self._clock.now()
         if isinstance(event, SettingsChanged):
             self._zones.settings = event.settings
         elif isinstance(event, LeaseChanged):
             self._is_leader = event.lease is not None
-        actions = await self._decide(event, began)
+        actions = await self._decide(event, start_time)
         self.execute_actions(actions)
         ended_mono = self._clock.now().mono
-        self._batch_until_mono = ended_mono + self._batching_delay_s(ended_mono - began.mono)
+        self._batch_until_mono = ended_mono + self._batching_delay_s(ended_mono - start_time.mono)
         return actions
 
     async def _decide(self, event: Event, now: Now) -> list[Action]:
-        work = self._controller.handle_event(event, now)
+        steps = self._controller.handle_event(event, now)
         yield_at_mono = mono_s() + TIME_SLICE_S
         while True:
             try:
-                next(work)
-            except StopIteration as ended:
-                actions: list[Action] = ended.value
+                next(steps)
+            except StopIteration as stop:
+                actions: list[Action] = stop.value
                 return actions
             if mono_s() >= yield_at_mono:
                 await trio.lowlevel.checkpoint()
                 yield_at_mono = mono_s() + TIME_SLICE_S
 
-    def _batching_delay_s(self, took_s: float) -> float:
-        """Return how long to batch non-urgent events after a pass that took ``took_s``."""
+    def _batching_delay_s(self, elapsed_s: float) -> float:
+        """Return how long to batch non-urgent events after a pass that took ``elapsed_s``."""
         if self._is_leader:
-            return min(_BATCH_DELAY_FACTOR * took_s, _BATCH_DELAY_S_MAX)
+            return min(_BATCH_DELAY_FACTOR * elapsed_s, _BATCH_DELAY_S_MAX)
         return 0.0 if len(self._mailbox) else FOLLOWER_BATCH_DELAY_S
 
     def execute_actions(self, actions: Iterable[Action]) -> None:
@@ -497,15 +497,15 @@ class Reconciler:
             case PublishMonitorList():
                 assert self._monitor_list is not None
                 self._monitor_list.publish_nowait(action)
-            case UseEndpoints(settings, discovered):
-                self._use_endpoints(settings, discovered)
+            case UseEndpoints(settings, targets):
+                self._use_endpoints(settings, targets)
             case UseNames(settings):
                 self._zones.settings = settings
                 self._use_names(settings.naming)
             case Commit():
                 self._commits.propose_nowait(action)
             case RespondToCommand():
-                self._answer(action)
+                self._deliver_reply(action)
             case GiveUpLease(reason):
                 assert self._nursery is not None
                 self._nursery.start_soon(self._elector.resign, reason)

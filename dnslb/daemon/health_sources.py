@@ -35,7 +35,7 @@ REPORT_DELAY_S = 0.1
 class HealthSources:
     """The health sources of one instance: the built-in prober, the agent receiver and etcd.
 
-    The prober only runs while this instance is one of the agents. Each report goes to ``share``,
+    The prober only runs while this instance is one of the agents. Each report goes to ``share_report``,
     for the other members, and to ``deliver``, for the controller. When a report contains a new
     failure, all other agents check that endpoint immediately.
     """
@@ -46,7 +46,7 @@ class HealthSources:
         clock: Clock,
         settings: Settings,
         deliver: Deliver,
-        share: Callable[[Report], None],
+        share_report: Callable[[Report], None],
         alerts: Alerts,
         counters: Counters,
         extra_sources: Sequence[Source] = (),
@@ -55,7 +55,7 @@ class HealthSources:
         self._clock = clock
         self._settings = settings
         self._deliver = deliver
-        self._share = share
+        self._share_report = share_report
         self._new_failures = NewFailureDetector()
         self._certificates = ExpiringCertificates(alerts)
         self._origin_alerts = ResponseOriginAlerts(alerts)
@@ -120,10 +120,10 @@ class HealthSources:
 
         Implements `dnslb.ports.Deliver`.
         """
-        self._share(report)
+        self._share_report(report)
         self._certificates.add_report(report, self._settings.agents)
         if self._prober is not None:
-            self._certificates.set_own(self._prober.expiring_client_certificates)
+            self._certificates.set_own_expiries(self._prober.expiring_client_certificates)
         self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
         self._notices.add_report(report, self._settings.agents)
         if new_failures := self._new_failures.add_report(report):
@@ -149,8 +149,8 @@ class HealthSources:
         """
         anchors = self._settings.anchors
         if self._prober is not None:
-            is_ours = seen_by == self._config.instance_id
-            self._prober.recheck_if_up(anchors if is_ours else (*monitors, *anchors))
+            is_local = seen_by == self._config.instance_id
+            self._prober.recheck_if_up(anchors if is_local else (*monitors, *anchors))
         if self._receiver is not None:
             self._receiver.recheck_if_up(monitors, seen_by)
             if anchors:
@@ -163,7 +163,7 @@ class HealthSources:
         """
         monitors: list[Monitor] = []
         for lb in self._settings.loadbalancers:
-            monitors += [one.monitor for one in lb.endpoints if one.matches_selector(selector)]
+            monitors += [item.monitor for item in lb.endpoints if item.matches_selector(selector)]
             # Let other tasks run, since there may be thousands of load balancers.
             await trio.lowlevel.checkpoint()
         del monitors[RECHECKS_MAX:]
@@ -176,22 +176,22 @@ class HealthSources:
             if len(self._settings.agents) > 1:
                 await trio.sleep(REPORT_DELAY_S)
 
-    def recheck_ended_overrides(self, before: OperatorState, after: OperatorState) -> None:
+    def recheck_ended_overrides(self, old_state: OperatorState, new_state: OperatorState) -> None:
         """Immediately recheck the endpoints whose override has ended, since they may have just
         recovered.
 
         Both the built-in prober and the connected agents recheck. Every cluster member does this.
         """
-        if before.overrides is after.overrides:
+        if old_state.overrides is new_state.overrides:
             return
-        names = {lb for lb, _ in before.overrides.keys() - after.overrides}
+        names = {lb for lb, _ in old_state.overrides.keys() - new_state.overrides}
         monitors = [
             endpoint.monitor
             for lb in self._settings.loadbalancers
             if not names.isdisjoint((lb.name, ANY_SCOPE))
             for endpoint in lb.endpoints
-            if find_override(before, lb.name, endpoint)
-            and not find_override(after, lb.name, endpoint)
+            if find_override(old_state, lb.name, endpoint)
+            and not find_override(new_state, lb.name, endpoint)
         ]
         self._recheck(monitors)
 
@@ -212,17 +212,17 @@ class HealthSources:
         if self._nursery is None:
             # The health sources are not running yet, and `run` calls this method when they start.
             return
-        wanted = self._config.instance_id in self._settings.agents
-        if wanted and self._prober is None:
+        should_run = self._config.instance_id in self._settings.agents
+        if should_run and self._prober is None:
             self._prober = factory.make_prober(self._config, self._clock, self._report_late_checks)
             self._prober.set_report_max_age(self._settings.report_max_age_s)
             self._prober_scope = trio.CancelScope()
             self._nursery.start_soon(self._probe, self._prober, self._prober_scope)
-        elif not wanted and self._prober is not None:
+        elif not should_run and self._prober is not None:
             self._prober_scope.cancel()
             self._prober = None
             self._report_late_checks(None)
-            self._certificates.set_own({})
+            self._certificates.set_own_expiries({})
         if self._prober is not None:
             agents = sorted(self._settings.agents)
             self._prober.stagger(agents.index(self._config.instance_id), len(agents))
@@ -277,7 +277,7 @@ def _down_siblings(failing: Sequence[Monitor], report: Report, settings: Setting
         return []
     by_monitor = settings.loadbalancers_by_monitor
     lbs = {lb.name: lb for monitor in failing for lb in by_monitor.get(monitor, ())}
-    siblings = (one.monitor for lb in lbs.values() for one in lb.endpoints if one.monitor in down)
+    siblings = (e.monitor for lb in lbs.values() for e in lb.endpoints if e.monitor in down)
     return list(dict.fromkeys(islice(siblings, RECHECKS_MAX)))
 
 
@@ -295,26 +295,24 @@ class NewFailureDetector:
         """Record a report, and return the monitors that have started failing since the agent's
         previous one.
         """
-        last = self._last_reports.get(report.agent)
-        if last is not None and _has_same_votes(report, last[0]):
-            self._last_reports[report.agent] = report, last[1]
+        prev = self._last_reports.get(report.agent)
+        if prev is not None and _has_same_votes(report, prev[0]):
+            self._last_reports[report.agent] = report, prev[1]
             return []
-        failing = _failing(report)
-        self._last_reports[report.agent] = report, failing
-        if last is None or last[0].monitors is not report.monitors:
+        failures = _failing_indexes(report)
+        self._last_reports[report.agent] = report, failures
+        if prev is None or prev[0].monitors is not report.monitors:
             return []
         monitors: MonitorList = report.monitors
-        return [monitors.monitors[i] for i in islice(sorted(failing - last[1]), RECHECKS_MAX)]
+        return [monitors.monitors[i] for i in islice(sorted(failures - prev[1]), RECHECKS_MAX)]
 
 
-def _has_same_votes(one: Report, other: Report) -> bool:
-    return (
-        one.monitors is other.monitors and one.votes == other.votes and one.reasons == other.reasons
-    )
+def _has_same_votes(new: Report, old: Report) -> bool:
+    return new.monitors is old.monitors and new.votes == old.votes and new.reasons == old.reasons
 
 
-def _failing(report: Report) -> frozenset[int]:
+def _failing_indexes(report: Report) -> frozenset[int]:
     votes = report.votes
-    suspect = [i for i, why in report.reasons.items() if votes[i] == UP and not why.is_notice]
-    down = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
-    return frozenset(suspect + down)
+    suspects = [i for i, cause in report.reasons.items() if votes[i] == UP and not cause.is_notice]
+    down_indexes = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
+    return frozenset(suspects + down_indexes)

@@ -81,13 +81,13 @@ def _fatal_message(error: BaseException, config: Config) -> str:
     if not (isinstance(error, LocalError) and error.in_use):
         return str(error)
     location = Config.state_dir if config.raft is None else RaftConfig.address
-    others = (Config.control_socket, RaftConfig.bind, HealthdConfig.listen)
-    given = [flag.name for flag in others if config.by_flag.get(flag.name) != flag.default]
+    flags = (Config.control_socket, RaftConfig.bind, HealthdConfig.listen)
+    set_flags = [flag.name for flag in flags if config.by_flag.get(flag.name) != flag.default]
     # The metrics port can only conflict if it was set explicitly; by default, dnslb picks a free
     # port.
-    if config.port_given and config.port:
-        given.append(Config.port.name)
-    *names, last = [f"--{name}" for name in (Config.instance_id.name, location.name, *given)]
+    if config.is_port_explicit and config.port:
+        set_flags.append(Config.port.name)
+    *names, last = [f"--{name}" for name in (Config.instance_id.name, location.name, *set_flags)]
     return (
         f"{str(error).removesuffix('.')}. To run two instances on this machine, give each a "
         f"different {', '.join(names)} and {last}."
@@ -139,7 +139,7 @@ async def _reload_on_sighup(signals: Signals, instance: Instance, reloader: Relo
     """Request a reload for each SIGHUP. One that arrives during startup waits until it is over."""
     await instance.ready.wait()
     async for _ in signals:
-        if not instance.operations.stopping:
+        if not instance.operations.is_stopping:
             reloader.request()
 
 
@@ -160,8 +160,8 @@ def _start_exit_watchdog() -> None:
     """
     watchdog = _ExitWatchdog()
     threading.Thread(target=watchdog.wait_and_exit, name="dnslb end", daemon=True).start()
-    for number in STOP_SIGNALS:
-        watchdog.wrap_signal_handler(number)
+    for signum in STOP_SIGNALS:
+        watchdog.wrap_signal_handler(signum)
 
 
 class _ExitWatchdog:
@@ -172,25 +172,25 @@ class _ExitWatchdog:
     """
 
     def __init__(self) -> None:
-        self._read, self._write = os.pipe2(os.O_CLOEXEC)
+        self._read_fd, self._write = os.pipe2(os.O_CLOEXEC)
         os.set_blocking(self._write, False)
 
-    def wrap_signal_handler(self, number: signal.Signals) -> None:
+    def wrap_signal_handler(self, signum: signal.Signals) -> None:
         """Wrap trio's handler for a signal so that the watchdog starts even if the event loop is
         blocked.
         """
-        deliver = signal.getsignal(number)
-        assert callable(deliver)
+        old_handler = signal.getsignal(signum)
+        assert callable(old_handler)
 
-        def handle(number: int, frame: FrameType | None) -> None:
+        def handle(signum: int, frame: FrameType | None) -> None:
             with contextlib.suppress(BlockingIOError):
                 os.write(self._write, b"x")
-            deliver(number, frame)
+            old_handler(signum, frame)
 
-        signal.signal(number, handle)
+        signal.signal(signum, handle)
 
     def wait_and_exit(self) -> None:
-        os.read(self._read, 1)
+        os.read(self._read_fd, 1)
         time.sleep(EXIT_S_MAX)
         with contextlib.suppress(TimeoutError):
             # Limit the time for the last log line, since a hung thread may hold the log's lock.

@@ -28,13 +28,13 @@ class ProviderSet:
     def __init__(self, clock: Clock, *, beside: bool) -> None:
         self._clock = clock
         self._beside = beside
-        self._opened: dict[str, Config] = {}
+        self._configs: dict[str, Config] = {}
         self._zone_locks = defaultdict[str, trio.Lock](trio.Lock)
         self._is_separate = defaultdict[str, dict[str, bool]](dict)
-        self._unclosed: list[ProviderBundle] = []
+        self._unclosed_bundles: list[ProviderBundle] = []
         # For each provider, an event that is set when a reload removes the provider. Whoever waits
         # for the event must then call `close` for that provider.
-        self.left: dict[str, trio.Event] = {}
+        self.removal_events: dict[str, trio.Event] = {}
         self.bundles: dict[str, ProviderBundle] = {}
         self.verifiers: dict[str, Verifier] = {}
 
@@ -43,15 +43,17 @@ class ProviderSet:
 
         Raises `DnslbError` if one fails, in which case none of them is opened.
         """
-        new = [one for one in config.provider_configs if one.provider_name not in self._opened]
-        made = [factory.make_provider_bundle(one, self._clock, beside=self._beside) for one in new]
-        for one, bundle in zip(new, made, strict=True):
-            name = one.provider_name
-            self._opened[name], self.bundles[name] = one, bundle
-            self.left[name] = trio.Event()
-            if (verifier := factory.make_verifier(one, bundle, self._clock)) is not None:
+        cfgs = [item for item in config.provider_configs if item.provider_name not in self._configs]
+        bundles = [
+            factory.make_provider_bundle(cfg, self._clock, beside=self._beside) for cfg in cfgs
+        ]
+        for provider_cfg, bundle in zip(cfgs, bundles, strict=True):
+            name = provider_cfg.provider_name
+            self._configs[name], self.bundles[name] = provider_cfg, bundle
+            self.removal_events[name] = trio.Event()
+            if (verifier := factory.make_verifier(provider_cfg, bundle, self._clock)) is not None:
                 self.verifiers[name] = verifier
-        return [one.provider_name for one in new]
+        return [item.provider_name for item in cfgs]
 
     def guard(
         self, name: str, guard: Callable[[Fence], Fence], is_shared: Callable[[str], bool]
@@ -65,8 +67,8 @@ class ProviderSet:
         if bundle.fence is not None:
             fence = guard(bundle.fence)
             if name:
-                known = self._is_separate[self._opened[name].destination_digest]
-                fence = DuplicateZoneFence(fence, self._zone_locks, is_shared, known)
+                separate_zones = self._is_separate[self._configs[name].destination_digest]
+                fence = DuplicateZoneFence(fence, self._zone_locks, is_shared, separate_zones)
             self.bundles[name] = replace(bundle, fence=fence)
 
     def settings(self, config: Config) -> tuple[ProviderSettings, ...]:
@@ -75,46 +77,46 @@ class ProviderSet:
         For a provider that is already running, only the zones and BIND's server and key are taken
         from the new configuration.
         """
-        found = []
-        for new in config.provider_configs:
-            opened = self._opened[new.provider_name]
-            capabilities = self.bundles[new.provider_name].provider.capabilities
-            running = opened.to_provider_settings(capabilities)
-            found.append(
-                replace(running, zones=new.zones, place=opened.destination_after_reload(new))
+        all_settings = []
+        for cfg in config.provider_configs:
+            open_config = self._configs[cfg.provider_name]
+            capabilities = self.bundles[cfg.provider_name].provider.capabilities
+            running = open_config.to_provider_settings(capabilities)
+            all_settings.append(
+                replace(running, zones=cfg.zones, place=open_config.destination_after_reload(cfg))
             )
-        return tuple(found)
+        return tuple(all_settings)
 
     def reload(self, config: Config) -> None:
         """Apply the reloadable settings to each provider in ``config``, and remove all other
         providers.
         """
-        for name in self._opened.keys() - {one.provider_name for one in config.provider_configs}:
-            del self._opened[name]
+        for name in self._configs.keys() - {item.provider_name for item in config.provider_configs}:
+            del self._configs[name]
             self.verifiers.pop(name, None)
-            self._unclosed.append(self.bundles.pop(name))
-            self.left.pop(name).set()
-        for one in config.provider_configs:
-            self.bundles[one.provider_name].reload(one)
+            self._unclosed_bundles.append(self.bundles.pop(name))
+            self.removal_events.pop(name).set()
+        for provider_config in config.provider_configs:
+            self.bundles[provider_config.provider_name].reload(provider_config)
 
     async def close(self, bundle: ProviderBundle) -> None:
         """Close a provider that a reload has removed."""
         with trio.move_on_after(CLOSE_S_MAX):
             await bundle.aclose()
-        self._unclosed = [one for one in self._unclosed if one is not bundle]
+        self._unclosed_bundles = [entry for entry in self._unclosed_bundles if entry is not bundle]
 
     async def aclose(self) -> None:
         """Close all providers, including removed ones that are still open."""
         async with trio.open_nursery() as nursery:
-            for bundle in (*self.bundles.values(), *self._unclosed):
+            for bundle in (*self.bundles.values(), *self._unclosed_bundles):
                 nursery.start_soon(bundle.aclose)
 
-    def effective_config(self, running: Config) -> Config:
-        """Return the startup configuration ``running``, updated with the providers that are open
+    def effective_config(self, running_config: Config) -> Config:
+        """Return the startup configuration ``running_config``, updated with the providers that are open
         now.
         """
         return (
-            replace(running, providers=tuple(self._opened.values()))
-            if running.providers
-            else running
+            replace(running_config, providers=tuple(self._configs.values()))
+            if running_config.providers
+            else running_config
         )

@@ -28,7 +28,7 @@ from dnslb.model.views.status import Status
 from dnslb.net.system.sdnotify import SystemdNotifier
 
 _RESTART_REQUIRED = "this takes effect after a restart"
-_REJECTED = "reload rejected; the previous configuration is still active"
+_REJECTED_MESSAGE = "reload rejected; the previous configuration is still active"
 
 
 def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
@@ -37,11 +37,11 @@ def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
     Changes to the file's tables apply immediately, except for the provider tables.
     """
     sentences = dict(_differences(old, new, "-"))
-    after = {one.provider_name: one for one in new.providers}
-    for one in old.providers:
-        if one.provider_name in after:
-            where = f"provider.{one.provider_name}."
-            sentences.update(_differences(one, after[one.provider_name], where))
+    new_providers = {provider.provider_name: provider for provider in new.providers}
+    for provider in old.providers:
+        if provider.provider_name in new_providers:
+            prefix = f"provider.{provider.provider_name}."
+            sentences.update(_differences(provider, new_providers[provider.provider_name], prefix))
     return sentences
 
 
@@ -54,13 +54,13 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
     for flag in FLAGS:
         if flag.live or flag is Config.source:
             continue
-        before, after = old.by_flag.get(flag.name), new.by_flag.get(flag.name)
-        if before == after:
+        old_value, new_value = old.by_flag.get(flag.name), new.by_flag.get(flag.name)
+        if old_value == new_value:
             continue
-        if isinstance(before, Secret) or isinstance(after, Secret):
+        if isinstance(old_value, Secret) or isinstance(new_value, Secret):
             change = "has changed"
         else:
-            change = f"has changed from {_shown(before)} to {_shown(after)}"
+            change = f"has changed from {_format_value(old_value)} to {_format_value(new_value)}"
         setting = prefix + flag.name
         yield setting, f"{setting.removeprefix('-')} {change}: {_RESTART_REQUIRED}"
     if old.octodns and new.octodns and old.octodns.table != new.octodns.table:
@@ -76,21 +76,21 @@ def change_of_providers(old: Config, new: Config) -> str | None:
     if not (old.providers or new.providers):
         return None
     before, after = ({p.provider_name: p.provider for p in c.provider_configs} for c in (old, new))
-    is_other = any(after.get(name, kind) != kind for name, kind in before.items())
-    if old.providers and new.providers and not is_other:
+    has_new_type = any(after.get(name, kind) != kind for name, kind in before.items())
+    if old.providers and new.providers and not has_new_type:
         return None
     texts = (old.provider_text or "none", new.provider_text or "none")
     return "changing the providers from {} to {} requires a restart".format(*texts)
 
 
-def _shown(value: object) -> str:
+def _format_value(value: object) -> str:
     match value:
         case None | () | "":
             return "nothing"
         case bool():
             return "on" if value else "off"
         case tuple() if not hasattr(value, "_fields"):
-            return ", ".join(map(_shown, value))
+            return ", ".join(map(_format_value, value))
         case str() | Path():
             return repr(str(value))
         case _:
@@ -101,18 +101,18 @@ def supervisor_status(instance: Instance) -> str:
     """Return the instance's one-line status for its supervisor (``systemctl status``)."""
     if not instance.ready.is_set():
         return "starting"
-    if instance.operations.stopping:
+    if instance.operations.is_stopping:
         return "stopping"
     return summarize_status(instance.status.value)
 
 
 def summarize_status(status: Status) -> str:
     """Summarize a status in one line: leadership, load balancer health and the worst alert."""
-    writes = "DNS writes disabled (no lease)" if status.lease is None else "DNS writes enabled"
+    write_state = "DNS writes disabled (no lease)" if status.lease is None else "DNS writes enabled"
     lbs = status.loadbalancers.values()
-    healthy = sum(lb.state == "healthy" for lb in lbs)
-    text = "dry run" if status.dry_run else writes
-    text += f"; {plural(len(lbs), 'load balancer')}, {healthy} healthy"
+    healthy_count = sum(lb.state == "healthy" for lb in lbs)
+    text = "dry run" if status.dry_run else write_state
+    text += f"; {plural(len(lbs), 'load balancer')}, {healthy_count} healthy"
     if status.gate is not None:
         text += f"; nothing is written yet: {status.gate}"
     for severity in ("critical", "warning"):
@@ -124,7 +124,7 @@ def summarize_status(status: Status) -> str:
 
 
 log = logging.getLogger(__name__)
-RESTART = Kind.CONFIG_RESTART
+RESTART_KIND = Kind.CONFIG_RESTART
 
 
 @dataclass(eq=False)
@@ -145,16 +145,16 @@ class Reloader:
     def __init__(self, load: Callable[[], Config], notifier: SystemdNotifier) -> None:
         self._load = load
         self._notifier = notifier
-        self._next = _Reload()
+        self._next_reload = _Reload()
         self._is_busy = False
 
     async def perform(self) -> CommandReply:
         """Request a reload and wait for its result: either all errors, or a summary of what was
         applied.
         """
-        pending = self.request()
-        await pending.done.wait()
-        return pending.reply
+        pending_reload = self.request()
+        await pending_reload.done.wait()
+        return pending_reload.reply
 
     def request(self) -> _Reload:
         """Request a reload without waiting for it.
@@ -164,25 +164,25 @@ class Reloader:
         """
         if self._is_busy:
             log.warning("a reload is already running; another one will follow it")
-        self._next.requested.set()
-        return self._next
+        self._next_reload.requested.set()
+        return self._next_reload
 
     async def run(self, instance: Instance) -> None:
         """Reload ``instance`` on each request until cancelled, which may interrupt a reload."""
         while True:
-            current = self._next
-            await current.requested.wait()
-            self._next, self._is_busy = _Reload(), True
+            current_reload = self._next_reload
+            await current_reload.requested.wait()
+            self._next_reload, self._is_busy = _Reload(), True
             # Do not notify systemd during startup: it would take READY=1 to mean that startup is
             # complete.
-            started = instance.ready.is_set()
-            if started:
+            has_started = instance.ready.is_set()
+            if has_started:
                 await self._notifier.reloading_with_retry()
-            current.reply = await reload(instance, self._load)
-            if started:
+            current_reload.reply = await reload(instance, self._load)
+            if has_started:
                 await self._notifier.ready_with_retry(supervisor_status(instance))
             self._is_busy = False
-            current.done.set()
+            current_reload.done.set()
 
 
 async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply:
@@ -190,46 +190,46 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
 
     Settings that need a restart are detected by comparing with the configuration at process start.
     """
-    running = instance.providers.effective_config(instance.config)
+    running_config = instance.providers.effective_config(instance.config)
     try:
         # Parse in a thread: thousands of endpoints would block the event loop for too long.
         config = await trio.to_thread.run_sync(load, abandon_on_cancel=True)
     except ConfigProblems as problems:
         _refuse(instance, problems)
-        return CommandReply(False, (f"{_REJECTED}:", *map(str, problems.problems)))
-    _reconfigure_logging(config, running)
-    why = change_of_providers(running, config)
-    if why is not None:
-        log.error("%s", why)
-        sentence = f"{_REJECTED}. Cause: {why}"
+        return CommandReply(False, (f"{_REJECTED_MESSAGE}:", *map(str, problems.problems)))
+    _reconfigure_logging(config, running_config)
+    reason = change_of_providers(running_config, config)
+    if reason is not None:
+        log.error("%s", reason)
+        sentence = f"{_REJECTED_MESSAGE}. Cause: {reason}"
         _report_rejected(instance, sentence, "restart this instance")
         return CommandReply(False, (sentence,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        sentence = f"{_REJECTED}. Cause: {error}"
+        sentence = f"{_REJECTED_MESSAGE}. Cause: {error}"
         _report_rejected(instance, sentence, "correct the configuration, then reload again")
         return CommandReply(False, (sentence,))
     instance.alerts.clear(CONFIG_REFUSED)
-    instance.alerts.clear(RESTART)
+    instance.alerts.clear(RESTART_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
-    needing_restart = differences_needing_restart(running, config)
-    for setting, sentence in needing_restart.items():
+    restart_notes = differences_needing_restart(running_config, config)
+    for setting, sentence in restart_notes.items():
         instance.alerts.put(
-            "info", RESTART, setting, sentence, "restart this instance when convenient"
+            "info", RESTART_KIND, setting, sentence, "restart this instance when convenient"
         )
     instance.counters.reloads += 1
-    restart_count = len(needing_restart)
+    restart_count = len(restart_notes)
     message = f"the configuration was reloaded: {config.names_text}"
     if leader := leader_with_other_config(instance.cluster_view(), config.digest):
         message += f"; it takes effect when the leader ({leader}) reloads the same configuration"
     # Only the event counts the settings, because the reply lists them.
-    restart = f"; a restart is required to apply {plural(restart_count, 'setting')}"
-    instance.note("config-reloaded", message + (restart if restart_count else ""))
+    restart_note = f"; a restart is required to apply {plural(restart_count, 'setting')}"
+    instance.record_event("config-reloaded", message + (restart_note if restart_count else ""))
     warnings = (f"warning: {warning}" for warning in config.warnings)
-    return CommandReply(True, (message, *needing_restart.values(), *warnings))
+    return CommandReply(True, (message, *restart_notes.values(), *warnings))
 
 
 def leader_with_other_config(cluster: ClusterView, digest: str) -> str | None:
@@ -245,24 +245,24 @@ def _refuse(instance: Instance, problems: ConfigProblems) -> None:
     for problem in problems.problems:
         log.error("%s", problem)
     count = len(problems.problems)
-    which, step = "", "correct the configuration, then reload again"
+    detail, step = "", "correct the configuration, then reload again"
     if count > 1:
-        which = f"First of {count} errors: "
+        detail = f"First of {count} errors: "
         step = "correct the errors that dnslb check --config FILE lists, then reload again"
-    _report_rejected(instance, f"{_REJECTED}. {which}{problems.problems[0]}", step)
+    _report_rejected(instance, f"{_REJECTED_MESSAGE}. {detail}{problems.problems[0]}", step)
 
 
 def _report_rejected(instance: Instance, sentence: str, next_step: str) -> None:
     subject = str(instance.config.source or "the configuration")
     instance.counters.reloads_refused += 1
-    instance.note(CONFIG_REFUSED, sentence)
+    instance.record_event(CONFIG_REFUSED, sentence)
     instance.alerts.put("warning", CONFIG_REFUSED, subject, sentence, next_step)
 
 
-def _reconfigure_logging(config: Config, running: Config) -> None:
+def _reconfigure_logging(config: Config, running_config: Config) -> None:
     """Apply the new --debug setting, and mask both the old and the new secrets in the log."""
     set_up_logging(
         debug=config.debug,
-        as_json=running.json_logging,
-        secrets=(*running.secrets, *config.secrets),
+        as_json=running_config.json_logging,
+        secrets=(*running_config.secrets, *config.secrets),
     )

@@ -55,7 +55,7 @@ class StartedResponding:
 class NoPage:
     """The servers return no page that could be checked."""
 
-    seen: list[DetectionResult]
+    results: list[DetectionResult]
     has_tcp_check: bool
 
 
@@ -63,14 +63,14 @@ class NoPage:
 class NeverPassed:
     """Some servers have never passed their check."""
 
-    failing: list[tuple[str, Reason]]
+    failures: list[tuple[str, Reason]]
 
 
 @dataclass(frozen=True, slots=True)
 class ChangedResponse:
     """All servers respond, but fail their check. The new response may be intentional."""
 
-    seen: list[DetectionResult]
+    results: list[DetectionResult]
 
 
 DetectionProblem = NotSaved | StartedResponding | NoPage | NeverPassed | ChangedResponse
@@ -91,8 +91,8 @@ class CheckDetector:
         # The names whose entry in ``problems`` changed; the status builder clears this set.
         self.changed_problems: set[str] = set()
         # The load balancers whose detection is incomplete.
-        self._incomplete: dict[str, LoadBalancer] = {}
-        self._configured: frozenset[str] = frozenset()
+        self._incomplete_lbs: dict[str, LoadBalancer] = {}
+        self._configured_names: frozenset[str] = frozenset()
         # The path that the page check of each configured name requests.
         self._paths: dict[str, str] = {}
         self._quorum = 1
@@ -102,7 +102,7 @@ class CheckDetector:
         self._candidate_checks: dict[str, tuple[AutoCheck, float]] = {}
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
-        self._proposed: dict[str, StoredAutoCheck | None] = {}
+        self._proposed_checks: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
         self._commit_error = ""
         self._last_results: list[tuple[bytes, Mapping[int, Reason]]] = []
@@ -111,8 +111,8 @@ class CheckDetector:
         """Use new settings, which must already include the stored checks."""
         lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
         self._paths = {lb.name: lb.visits.servers[0].monitor.path for lb in lbs}
-        self._configured = frozenset(self._paths)
-        self._incomplete = {
+        self._configured_names = frozenset(self._paths)
+        self._incomplete_lbs = {
             lb.name: lb
             for lb in lbs
             if lb.name not in self.active or lb.visits.asked or lb.visits.unseen
@@ -120,36 +120,36 @@ class CheckDetector:
         self._quorum = settings.quorum
         self._last_results = []
         self._candidate_checks = {
-            n: check for n, check in self._candidate_checks.items() if n in self._configured
+            n: check for n, check in self._candidate_checks.items() if n in self._configured_names
         }
         self._unstored_checks.clear()
-        for name in self.problems.keys() - self._configured:
+        for name in self.problems.keys() - self._configured_names:
             self._set_problem(name, None)
 
     def adopt(self, checks: AutoChecks) -> bool:
         """Put the stored checks into effect, and return whether they changed."""
-        before, self.active = self.active, checks
-        return checks != before
+        old_checks, self.active = self.active, checks
+        return checks != old_checks
 
     def detect(
         self,
         balancers: Mapping[str, Balancer],
-        evaluated: Iterable[str],
+        evaluated_names: Iterable[str],
         details: VoteDetails,
         now: Now,
     ) -> None:
         """Auto-detect health checks from the agents' current reports, and record problems in
         ``problems``.
 
-        ``evaluated`` names the load balancers whose health may have changed.
+        ``evaluated_names`` names the load balancers whose health may have changed.
         """
-        if not self._configured:
+        if not self._configured_names:
             return
-        names = self._configured.intersection(evaluated)
+        names = self._configured_names.intersection(evaluated_names)
         results = [(votes, report.reasons) for votes, report in details.fresh]
         if results != self._last_results:
             self._last_results = results
-            names = names.union(self._incomplete)
+            names = names.union(self._incomplete_lbs)
         for name in sorted(names.union(self._candidate_checks)):
             problem = self._detect_one(balancers[name], details, now)
             if name in self._unstored_checks and self._commit_error:
@@ -170,68 +170,68 @@ class CheckDetector:
     ) -> DetectionProblem | None:
         """Run detection for one load balancer, and return its problem, if it has one."""
         lb = balancer.lb
-        known = self.active.get(lb.name)
-        if known is None or known.way.protocol == "tcp":
-            seen = self._agreed_responses(lb, details)
-            check = detect_check(seen)
+        stored_check = self.active.get(lb.name)
+        if stored_check is None or stored_check.way.protocol == "tcp":
+            results = self._agreed_responses(lb, details)
+            check = detect_check(results)
             # If the servers did not respond over HTTP at first but do now, wait until they have
             # kept responding for a while. They may not be web servers: even on a mail server, an
             # ACME client can listen on port 80 for a few seconds.
-            is_new = known is None and lb.name in self.problems
+            is_new = stored_check is None and lb.name in self.problems
             is_brief = check is not None and check.protocol == "http" and is_new
             if not self._is_stable(lb.name, check if is_brief else None, now) and is_brief:
                 return StartedResponding()
-            if check is not None and (known is None or check.protocol != "tcp"):
-                self._unstored_checks[lb.name] = _to_detected_check(check, seen)
-            elif known is not None:
-                self._record_first_pass(balancer, known)
+            if check is not None and (stored_check is None or check.protocol != "tcp"):
+                self._unstored_checks[lb.name] = _to_detected_check(check, results)
+            elif stored_check is not None:
+                self._record_first_pass(balancer, stored_check)
             has_page = check is not None and check.protocol != "tcp"
-            return NoPage(seen, known is not None) if seen and not has_page else None
+            return NoPage(results, stored_check is not None) if results and not has_page else None
         if balancer.healthy:
             self._candidate_checks.pop(lb.name, None)
-            self._record_first_pass(balancer, known)
+            self._record_first_pass(balancer, stored_check)
             return _never_passed_problem(balancer, details)
         if lb.visits.asked:
-            self._redetect(lb, known.way, self._agreed_responses(lb, details), now)
-        return _changed_response_problem(lb, known.way, details)
+            self._redetect(lb, stored_check.way, self._agreed_responses(lb, details), now)
+        return _changed_response_problem(lb, stored_check.way, details)
 
-    def _record_first_pass(self, balancer: Balancer, known: StoredAutoCheck) -> None:
+    def _record_first_pass(self, balancer: Balancer, stored_check: StoredAutoCheck) -> None:
         """Record the addresses that have passed their check for the first time."""
-        passing = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
-        if passing:
-            passed = tuple(sorted({*known.lived, *passing}))
-            self._unstored_checks[balancer.lb.name] = known._replace(lived=passed)
+        up_addresses = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
+        if up_addresses:
+            passed_hosts = tuple(sorted({*stored_check.lived, *up_addresses}))
+            self._unstored_checks[balancer.lb.name] = stored_check._replace(lived=passed_hosts)
 
     def _agreed_responses(self, lb: LoadBalancer, details: VoteDetails) -> list[DetectionResult]:
         """Return the majority's result for each HTTP check of the load balancer's servers.
 
         Returns [] until a quorum of agents has reported on every one of these checks.
         """
-        found = []
-        for one in (*lb.visits.checks, *lb.visits.asked):
-            if one.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(one.monitor):
-                failures = details.failures(details.monitors.index_of[one.monitor])
-                seen = majority_result(
-                    [detection_result(one, why) for why in failures], self._quorum
+        results = []
+        for check in (*lb.visits.checks, *lb.visits.asked):
+            if check.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(check.monitor):
+                failures = details.failures(details.monitors.index_of[check.monitor])
+                result = majority_result(
+                    [detection_result(check, reason) for reason in failures], self._quorum
                 )
-                if seen is None:
+                if result is None:
                     return []
-                found.append(seen)
-        return found
+                results.append(result)
+        return results
 
     def _redetect(
-        self, lb: LoadBalancer, old: AutoCheck, seen: list[DetectionResult], now: Now
+        self, lb: LoadBalancer, old_check: AutoCheck, results: list[DetectionResult], now: Now
     ) -> None:
         """Replace a name's auto-detected check if the servers' responses have changed for good.
 
         The new check must not be weaker than the old one, and must work for most of the servers.
         """
-        check = detect_check(seen)
-        if check is None or is_weaker(check, old) or not works_for_majority(check, seen):
+        check = detect_check(results)
+        if check is None or is_weaker(check, old_check) or not works_for_majority(check, results):
             self._candidate_checks.pop(lb.name, None)
             return
         if self._is_stable(lb.name, check, now):
-            self._unstored_checks[lb.name] = _to_detected_check(check, seen)
+            self._unstored_checks[lb.name] = _to_detected_check(check, results)
 
     def _is_stable(self, name: str, check: AutoCheck | None, now: Now) -> bool:
         """Return whether detection has given the same new check for at least `RELEARN_S`."""
@@ -248,17 +248,17 @@ class CheckDetector:
 
         A newly detected check is stable once it has stayed the same for `RELEARN_S`.
         """
-        due = [since_mono + RELEARN_S for _, since_mono in self._candidate_checks.values()]
-        due.append(self._not_before_mono)
-        return min((at for at in due if at > now.mono), default=None)
+        deadlines = [since_mono + RELEARN_S for _, since_mono in self._candidate_checks.values()]
+        deadlines.append(self._not_before_mono)
+        return min((deadline for deadline in deadlines if deadline > now.mono), default=None)
 
     def take_for_dry_run(self) -> AutoChecks:
         """Return the stored and the newly auto-detected checks together.
 
         A dry run uses this to apply new checks without storing them.
         """
-        unstored, self._unstored_checks = self._unstored_checks, {}
-        return {**self.active, **unstored}
+        checks, self._unstored_checks = self._unstored_checks, {}
+        return {**self.active, **checks}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
         """Return a state commit with the newly auto-detected checks, or [] if none is needed now.
@@ -268,20 +268,20 @@ class CheckDetector:
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
         changes: dict[str, StoredAutoCheck | None] = {
-            name: known
-            for name, known in self._unstored_checks.items()
-            if self.active.get(name) != known
+            name: check
+            for name, check in self._unstored_checks.items()
+            if self.active.get(name) != check
         }
         if store.may_delete_unused:
-            changes |= dict.fromkeys(self.active.keys() - self._configured)
+            changes |= dict.fromkeys(self.active.keys() - self._configured_names)
         self._unstored_checks.clear()
         if not changes:
             return []
         commit = store.propose(RecordAutoChecks(changes))
-        self._ticket, self._proposed = commit.ticket, changes
+        self._ticket, self._proposed_checks = commit.ticket, changes
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
-        many = max(0, len(self._configured) - _NAMES_PER_BATCH)
-        self._not_before_mono = now.mono + many / _NAMES_PER_S
+        excess_names = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
+        self._not_before_mono = now.mono + excess_names / _NAMES_PER_S
         return [commit]
 
     def on_committed(self, ticket: int) -> list[tuple[str, AutoCheck, str]]:
@@ -292,11 +292,11 @@ class CheckDetector:
         if self._ticket != ticket:
             return []
         self._ticket, self._commit_error = None, ""
-        changes, self._proposed = self._proposed, {}
+        changes, self._proposed_checks = self._proposed_checks, {}
         return [
-            (name, known.way, self._paths.get(name, "/"))
-            for name, known in changes.items()
-            if known is not None and (name not in self.active or self.active[name].way != known.way)
+            (name, check.way, self._paths.get(name, "/"))
+            for name, check in changes.items()
+            if check is not None and (name not in self.active or self.active[name].way != check.way)
         ]
 
     def on_commit_failed(self, ticket: int, error: str, now: Now) -> bool:
@@ -312,20 +312,20 @@ class CheckDetector:
         return True
 
 
-def _to_detected_check(check: AutoCheck, seen: Iterable[DetectionResult]) -> StoredAutoCheck:
-    passed = {one.host for one in healthy_results(check.protocol, seen)}
-    return StoredAutoCheck(check, tuple(sorted(passed)))
+def _to_detected_check(check: AutoCheck, results: Iterable[DetectionResult]) -> StoredAutoCheck:
+    passed_hosts = {result.host for result in healthy_results(check.protocol, results)}
+    return StoredAutoCheck(check, tuple(sorted(passed_hosts)))
 
 
 def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> DetectionProblem | None:
     """Return the problem for a name where some servers have never passed their check."""
     lb = balancer.lb
-    failing: dict[str, Reason] = {}
-    for one in lb.visits.checks:
-        why = details.why_down(details.monitors.index_of[one.monitor])
-        if why and one.address in lb.visits.unseen and one.address not in balancer.healthy:
-            failing.setdefault(one.address, why)
-    return NeverPassed(list(failing.items())) if failing else None
+    failures: dict[str, Reason] = {}
+    for check in lb.visits.checks:
+        reason = details.why_down(details.monitors.index_of[check.monitor])
+        if reason and check.address in lb.visits.unseen and check.address not in balancer.healthy:
+            failures.setdefault(check.address, reason)
+    return NeverPassed(list(failures.items())) if failures else None
 
 
 def _changed_response_problem(
@@ -333,10 +333,10 @@ def _changed_response_problem(
 ) -> DetectionProblem | None:
     """Return the problem for a name whose servers all respond but fail their check."""
     pages = [
-        one
-        for one in lb.visits.checks
-        if one.monitor.protocol == check.protocol and not is_options_check(one.monitor)
+        endpoint
+        for endpoint in lb.visits.checks
+        if endpoint.monitor.protocol == check.protocol and not is_options_check(endpoint.monitor)
     ]
-    why = [details.why_down(details.monitors.index_of[one.monitor]) for one in pages]
-    seen = list(map(detection_result, pages, why))
-    return ChangedResponse(seen) if all(why) and all(one.is_working for one in seen) else None
+    why = [details.why_down(details.monitors.index_of[page.monitor]) for page in pages]
+    results = list(map(detection_result, pages, why))
+    return ChangedResponse(results) if all(why) and all(r.is_working for r in results) else None

@@ -85,13 +85,13 @@ _RELEASED_NAMES_MAX = 1000
 T = TypeVar("T")
 
 
-def run_to_completion(work: Generator[None, None, T]) -> T:
+def run_to_completion(steps: Generator[None, None, T]) -> T:
     """Run a generator to completion without yielding to other tasks, and return its result."""
     while True:
         try:
-            next(work)
-        except StopIteration as ended:
-            result: T = ended.value
+            next(steps)
+        except StopIteration as stop:
+            result: T = stop.value
             return result
 
 
@@ -118,10 +118,10 @@ class Controller:
     """
 
     def __init__(self) -> None:
-        # ``_configured`` holds the settings as loaded from the configuration. ``_settings`` also
+        # ``_base_settings`` holds the settings as loaded from the configuration. ``_settings`` also
         # includes discovered endpoints and auto-detected checks.
-        self._settings = self._configured = Settings()
-        self._discovered = DiscoveredEndpoints()
+        self._settings = self._base_settings = Settings()
+        self._discovery = DiscoveredEndpoints()
         self._check_detector = CheckDetector()
         self._agents = AgentTracker()
         self._zones = zones = ZoneRegistry()
@@ -164,7 +164,7 @@ class Controller:
     @property
     def status(self) -> Status | None:
         """The latest status; None before the first pass."""
-        return self._status.newest
+        return self._status.latest_status
 
     def step(self, event: Event, now: Now) -> list[Action]:
         """Run `handle_event` to completion without yielding, and return its actions."""
@@ -188,18 +188,18 @@ class Controller:
         self._write_log.log_claimed_markers(self._lease, now)
         yield
         if self._are_checks_outdated:
-            yield from self._configure(self._configured, now)
+            yield from self._configure(self._base_settings, now)
         self._balancers.count_votes(now)
         yield
         self._scheduler.begin_pass(now.mono)
-        evaluated = yield from self._balancers.evaluate(now, reads_zones=self._reads_zones)
-        self._detect_checks(evaluated, now)
+        evaluated_names = yield from self._balancers.evaluate(now, reads_zones=self._reads_zones)
+        self._detect_checks(evaluated_names, now)
         self._gate.refresh(self._agents, self._settings)
-        is_behind = yield from self._plan(evaluated, now)
+        is_behind = yield from self._plan(evaluated_names, now)
         while self._queued_commands and not self._store.has_pending_command:
             self._on_command(self._queued_commands.popleft(), now)
         # Change the monitor list in the next pass, so that this pass's writes do not wait for it.
-        self._are_checks_outdated = self._balancers.are_removed_checks_outdated(evaluated)
+        self._are_checks_outdated = self._balancers.are_removed_checks_outdated(evaluated_names)
         is_behind |= self._are_checks_outdated
         # Verification results affect the status, but never a plan. Mark their zones as changed only
         # after planning, so that these zones are not planned again needlessly.
@@ -210,7 +210,7 @@ class Controller:
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(is_leader, now)
         self._actions += self._log.drain()
-        yield from self._publish_status(evaluated, now)
+        yield from self._publish_status(evaluated_names, now)
         self._scheduler.end_pass(now.mono)
         self._last_deadline = now.mono if is_behind else self._next_deadline(now)
         return self._actions
@@ -241,9 +241,9 @@ class Controller:
                 self._results.on_zone_read(event, now)
             case WriteEnded():
                 self._results.on_write_ended(event, now)
-            case PublicationChecked(verified):
-                self._verifier_reported_zones.add(verified.zone)
-                self._writer.verification.record_report(verified, now)
+            case PublicationChecked(verification):
+                self._verifier_reported_zones.add(verification.zone)
+                self._writer.verification.record_report(verification, now)
             case ZonesPossiblyChanged(zones):
                 self._zones.mark_possibly_changed(zones)
                 self._request_markers(zones)
@@ -273,11 +273,11 @@ class Controller:
         before = self._store.operator.overrides
         result = self._store.on_committed(ticket, state, now)
         after = self._store.operator.overrides
-        changed = {k for k in {*before, *after} if before.get(k) != after.get(k)}
-        names = {lb for lb, _ in changed}
+        changed_keys = {k for k in {*before, *after} if before.get(k) != after.get(k)}
+        names = {lb for lb, _ in changed_keys}
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in names else names)
         self._on_commit_ended(result, now)
-        self._discovered.on_commit_ended(ticket)
+        self._discovery.on_commit_ended(ticket)
         self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
 
@@ -286,7 +286,7 @@ class Controller:
         ticket, error = event.ticket, event.sentence
         self._log.on_commit_failed(error, now)
         if not (
-            self._discovered.on_commit_ended(ticket, now)
+            self._discovery.on_commit_ended(ticket, now)
             or self._check_detector.on_commit_failed(ticket, error, now)
         ):
             result = self._store.on_commit_failed(ticket, error, now, event.uncertain)
@@ -296,7 +296,7 @@ class Controller:
         """Adopt a state that was read from the store."""
         # Log the DNS changes that the leader made, except during startup, when a member receives
         # old changes again.
-        if self._store.loaded and self._lease is None and not self._gate.blocks_writes:
+        if self._store.is_loaded and self._lease is None and not self._gate.blocks_writes:
             self._log.on_peer_checkpoint(self._store.checkpoint, state.checkpoint, now)
         self._store.load(state, guard_age_s, now, force=self._lease is None)
         self._on_state_replaced(now)
@@ -305,12 +305,12 @@ class Controller:
     def _on_discovered(self, event: EndpointsDiscovered, now: Now) -> None:
         """Queue discovery results for storing; a dry run uses them at once."""
         if self._reads_zones:
-            self._store.undeclared.note_reading(event.found, event.readable)
+            self._store.undeclared.note_discovery(event.found, event.readable)
         if self._settings.dry_run:
-            found = {**self._discovered.active, **event.found}
-            self._apply_stored_discovery(found, self._check_detector.active, now)
+            targets = {**self._discovery.active, **event.found}
+            self._apply_stored_discovery(targets, self._check_detector.active, now)
         elif self._lease is not None:
-            self._discovered.add(event.found)
+            self._discovery.add(event.found)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
@@ -366,11 +366,11 @@ class Controller:
                     "try again"
                 )
             accepted = accept_in_order(command, self._command_context(), self._lease.token, now)
-        except CommandRefused as e:
-            self._log.on_command_refused(command, e, now)
-            self._actions.append(RespondToCommand(event.ticket, False, str(e)))
+        except CommandRefused as refusal:
+            self._log.on_command_refused(command, refusal, now)
+            self._actions.append(RespondToCommand(event.ticket, False, str(refusal)))
             return
-        if accepted.changes or accepted.forget or accepted.record:
+        if accepted.changes or accepted.names_to_forget or accepted.record:
             flaps = flap_history(self._balancers, now)
             commit = self._store.propose_command(event.ticket, command, accepted, flaps, now)
             self._actions.append(commit)
@@ -386,13 +386,13 @@ class Controller:
         command, accepted = result.command, result.accepted
         if accepted.reread:
             self._zones.reread(accepted.reread)
-            self._writer.planner.rewrites.reset(accepted.reread)
+            self._writer.planner.repair_backoff.reset(accepted.reread)
         if command.kind == "release":
-            released = (*self._released_names, *accepted.lbs, *accepted.forget)
-            self._released_names = released[-_RELEASED_NAMES_MAX:]
-        if accepted.forget:
+            released_names = (*self._released_names, *accepted.lbs, *accepted.names_to_forget)
+            self._released_names = released_names[-_RELEASED_NAMES_MAX:]
+        if accepted.names_to_forget:
             decisions = self._store.decisions
-            for key in [k for k in decisions.owned if k.name in accepted.forget]:
+            for key in [k for k in decisions.owned if k.name in accepted.names_to_forget]:
                 decisions.set_owned(key, None)
             self._update_tracked_names()
 
@@ -401,11 +401,11 @@ class Controller:
             balancers=self._balancers.by_name,
             zones=frozenset(self._zones.by_name),
             operator=self._store.operator,
-            held=self._writer.queue.held,
+            held_changes=self._writer.queue.held_changes,
             owned=self._store.decisions.owned,
             active_config_with=self._writer.active_configuration.after_approving,
             missing_names=self._writer.active_configuration.missing_names,
-            released=self._released_names,
+            released_names=self._released_names,
             settings=self._settings,
         )
 
@@ -424,42 +424,42 @@ class Controller:
     # ---------------------------------------------------------- configuration, state and lease
 
     def _apply_stored_discovery(
-        self, found: DiscoveredTargets, checks: AutoChecks, now: Now
+        self, targets: DiscoveredTargets, checks: AutoChecks, now: Now
     ) -> None:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
-        are_found, are_detected = self._discovered.adopt(found), self._check_detector.adopt(checks)
+        are_found, are_detected = self._discovery.adopt(targets), self._check_detector.adopt(checks)
         if are_found or are_detected:
-            configured = self._configured
-            discovers = are_found and (configured.endpoint_sources or configured.name_tables)
-            if discovers or any(lb.visits.servers for lb in configured.loadbalancers):
-                run_to_completion(self._configure(self._configured, now))
+            base_settings = self._base_settings
+            discovers = are_found and (base_settings.endpoint_sources or base_settings.name_tables)
+            if discovers or any(lb.visits.servers for lb in base_settings.loadbalancers):
+                run_to_completion(self._configure(self._base_settings, now))
             else:
-                self._actions.append(UseEndpoints(self._settings, found))
+                self._actions.append(UseEndpoints(self._settings, targets))
 
-    def _detect_checks(self, evaluated: Collection[str], now: Now) -> None:
+    def _detect_checks(self, names: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
-        self._check_detector.detect(self._balancers.by_name, evaluated, self._agents.details(), now)
+        self._check_detector.detect(self._balancers.by_name, names, self._agents.details(), now)
         if self._settings.dry_run:
             self._apply_stored_discovery(
-                self._discovered.active, self._check_detector.take_for_dry_run(), now
+                self._discovery.active, self._check_detector.take_for_dry_run(), now
             )
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""
-        self._configured, before = settings, self._settings
+        self._base_settings, old_settings = settings, self._settings
         self._store.decisions.use_locations(settings, is_leader=self._lease is not None)
         named = self._store.decisions.settings
         if named.naming:
             self._actions.append(UseNames(named))
-        settings = named.with_discovered(self._discovered.active, self._check_detector.active)
-        settings = with_removed_endpoints(settings, before, self._store.owned_addresses)
+        settings = named.with_discovered(self._discovery.active, self._check_detector.active)
+        settings = with_removed_endpoints(settings, old_settings, self._store.owned_addresses)
         self._settings = settings
-        self._actions.append(UseEndpoints(settings, self._discovered.active))
+        self._actions.append(UseEndpoints(settings, self._discovery.active))
         moved = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)
         self._check_detector.configure(settings)
-        same_globals = _without_load_balancers(settings) == _without_load_balancers(before)
+        same_globals = _without_load_balancers(settings) == _without_load_balancers(old_settings)
         if not same_globals:
             self._zones.changed.update(self._zones.by_name)
         yield from self._balancers.rebuild(settings, same_globals=same_globals)
@@ -486,22 +486,22 @@ class Controller:
         """Tell the zone registry which names to track: all configured and all released names."""
         if not self._settings.providers:
             return
-        ours = set()
-        for key, owned in self._store.decisions.owned.items():
-            if self._zones.may_be_in(key.name, owned.zone):
-                ours.add(key.name)
+        owned_names = set()
+        for key, owned_rrset in self._store.decisions.owned.items():
+            if self._zones.may_be_in(key.name, owned_rrset.zone):
+                owned_names.add(key.name)
                 if key.name not in self._zones.of_owner:
-                    self._zones.assign_name(key.name, owned.zone)
-        left = self._relocation.listed_names.items()
-        left_here = {name for name, zone in left if self._zones.may_be_in(name, zone)}
-        self._zones.track_names(self._balancers.by_name.keys() | ours | left_here)
+                    self._zones.assign_name(key.name, owned_rrset.zone)
+        listed_names = self._relocation.listed_names.items()
+        local_names = {name for name, zone in listed_names if self._zones.may_be_in(name, zone)}
+        self._zones.track_names(self._balancers.by_name.keys() | owned_names | local_names)
         for name, balancer in self._balancers.by_name.items():
             balancer.zone = self._zones.of_owner.get(name)
 
     def _on_state_replaced(self, now: Now) -> None:
         """Evaluate everything again after the stored state was loaded or taken over."""
         if self._store.decisions.settings.naming != self._settings.naming:
-            run_to_completion(self._configure(self._configured, now))
+            run_to_completion(self._configure(self._base_settings, now))
         self._store.use_settings(self._settings)
         self._balancers.restore_flaps(now)
         self._update_tracked_names()
@@ -518,17 +518,17 @@ class Controller:
                 lease = None
             else:
                 self._fenced_out = None
-        held, self._lease = self._lease, lease
+        old_lease, self._lease = self._lease, lease
         if lease is None:
-            if held is not None:
+            if old_lease is not None:
                 self._writer.on_lease_lost()
-                self._discovered.on_lease_lost()
+                self._discovery.on_lease_lost()
                 self._store.undeclared.on_lease_lost()
                 self._zones.changed.update(self._zones.by_name)
                 self._publish_monitor_list()
-                self._log.on_lease_lost(held, self._settings, now)
+                self._log.on_lease_lost(old_lease, self._settings, now)
             return
-        if held is not None and held.token == lease.token:
+        if old_lease is not None and old_lease.token == lease.token:
             return
         self._publish_monitor_list()
         self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
@@ -542,14 +542,14 @@ class Controller:
         Nothing more is written under this token, even before the elector has released the lease.
         """
         if failure.kind == "fenced" and self._lease is not None:
-            why = failure.sentence
-            self._fenced_out = FencedOutLease(self._lease.token, why)
-            self._actions.append(GiveUpLease(why))
+            reason = failure.sentence
+            self._fenced_out = FencedOutLease(self._lease.token, reason)
+            self._actions.append(GiveUpLease(reason))
             self._set_lease(None, now)
 
     # ------------------------------------------------------------------- plan and publish
 
-    def _plan(self, evaluated: list[str], now: Now) -> Generator[None, None, bool]:
+    def _plan(self, evaluated_names: list[str], now: Now) -> Generator[None, None, bool]:
         """Request the reads, commits and writes that are due, and return whether work is left."""
         is_leader, is_behind = self._lease is not None, bool(self._balancers.queue)
         if not self._store.is_ready or not (is_leader or self._settings.dry_run):
@@ -559,27 +559,27 @@ class Controller:
             token = None if self._lease is None else self._lease.token
             self._actions += self._scheduler.due_requests(token, now, self._store.operator.pauses)
             yield
-            self._actions += yield from self._writer.plan(evaluated, self._context(now))
-            self._write_log.log_held(self._writer.queue.held, now)
+            self._actions += yield from self._writer.plan(evaluated_names, self._context(now))
+            self._write_log.log_held(self._writer.queue.held_changes, now)
             is_behind |= self._writer.has_pending_work or bool(self._zones.to_request)
         if is_leader:
-            self._actions += self._discovered.propose(self._configured, self._store, now)
+            self._actions += self._discovery.propose(self._base_settings, self._store, now)
             self._actions += self._check_detector.propose(self._store, now)
             operator, guard = self._store.operator, self._store.decisions.guard
             queue, undeclared = self._balancers.queue, self._store.undeclared
-            lapsed = lapsed_rejections(
+            lapsed_ids = lapsed_rejections(
                 operator, self._writer, guard, queue, undeclared, self._context(now)
             )
-            self._actions += self._store.propose_cleanup(lapsed, now)
+            self._actions += self._store.propose_cleanup(lapsed_ids, now)
         return is_behind
 
     def _context(self, now: Now) -> PassContext:
         return PassContext(self._settings, self._balancers.by_name, self._lease, self._gate, now)
 
-    def _publish_status(self, evaluated: list[str], now: Now) -> Iterator[None]:
+    def _publish_status(self, evaluated_names: list[str], now: Now) -> Iterator[None]:
         status = yield from self._status.build(
             self._context(now),
-            evaluated,
+            evaluated_names,
             self._balancers.vote_count,
             self._fenced_out,
             self._log.counters,
@@ -596,18 +596,18 @@ class Controller:
     def _next_deadline(self, now: Now) -> float | None:
         due = [
             self._agents.next_expiry(),
-            self._balancers.due.soonest,
+            self._balancers.due_times.earliest_due,
             self._scheduler.next_due(now.mono),
             self._check_detector.next_due(now),
             self._status.next_due(now),
         ]
         if self._lease is not None:
-            due += [self._writer.queue.due.soonest, self._writer.verification.due_mono]
+            due += [self._writer.queue.due_times.earliest_due, self._writer.verification.due_mono]
             due.append(self._store.next_due(now))
         # Ignore due times that are not in the future. This pass has already handled them, so waking
         # up again at once would achieve nothing.
-        soonest = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
-        return None if soonest == float("inf") else soonest
+        due_mono = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
+        return None if due_mono == float("inf") else due_mono
 
 
 def _without_load_balancers(settings: Settings) -> Settings:

@@ -14,8 +14,8 @@ from dnslb.model.election.successor_probe_messages import ProbeReply, ProbeReque
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.ports import Alerts
 
-Perform = Callable[[Command, float], Awaitable[CommandReply]]
-Read = Callable[[str, Mapping[str, str]], Awaitable[bytes]]
+ExecuteCommand = Callable[[Command, float], Awaitable[CommandReply]]
+HandleQuery = Callable[[str, Mapping[str, str]], Awaitable[bytes]]
 NewestEpoch = Callable[[], Awaitable[int]]
 Probe = Callable[[ProbeRequest], Awaitable[ProbeReply]]
 
@@ -70,13 +70,13 @@ class DaemonServices:
     """The services that the daemon provides to an elector."""
 
     workers: DnsWriters
-    perform: Perform
+    execute_command: ExecuteCommand
     """Executes an operator command as the leader."""
-    read: Read
+    handle_query: HandleQuery
     """Answers a control API query as the leader."""
     stop: Callable[[], None]
     """Asks the daemon to shut down."""
-    note: EventRecorder
+    record_event: EventRecorder
     alerts: Alerts
     voters: Callable[[tuple[str, ...]], None]
     """Called with the ids of the voters whenever they change."""

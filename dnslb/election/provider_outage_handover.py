@@ -28,7 +28,7 @@ reach a provider.
 If N successes are required, the leader must have failed N + 1 probes. For a rate-limited provider,
 one success fewer is required, because its probes are many seconds apart.
 """
-RECOVERIES_KEPT_S = 600.0
+RECOVERY_WINDOW_S = 600.0
 BACKOFF_S_MAX = 600.0
 _BACKOFF = Backoff(first_s=30.0, max_s=BACKOFF_S_MAX, jitter=0.0)
 _BACKOFF_RESET_S = 3 * BACKOFF_S_MAX
@@ -48,8 +48,8 @@ class HandoverPolicy:
 
     def __init__(self) -> None:
         self.outages: dict[str, ProviderOutage] = {}
-        self._recoveries: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
-        self._handovers = 0
+        self._recovery_times: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
+        self._handover_count = 0
         self._last_handover_mono = -math.inf
         self._not_before_mono = -math.inf
         self._tried_mono: dict[str, float] = {}
@@ -62,16 +62,16 @@ class HandoverPolicy:
     def record_success(self, provider: str, mono: float) -> None:
         """Record a call that reached the provider, which ends its outage."""
         if self.outages.pop(provider, None) is not None:
-            self._recoveries.append(mono)
+            self._recovery_times.append(mono)
 
-    def record_handover(self, earlier: int, mono: float) -> None:
+    def record_handover(self, previous_count: int, mono: float) -> None:
         """Start the backoff after a handover from or to this member.
 
-        ``earlier`` is the number of recent handovers that preceded this one.
+        ``previous_count`` is the number of recent handovers that preceded this one.
         """
-        self._handovers = max(earlier, self.recent_handovers(mono)) + 1
+        self._handover_count = max(previous_count, self.recent_handovers(mono)) + 1
         self._last_handover_mono = mono
-        self._not_before_mono = mono + _BACKOFF.delay_s(self._handovers, 0.0)
+        self._not_before_mono = mono + _BACKOFF.delay_s(self._handover_count, 0.0)
 
     def end_backoff(self) -> None:
         """Allow the next handover at once. The wait after that one still doubles."""
@@ -84,12 +84,12 @@ class HandoverPolicy:
         """
         self.record_handover(0, mono)
         # Drop old entries, because a Kubernetes replica has a new identity after each restart.
-        recent = {one: at for one, at in self._tried_mono.items() if mono - at < _BACKOFF_RESET_S}
+        recent = {peer: at for peer, at in self._tried_mono.items() if mono - at < _BACKOFF_RESET_S}
         self._tried_mono = recent | {member: mono}
 
     def recent_handovers(self, mono: float) -> int:
         """Return the number of handovers since the backoff was last reset."""
-        return self._handovers if mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
+        return self._handover_count if mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
 
     def is_backing_off(self, mono: float) -> bool:
         return mono < self._not_before_mono
@@ -98,13 +98,13 @@ class HandoverPolicy:
         """Return how many consecutive probes a successor must pass at a provider that the leader
         cannot reach.
         """
-        recoveries = sum(mono - at < RECOVERIES_KEPT_S for at in self._recoveries)
-        return SUCCESSES_MIN + recoveries // 2
+        recovery_count = sum(mono - at < RECOVERY_WINDOW_S for at in self._recovery_times)
+        return SUCCESSES_MIN + recovery_count // 2
 
     def lost_providers(self, mono: float) -> set[str]:
         """Return the providers whose outage has lasted long enough to justify a handover."""
-        needed = self.successes_needed(mono)
-        return {provider for provider, outage in self.outages.items() if outage.rounds > needed}
+        threshold = self.successes_needed(mono)
+        return {provider for provider, outage in self.outages.items() if outage.rounds > threshold}
 
     def choose_successor(
         self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], mono: float
@@ -120,10 +120,10 @@ class HandoverPolicy:
             return None
         lost, needed = self.lost_providers(mono) & is_limited.keys(), self.successes_needed(mono)
         gains = {
-            member: sum(reply.successes.get(one, 0) >= needed - is_limited[one] for one in lost)
+            member: sum(reply.successes.get(name, 0) >= needed - is_limited[name] for name in lost)
             for member, reply in replies.items()
-            if all(one in lost or reply.successes.get(one) for one in is_limited)
+            if all(provider in lost or reply.successes.get(provider) for provider in is_limited)
         }
         tried = self._tried_mono
-        best = max(gains, key=lambda one: (gains[one], -tried.get(one, -math.inf)), default=None)
+        best = max(gains, key=lambda peer: (gains[peer], -tried.get(peer, -math.inf)), default=None)
         return best if best is not None and gains[best] else None

@@ -18,9 +18,9 @@ PAUSE_S_MIN, PAUSE_S_MAX = 10.0, 300.0
 _PAUSE_BACKOFF = Backoff(first_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
 
 
-def was_clock_set(before: Now, now: Now) -> bool:
+def was_clock_set(previous_now: Now, now: Now) -> bool:
     """Return whether the wall clock jumped enough to invalidate a lease (`safety.md` 1.1)."""
-    return abs(wall_jump_s(before, now)) > WALL_JUMP_S
+    return abs(wall_jump_s(previous_now, now)) > WALL_JUMP_S
 
 
 class ResignationBackoff:

@@ -37,7 +37,7 @@ from dnslb.election.state_directory import (
 )
 from dnslb.errors import StoreError
 from dnslb.model.election.lease import (
-    NOBODYS_EPOCH,
+    UNOWNED_EPOCH,
     FencingToken,
     Lease,
     next_epoch,
@@ -60,34 +60,34 @@ class Slot(NamedTuple):
 
     sequence: int
     """The slot with the higher sequence number holds the newer value."""
-    number: int
+    slot_index: int
     """The slot's position in the file: 0 or 1."""
     value: bytes
 
 
 def encode_slot(capacity: int, sequence: int, value: bytes) -> bytes:
     """Encode a slot as its header and value, without padding to ``capacity``."""
-    numbers = b"%010d %019d %010d" % (capacity, sequence, len(value))
-    digest = hashlib.blake2b(numbers + value, digest_size=16).hexdigest()
-    return b"dnslb-slot 1 %b %b\n%b" % (numbers, digest.encode(), value)
+    header_fields = b"%010d %019d %010d" % (capacity, sequence, len(value))
+    digest = hashlib.blake2b(header_fields + value, digest_size=16).hexdigest()
+    return b"dnslb-slot 1 %b %b\n%b" % (header_fields, digest.encode(), value)
 
 
 def newest_slot(data: bytes) -> Slot | None:
     """Return the newest valid slot in the file content ``data``, or None if neither is valid."""
     capacity, remainder = divmod(len(data), 2)
-    slots = [_read_slot(data, capacity, number) for number in (0, 1)] if not remainder else []
+    slots = [_read_slot(data, capacity, index) for index in (0, 1)] if not remainder else []
     return max(filter(None, slots), default=None)
 
 
-def _read_slot(data: bytes, capacity: int, number: int) -> Slot | None:
-    header = _HEADER.match(data, number * capacity)
+def _read_slot(data: bytes, capacity: int, slot_index: int) -> Slot | None:
+    header = _HEADER.match(data, slot_index * capacity)
     if header is None:
         return None
     sequence, length = int(header[2]), int(header[3])
     value = data[header.end() : header.end() + length]
     written = encode_slot(capacity, sequence, value)
-    same = data.startswith(written, number * capacity) and len(value) == length
-    return Slot(sequence, number, value) if same and len(written) <= capacity else None
+    is_intact = data.startswith(written, slot_index * capacity) and len(value) == length
+    return Slot(sequence, slot_index, value) if is_intact and len(written) <= capacity else None
 
 
 class SlotFile:
@@ -127,14 +127,14 @@ class SlotFile:
             self._current_slot = Slot(0, 0, data)
             return data
         self._current_slot, self._is_mirrored = slot, False
-        self._capacity, self._own_stamp = len(data) // 2, FileStamp.of(status)
+        self._capacity, self._own_stamp = len(data) // 2, FileStamp.from_stat(status)
         return slot.value
 
     def write(self, value: bytes) -> None:
         """Store a new value durably. After an OSError, the previous value remains current."""
         if len(value) > VALUE_BYTES_MAX:
             raise OSError(f"the state exceeds the limit of {VALUE_BYTES_MAX} bytes")
-        slot = Slot(self._current_slot.sequence + 1, 1 - self._current_slot.number, value)
+        slot = Slot(self._current_slot.sequence + 1, 1 - self._current_slot.slot_index, value)
         fits = _HEADER_BYTES + len(value) <= self._capacity
         descriptor = self._open_if_unchanged() if fits else None
         if descriptor is None:
@@ -145,7 +145,7 @@ class SlotFile:
         except OSError:
             # The failed write might still reach the disk, so overwrite it with the previous value.
             with contextlib.suppress(OSError):
-                self._overwrite(descriptor, self._current_slot._replace(number=slot.number))
+                self._overwrite(descriptor, self._current_slot._replace(slot_index=slot.slot_index))
             self._own_stamp = None
             raise
         finally:
@@ -161,7 +161,7 @@ class SlotFile:
             return
         try:
             slot = self._current_slot
-            self._overwrite(descriptor, slot._replace(number=1 - slot.number))
+            self._overwrite(descriptor, slot._replace(slot_index=1 - slot.slot_index))
             self._is_mirrored = True
         except OSError:
             self._own_stamp = None
@@ -185,14 +185,14 @@ class SlotFile:
         """
         try:
             with open(self._path, "rb") as file:
-                found = file.read(4 * VALUE_BYTES_MAX)
+                file_content = file.read(4 * VALUE_BYTES_MAX)
         except FileNotFoundError:
-            kept = None
+            backup_path = None
         else:
-            kept = self._path.with_name(self._path.name + REPLACED_SUFFIX)
-            _write_synced(kept, found)
+            backup_path = self._path.with_name(self._path.name + REPLACED_SUFFIX)
+            _write_synced(backup_path, file_content)
         self._replace(self._current_slot._replace(sequence=self._current_slot.sequence + 1))
-        return kept
+        return backup_path
 
     # -------------------------------------------------------------------------------- in place
 
@@ -209,60 +209,60 @@ class SlotFile:
         except OSError:
             return None
         status = os.fstat(descriptor)
-        if FileStamp.of(status) == self._own_stamp and status.st_nlink == 1:
+        if FileStamp.from_stat(status) == self._own_stamp and status.st_nlink == 1:
             return descriptor
         os.close(descriptor)
         return None
 
     def _overwrite(self, descriptor: int, slot: Slot) -> None:
         data = encode_slot(self._capacity, slot.sequence, slot.value)
-        _write_at(descriptor, data, slot.number * self._capacity)
+        _write_at(descriptor, data, slot.slot_index * self._capacity)
         os.fdatasync(descriptor)
-        self._own_stamp = FileStamp.of(os.fstat(descriptor))
+        self._own_stamp = FileStamp.from_stat(os.fstat(descriptor))
 
     # ------------------------------------------------------------------------------- as a whole
 
     def _replace(self, slot: Slot) -> None:
-        needed = _HEADER_BYTES + len(slot.value)
+        needed_bytes = _HEADER_BYTES + len(slot.value)
         capacity = self._capacity
-        if needed > capacity:
-            capacity = -(-int(needed * _CAPACITY_FACTOR) // _BLOCK_BYTES) * _BLOCK_BYTES
-        half = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
-        status = self._replace_file(half + half)
+        if needed_bytes > capacity:
+            capacity = -(-int(needed_bytes * _CAPACITY_FACTOR) // _BLOCK_BYTES) * _BLOCK_BYTES
+        slot_bytes = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
+        status = self._replace_file(slot_bytes + slot_bytes)
         self._current_slot, self._is_mirrored, self._exists = slot, True, True
-        self._capacity, self._own_stamp = capacity, FileStamp.of(status)
+        self._capacity, self._own_stamp = capacity, FileStamp.from_stat(status)
 
     def _replace_file(self, data: bytes) -> os.stat_result:
-        temporary = self._path.with_name(self._path.name + ".new")
+        temp_path = self._path.with_name(self._path.name + ".new")
         try:
-            status = _write_synced(temporary, data)
-            os.rename(temporary, self._path)
+            status = _write_synced(temp_path, data)
+            os.rename(temp_path, self._path)
         except OSError:
             with contextlib.suppress(OSError):
-                os.unlink(temporary)
+                os.unlink(temp_path)
             raise
         try:
             sync_directory(self._path.parent)
         except OSError:
             # The rename might still reach the disk, so restore the previous value.
             with contextlib.suppress(OSError):
-                self._restore_previous(temporary)
+                self._restore_previous(temp_path)
             raise
         return status
 
-    def _restore_previous(self, temporary: Path) -> None:
+    def _restore_previous(self, temp_path: Path) -> None:
         if not self._exists:
             os.unlink(self._path)
             return
-        _write_synced(temporary, self._current_slot.value)
-        os.rename(temporary, self._path)
+        _write_synced(temp_path, self._current_slot.value)
+        os.rename(temp_path, self._path)
 
 
 def _write_at(descriptor: int, data: bytes, offset: int) -> None:
-    left = memoryview(data)
-    while left:
-        written = os.pwrite(descriptor, left, offset)
-        left, offset = left[written:], offset + written
+    remainder = memoryview(data)
+    while remainder:
+        bytes_written = os.pwrite(descriptor, remainder, offset)
+        remainder, offset = remainder[bytes_written:], offset + bytes_written
 
 
 def _write_synced(path: Path, data: bytes) -> os.stat_result:
@@ -316,17 +316,17 @@ class StateFileStore:
         self._directory = directory
         self._file = SlotFile(path)
         self._clock = clock
-        self._saved: SavedState | None = None
+        self._saved_state: SavedState | None = None
         self._lock = trio.Lock()
-        self._written = trio.Event()
+        self._write_event = trio.Event()
 
     async def run(self, publish_state: PublishState) -> None:
         async with self._lock:
-            saved = await self._load()
-            publish_state(saved.state, saved.guard_age_s(self._clock.now().wall))
+            saved_state = await self._load()
+            publish_state(saved_state.state, saved_state.guard_age_s(self._clock.now().wall))
         while True:
-            await self._written.wait()
-            self._written = trio.Event()
+            await self._write_event.wait()
+            self._write_event = trio.Event()
             await trio.sleep(MIRROR_AFTER_S)
             await self._mirror()
 
@@ -337,9 +337,9 @@ class StateFileStore:
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
         async with self._lock:
-            saved = (await self._load()).with_changes(changes, self._clock.now().wall)
-            await self._store(replace(saved, clean_stop=False))
-            return saved.state
+            saved_state = (await self._load()).with_changes(changes, self._clock.now().wall)
+            await self._store(replace(saved_state, clean_stop=False))
+            return saved_state.state
 
     async def begin_run(self, random_text: str = "") -> RunStart:
         """Record in the state file that a new dnslb process has started. Call this once, before any
@@ -349,13 +349,13 @@ class StateFileStore:
         process's nonce, which is built from ``random_text``.
         """
         async with self._lock:
-            saved = await self._load()
-            epoch = saved.epoch or next_epoch(self._clock.now().wall, NOBODYS_EPOCH)
-            runs = saved.runs
+            saved_state = await self._load()
+            epoch = saved_state.epoch or next_epoch(self._clock.now().wall, UNOWNED_EPOCH)
+            runs = saved_state.runs
             if random_text:
                 runs = (*runs, next_run_nonce(runs, random_text))[-RUNS_MAX:]
-            await self._store(replace(saved, epoch=epoch, clean_stop=False, runs=runs))
-            return RunStart(epoch, saved.clean_stop, runs)
+            await self._store(replace(saved_state, epoch=epoch, clean_stop=False, runs=runs))
+            return RunStart(epoch, saved_state.clean_stop, runs)
 
     async def record_clean_stop(self) -> None:
         """Set the clean shutdown flag. No write may be in flight or start afterwards."""
@@ -396,15 +396,15 @@ class StateFileStore:
                 await trio.to_thread.run_sync(self._file.mirror)
 
     async def _load(self) -> SavedState:
-        if self._saved is None:
-            self._saved = await trio.to_thread.run_sync(self._read)
-        return self._saved
+        if self._saved_state is None:
+            self._saved_state = await trio.to_thread.run_sync(self._read)
+        return self._saved_state
 
-    async def _store(self, saved: SavedState) -> None:
-        saved = replace(saved, saved_wall=self._clock.now().wall)
-        await trio.to_thread.run_sync(self._write, saved)
-        self._saved = saved
-        self._written.set()
+    async def _store(self, saved_state: SavedState) -> None:
+        saved_state = replace(saved_state, saved_wall=self._clock.now().wall)
+        await trio.to_thread.run_sync(self._write, saved_state)
+        self._saved_state = saved_state
+        self._write_event.set()
 
     def _read(self) -> SavedState:
         try:
@@ -418,10 +418,10 @@ class StateFileStore:
             raise StoreError(f"The state file {self._path} is {limit}.")
         return from_bytes(data, f"The state file {self._path}")
 
-    def _write(self, saved: SavedState) -> None:
+    def _write(self, saved_state: SavedState) -> None:
         if not self._is_locked():
             raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
-        data = to_bytes(saved)
+        data = to_bytes(saved_state)
         try:
             self._file.write(data)
         except OSError as e:
@@ -453,8 +453,8 @@ class SingletonElector:
         else:
             token = FencingToken(self._owner_id, start.epoch, 0, start.runs[-1])
             runs = frozenset(start.runs)
-            clean = start.clean_start
-            self.lease = Lease(self._instance_id, token, clean_start=clean, runs=runs)
+            is_clean_start = start.clean_start
+            self.lease = Lease(self._instance_id, token, clean_start=is_clean_start, runs=runs)
             publish_lease(self.lease)
             self._publish = publish_lease
         await trio.sleep_forever()

@@ -140,33 +140,33 @@ _OwnedRow = tuple[str, str, OwnedRRset]
 _ROWS_KEPT_MAX = 50_000
 
 _encoder = msgspec.json.Encoder(order="deterministic")
-_envelopes = msgspec.json.Decoder(_Envelope)
+_envelope_decoder = msgspec.json.Decoder(_Envelope)
 _contents = msgspec.json.Decoder(_StateDocument)
-_owned_row = msgspec.json.Decoder(_OwnedRow)
-_owned_rows = msgspec.json.Decoder(list[_OwnedRow])
-_formats = msgspec.json.Decoder(_Format)
+_owned_row_decoder = msgspec.json.Decoder(_OwnedRow)
+_owned_rows_decoder = msgspec.json.Decoder(list[_OwnedRow])
+_format_decoder = msgspec.json.Decoder(_Format)
 
 
-def to_bytes(saved: SavedState, *, was_stored: bool = False) -> bytes:
+def to_bytes(saved_state: SavedState, *, was_stored: bool = False) -> bytes:
     """Encode a state file. Raises `StoreError` if it would not decode to the same value.
 
     ``was_stored`` skips that check, which is half the work, for a state that has already passed it.
     """
     try:
-        stored = _to_content(saved)
-        content = _encoder.encode(stored)
+        document = _to_content(saved_state)
+        content = _encoder.encode(document)
         # Leave the owned records out of the round-trip check: `_to_row` verified each record when
         # it was first encoded.
-        owned = saved.state.checkpoint.owned
-        if not was_stored and _from_content(_contents.decode(content), owned) != saved:
+        owned_rrsets = saved_state.state.checkpoint.owned
+        if not was_stored and _from_content(_contents.decode(content), owned_rrsets) != saved_state:
             raise StoreError(
                 "The state was not saved because of an internal encoding error; please report "
                 "this bug."
             )
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
         raise StoreError(f"The state cannot be written as JSON: {e}.") from e
-    number = 1 if stored.additions is msgspec.UNSET else FORMAT
-    envelope = _Envelope(number, _digest(content), msgspec.Raw(content))
+    format_version = 1 if document.additions is msgspec.UNSET else FORMAT
+    envelope = _Envelope(format_version, _digest(content), msgspec.Raw(content))
     return _encoder.encode(envelope) + b"\n"
 
 
@@ -187,69 +187,69 @@ def from_snapshot(data: bytes, origin: str) -> SavedState:
     """Decode the snapshot file ``origin``. Raises `StoreError` if it is invalid or too new."""
     advice = "Use a file saved by 'dnslbctl raft snapshot save'"
     try:
-        _formats.decode(data)
+        _format_decoder.decode(data)
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
         raise StoreError(f"{origin} is not a valid snapshot, or is truncated. {advice}.") from e
     return _decode(data, origin, "is not a valid snapshot", advice)
 
 
-def _decode(data: bytes, origin: str, is_invalid: str, advice: str) -> SavedState:
+def _decode(data: bytes, origin: str, error_phrase: str, advice: str) -> SavedState:
     try:
-        number = _formats.decode(data).format
-        if not 1 <= number <= FORMAT:
+        version = _format_decoder.decode(data).format
+        if not 1 <= version <= FORMAT:
             raise StoreError(
-                f"{origin} has format {number}, but this dnslb reads only up to {FORMAT}: run "
+                f"{origin} has format {version}, but this dnslb reads only up to {FORMAT}: run "
                 f"the newer release that wrote it. {advice}."
             )
-        envelope = _envelopes.decode(data)
+        envelope = _envelope_decoder.decode(data)
         if _digest(bytes(envelope.content)) != envelope.digest:
-            raise StoreError(f"{origin} {is_invalid}: checksum mismatch. {advice}.")
+            raise StoreError(f"{origin} {error_phrase}: checksum mismatch. {advice}.")
         content = _contents.decode(envelope.content)
-        rows = _owned_rows.decode(content.owned)
-        return _from_content(content, {RRsetKey(name, rtype): one for name, rtype, one in rows})
+        rows = _owned_rows_decoder.decode(content.owned)
+        return _from_content(content, {RRsetKey(name, rtype): rrset for name, rtype, rrset in rows})
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
-        raise StoreError(f"{origin} {is_invalid}: {e}. {advice}.") from e
+        raise StoreError(f"{origin} {error_phrase}: {e}. {advice}.") from e
 
 
-def split_by_format(saved: SavedState) -> tuple[SavedState, SavedState]:
+def split_by_format(saved_state: SavedState) -> tuple[SavedState, SavedState]:
     """Split a state into the part that fits format 1 and the rest; `join_formats` reverses this.
 
     Older releases can then read the first part during a rolling upgrade.
     """
-    return join_formats(saved, SavedState()), join_formats(SavedState(), saved)
+    return join_formats(saved_state, SavedState()), join_formats(SavedState(), saved_state)
 
 
-def join_formats(plain: SavedState, rest: SavedState) -> SavedState:
-    """Return ``plain`` with the fields that format 2 added replaced by those of ``rest``."""
-    checkpoint, more = plain.state.checkpoint, rest.state.checkpoint
-    guard = replace(checkpoint.guard, lost=more.guard.lost, kept_out=more.guard.kept_out)
-    whole = replace(
+def join_formats(base: SavedState, additions: SavedState) -> SavedState:
+    """Return ``base`` with the fields that format 2 added replaced by those of ``additions``."""
+    checkpoint, extras = base.state.checkpoint, additions.state.checkpoint
+    guard = replace(checkpoint.guard, lost=extras.guard.lost, kept_out=extras.guard.kept_out)
+    merged_checkpoint = replace(
         checkpoint,
         guard=guard,
-        places=more.places,
-        found=more.found,
-        ways=more.ways,
-        naming=more.naming,
+        places=extras.places,
+        found=extras.found,
+        ways=extras.ways,
+        naming=extras.naming,
     )
-    state = StoredState(plain.state.operator, whole, rest.state.incidents)
-    return replace(plain, state=state, runs=rest.runs)
+    state = StoredState(base.state.operator, merged_checkpoint, additions.state.incidents)
+    return replace(base, state=state, runs=additions.runs)
 
 
 def _digest(content: bytes) -> str:
     return hashlib.blake2b(content, digest_size=16).hexdigest()
 
 
-def _to_content(saved: SavedState) -> _StateDocument:
-    operator, checkpoint = saved.state.operator, saved.state.checkpoint
+def _to_content(saved_state: SavedState) -> _StateDocument:
+    operator, checkpoint = saved_state.state.operator, saved_state.state.checkpoint
     guard = checkpoint.guard
     window = None
-    if (current := guard.window) is not None:
-        window = _StoredWindow(current.age_s, dict(current.base), sorted(current.withdrawn))
+    if (source := guard.window) is not None:
+        window = _StoredWindow(source.age_s, dict(source.base), sorted(source.withdrawn))
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
         places=encode_places(checkpoint.places, checkpoint.naming),
-        runs=list(saved.runs),
-        incidents=list(saved.state.incidents),
+        runs=list(saved_state.runs),
+        incidents=list(saved_state.state.incidents),
         kept_out=sorted(guard.kept_out),
         found={
             **checkpoint.found,
@@ -257,10 +257,10 @@ def _to_content(saved: SavedState) -> _StateDocument:
         },
     )
     return _StateDocument(
-        epoch=saved.epoch,
-        clean_stop=saved.clean_stop,
-        saved_wall=saved.saved_wall,
-        guard_wall=saved.guard_wall,
+        epoch=saved_state.epoch,
+        clean_stop=saved_state.clean_stop,
+        saved_wall=saved_state.saved_wall,
+        guard_wall=saved_state.guard_wall,
         overrides=list(map(encode_override, operator.overrides.values())),
         pauses=dict(operator.pauses),
         approvals=dict(operator.approvals),
@@ -268,7 +268,7 @@ def _to_content(saved: SavedState) -> _StateDocument:
         deletions=dict(operator.deletions),
         owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_to_row, checkpoint.owned.items()))),
         window=window,
-        held=[(*key, held) for key, held in guard.held.items()],
+        held=[(*key, hold) for key, hold in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
         precedent=StoredPrecedent(
@@ -281,9 +281,9 @@ def _to_content(saved: SavedState) -> _StateDocument:
 
 
 @lru_cache(_ROWS_KEPT_MAX)
-def _to_row(key: RRsetKey, owned: OwnedRRset) -> bytes:
-    row = _encoder.encode((*key, owned))
-    if _owned_row.decode(row) != (*key, owned):
+def _to_row(key: RRsetKey, rrset: OwnedRRset) -> bytes:
+    row = _encoder.encode((*key, rrset))
+    if _owned_row_decoder.decode(row) != (*key, rrset):
         raise StoreError(
             f"The state was not saved because of an internal error in encoding {key}; please "
             "report this bug."
@@ -298,26 +298,26 @@ def _from_content(content: _StateDocument, owned: Mapping[RRsetKey, OwnedRRset])
     additions = content.additions or _Additions()
     guard = GuardMemory(
         window=window,
-        held={RRsetKey(name, rtype): held for name, rtype, held in content.held},
+        held={RRsetKey(name, rtype): hold for name, rtype, hold in content.held},
         flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in content.flaps},
         episodes=content.episodes,
         lost={(lb, address): age_s for lb, address, age_s in additions.lost},
         kept_out=frozenset(additions.kept_out),
     )
     operator = OperatorState(
-        overrides={one.key: one for one in map(decode_override, content.overrides)},
+        overrides={override.key: override for override in map(decode_override, content.overrides)},
         pauses=content.pauses,
         approvals=content.approvals,
         dropped=content.dropped,
         deletions=content.deletions,
         history=content.precedent.commands or (),
     )
-    found = {p: entry for p, entry in additions.found.items() if not is_auto_check_source(p)}
-    checks = {name: known for name, known in decode_auto_checks(additions.found).items() if known}
+    targets = {p: entry for p, entry in additions.found.items() if not is_auto_check_source(p)}
+    checks = {name: check for name, check in decode_auto_checks(additions.found).items() if check}
     locations, holders = decode_places(additions.places)
     known_holders = {zone: holder for zone, holder in holders.items() if holder is not None}
-    precedent = ConfigDigests(content.precedent.digest, content.precedent.prints)
-    checkpoint = Checkpoint(owned, guard, precedent, locations, found, checks, known_holders)
+    active_config = ConfigDigests(content.precedent.digest, content.precedent.prints)
+    checkpoint = Checkpoint(owned, guard, active_config, locations, targets, checks, known_holders)
     return SavedState(
         state=StoredState(operator, checkpoint, tuple(additions.incidents)),
         epoch=content.epoch,

@@ -19,10 +19,10 @@ REPLACED_SUFFIX = ".replaced"
 and rewrites its own.
 """
 LOCK_TRIES = 5
-LOCK_AGAIN_S = 0.02
+LOCK_RETRY_S = 0.02
 
 
-def _give_to_owner(descriptor: int, directory: Path) -> None:
+def _chown_to_directory_owner(descriptor: int, directory: Path) -> None:
     """Chown a newly created file to the owner of ``directory``, if running as root.
 
     Otherwise running dnslb as root, by accident or for ``dnslb raft recover``, would lock the
@@ -30,9 +30,9 @@ def _give_to_owner(descriptor: int, directory: Path) -> None:
     """
     if os.geteuid() != 0:
         return
-    owner, created = directory.stat(), os.fstat(descriptor)
+    owner, file_stat = directory.stat(), os.fstat(descriptor)
     # Skip hard links: an attacker could link a file from elsewhere to have root chown it.
-    is_ours = created.st_uid == 0 and (stat.S_ISDIR(created.st_mode) or created.st_nlink == 1)
+    is_ours = file_stat.st_uid == 0 and (stat.S_ISDIR(file_stat.st_mode) or file_stat.st_nlink == 1)
     if is_ours and owner.st_uid != 0:
         # Ignore a failure: in a user namespace the directory's owner may not exist, and then no
         # service runs as that user either.
@@ -47,7 +47,7 @@ def open_for_owner(path: Path, flags: int) -> int:
     """
     descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
-        _give_to_owner(descriptor, path.parent)
+        _chown_to_directory_owner(descriptor, path.parent)
     except BaseException:
         os.close(descriptor)
         raise
@@ -63,14 +63,14 @@ class FileStamp(NamedTuple):
     modified_ns: int
 
     @classmethod
-    def of(cls, status: os.stat_result) -> Self:
+    def from_stat(cls, status: os.stat_result) -> Self:
         return cls(status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns)
 
 
 def stamp_at(path: Path) -> FileStamp | None:
     """Return the stamp of the file at ``path``, or None if it is missing or inaccessible."""
     try:
-        return FileStamp.of(os.stat(path))
+        return FileStamp.from_stat(os.stat(path))
     except OSError:
         return None
 
@@ -91,7 +91,7 @@ def _make_directory(directory: Path, mode: int) -> None:
         sync_directory(directory.parent)
 
 
-def _unusable(path: Path, error: OSError) -> LocalError:
+def _unusable_error(path: Path, error: OSError) -> LocalError:
     return LocalError(
         f"The state directory {path} cannot be used: {error.strerror}. Make the user that runs "
         "dnslb its owner, or choose another directory with --state-dir (with Raft: "
@@ -107,7 +107,7 @@ def check_usable(path: Path) -> None:
     try:
         call_with_timeout(lambda: check_can_create(path))
     except OSError as e:
-        raise _unusable(path, e) from e
+        raise _unusable_error(path, e) from e
 
 
 def is_in_use(path: Path) -> bool:
@@ -139,7 +139,7 @@ class StateDirectory:
         try:
             self._descriptor = self._open_and_lock()
         except OSError as e:
-            raise _unusable(path, e) from e
+            raise _unusable_error(path, e) from e
         self._mount_point = _mount_point(path)
 
     def is_locked(self) -> bool:
@@ -158,15 +158,15 @@ class StateDirectory:
         """
         if self.is_locked():
             return
-        before = self._mount_point
-        if before != Path(before.root) and not os.path.ismount(before):
-            raise LocalError(f"The file system at {before} is no longer mounted.")
+        mount_point = self._mount_point
+        if mount_point != Path(mount_point.root) and not os.path.ismount(mount_point):
+            raise LocalError(f"The file system at {mount_point} is no longer mounted.")
         try:
             descriptor = self._open_and_lock()
         except OSError as e:
             raise LocalError(f"The directory cannot be created or locked: {e.strerror}.") from e
-        replaced, self._descriptor = self._descriptor, descriptor
-        os.close(replaced)
+        old_descriptor, self._descriptor = self._descriptor, descriptor
+        os.close(old_descriptor)
         self._mount_point = _mount_point(self.path)
 
     def _open_and_lock(self) -> int:
@@ -207,7 +207,7 @@ class StateDirectory:
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return
-            time.sleep(LOCK_AGAIN_S)
+            time.sleep(LOCK_RETRY_S)
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def close(self) -> None:

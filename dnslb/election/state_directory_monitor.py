@@ -29,7 +29,7 @@ from dnslb.model.election.lease import Lease
 from dnslb.net.clock import next_tick
 from dnslb.ports import Alerts, Elector, PublishLease
 
-CHECK_EVERY_S = 1.0
+CHECK_INTERVAL_S = 1.0
 STATE_DIRECTORY = Kind.STATE_DIRECTORY
 """The alert kind for a lost state directory."""
 
@@ -61,13 +61,13 @@ class StateDirectoryMonitor:
         directory: StateDirectory,
         files: StateFiles,
         alerts: Alerts,
-        note: EventRecorder,
+        record_event: EventRecorder,
         restart_advice: str,
     ) -> None:
         self._directory = directory
         self._files = files
         self._alerts = alerts
-        self._note = note
+        self._record_event = record_event
         self._restart_advice = restart_advice
         self._lock = trio.Lock()
         self._problem: str | None = None
@@ -80,7 +80,7 @@ class StateDirectoryMonitor:
     async def run(self) -> None:
         """Check the directory until cancelled."""
         while True:
-            await trio.sleep_until(next_tick(CHECK_EVERY_S))
+            await trio.sleep_until(next_tick(CHECK_INTERVAL_S))
             await self.check()
 
     async def require_durable(self) -> None:
@@ -108,7 +108,7 @@ class StateDirectoryMonitor:
                 "The other process has stored its own state in the directory.", in_use=True
             )
         await trio.to_thread.run_sync(self._directory.lock_again)
-        kept = await self._files.rewrite()
+        backup_path = await self._files.rewrite()
         self._problem = None
         self._alerts.clear(STATE_DIRECTORY)
         self._set_taken(False)
@@ -116,9 +116,9 @@ class StateDirectoryMonitor:
             f"files in the state directory {path} were removed or replaced while dnslb was "
             "running; dnslb has restored its lock and the current state"
         )
-        if kept is not None:
-            text += f". dnslb found a different state file there and kept it as {kept}"
-        self._note("state-store", text)
+        if backup_path is not None:
+            text += f". dnslb found a different state file there and kept it as {backup_path}"
+        self._record_event("state-store", text)
 
     def _set_taken(self, is_taken: bool) -> None:
         if is_taken != self.is_taken:
@@ -146,9 +146,9 @@ class StateDirectoryMonitor:
 class DirectoryGuardedElector:
     """An elector wrapper that withholds the lease while another process has the state directory."""
 
-    def __init__(self, elector: Elector, watch: StateDirectoryMonitor) -> None:
+    def __init__(self, elector: Elector, monitor: StateDirectoryMonitor) -> None:
         self._elector = elector
-        self._watch = watch
+        self._monitor = monitor
 
     async def run(self, publish_lease: PublishLease) -> None:
         granted: Lease | None = None
@@ -156,11 +156,11 @@ class DirectoryGuardedElector:
         def publish(lease: Lease | None) -> None:
             nonlocal granted
             granted = lease
-            publish_lease(None if self._watch.is_taken else lease)
+            publish_lease(None if self._monitor.is_taken else lease)
 
         # When the lease is restored, mark it as not a clean start: the process that locked our
         # directory may have written to DNS in the meantime.
-        self._watch.on_change = lambda: publish(granted and replace(granted, clean_start=False))
+        self._monitor.on_change = lambda: publish(granted and replace(granted, clean_start=False))
         await self._elector.run(publish)
 
     async def resign(self, reason: str) -> None:

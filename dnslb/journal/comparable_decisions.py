@@ -30,14 +30,14 @@ class DecisionFilter:
     """
 
     def __init__(self) -> None:
-        self._last: dict[tuple[str, str], AnyLine] = {}
+        self._last_lines: dict[tuple[str, str], AnyLine] = {}
         """The latest state, keyed by line kind and by the name or id that the line describes."""
         self._endpoints: dict[str, dict[str, EndpointLine]] = {}
 
     def decisions(self, lines: Iterable[bytes]) -> list[bytes]:
         """Return the decisions in the next batch of output lines, without their message text."""
-        reduced = (self._reduce(from_bytes(line)) for line in lines)
-        return [to_bytes(line) for line in reduced if line is not None]
+        reduced_lines = (self._reduce(from_bytes(line)) for line in lines)
+        return [to_bytes(line) for line in reduced_lines if line is not None]
 
     def _reduce(self, line: AnyLine) -> AnyLine | None:
         match line:
@@ -50,39 +50,39 @@ class DecisionFilter:
             case LoadBalancerLine():
                 return self._reduce_loadbalancer(line)
             case LoadBalancerRemovedLine(name=name):
-                self._last.pop(("lb", name), None)
+                self._last_lines.pop(("lb", name), None)
                 self._endpoints.pop(name, None)
             case DnsChangeLine(change=change):
-                bare = replace(change, reason="", error=_presence(change.error))
-                return self._if_new("change", change.id, DnsChangeLine(bare))
+                stripped_change = replace(change, reason="", error=_blank_out(change.error))
+                return self._if_new("change", change.id, DnsChangeLine(stripped_change))
             case AgentsLine(agents=agents):
                 return self._if_new(
                     "agents", "", AgentsLine([a._replace(sentence="") for a in agents])
                 )
-            case AlertListLine(rows=rows, gate=gate):
-                alerts = [row._replace(sentence="", next="") for row in rows]
-                return self._if_new("alerts", "", AlertListLine(alerts, _presence(gate)))
+            case AlertListLine(rows=alert_lines, gate=gate):
+                alerts = [alert._replace(sentence="", next="") for alert in alert_lines]
+                return self._if_new("alerts", "", AlertListLine(alerts, _blank_out(gate)))
             case _:
                 pass
         return line
 
     def _reduce_loadbalancer(self, line: LoadBalancerLine) -> LoadBalancerLine | None:
         known = self._endpoints.setdefault(line.name, {})
-        rows = (row._replace(reason="") for row in line.endpoints)
-        changed = [row for row in rows if known.get(row.id) != row]
-        known.update((row.id, row) for row in changed)
+        endpoints = (endpoint._replace(reason="") for endpoint in line.endpoints)
+        updates = [endpoint for endpoint in endpoints if known.get(endpoint.id) != endpoint]
+        known.update((endpoint.id, endpoint) for endpoint in updates)
         for id_ in line.gone:
             known.pop(id_, None)
-        bare = structs.replace(line, sentence="", frozen=_presence(line.frozen), endpoints=changed)
+        bare = structs.replace(line, sentence="", frozen=_blank_out(line.frozen), endpoints=updates)
         state = structs.replace(bare, wall=0.0, endpoints=[], gone=[])
         is_new = self._if_new("lb", line.name, state) is not None
-        return bare if is_new or changed or line.gone else None
+        return bare if is_new or updates or line.gone else None
 
     def _if_new(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
-        before, self._last[kind, key] = self._last.get((kind, key)), line
-        return None if line == before else line
+        previous_line, self._last_lines[kind, key] = self._last_lines.get((kind, key)), line
+        return None if line == previous_line else line
 
 
-def _presence(text: str | None) -> str | None:
+def _blank_out(text: str | None) -> str | None:
     """Replace a text with "", so that only its presence is compared."""
     return None if text is None else ""

@@ -15,7 +15,7 @@ from dnslb.journal.codec.line_format import (
     SettingsLine,
     StoredStateLine,
 )
-from dnslb.journal.codec.output_codec import OPEN
+from dnslb.journal.codec.output_codec import OPEN_STATES
 from dnslb.journal.reader import JournalFile, read_lines
 from dnslb.model.dns.records import Plan, RRsetKey
 from dnslb.model.state.stored_state import Checkpoint
@@ -31,11 +31,11 @@ class ChangeCollector:
 
     def __init__(self) -> None:
         self._changes_by_id: dict[tuple[str, float], ChangeView] = {}
-        self._stored: Checkpoint | None = None
+        self._checkpoint: Checkpoint | None = None
         self._wall = 0.0
         self._leader = ""
         self._is_behind = self._has_members = False
-        self._newest: dict[RRsetKey, tuple[str, ...]] = {}
+        self._last_values: dict[RRsetKey, tuple[str, ...]] = {}
         self._in_flight: dict[RRsetKey, ChangeView] = {}
 
     @property
@@ -59,34 +59,34 @@ class ChangeCollector:
             case SettingsLine(settings=settings):
                 self._has_members = is_cluster_settings(settings)
             case DnsChangeLine(change=change):
-                self._put(change)
+                self._add_change(change)
                 self._note_write(change)
             case StoredStateLine(at=now):
                 self._wall = now.wall
                 event = reader.try_decode(line)
                 if isinstance(event, StateLoaded | Committed):
-                    stored = event.state.checkpoint
+                    checkpoint = event.state.checkpoint
                     # A cluster member starts from its stored state, which may be older than what it
                     # had already seen. Ignore that state until the member has found a leader.
-                    if self._stored is None or not (self._is_behind and self._has_members):
-                        self._add_stored(stored, now.wall, isinstance(event, StateLoaded))
+                    if self._checkpoint is None or not (self._is_behind and self._has_members):
+                        self._add_checkpoint(checkpoint, now.wall, isinstance(event, StateLoaded))
             case _:
                 pass
 
-    def _add_stored(self, stored: Checkpoint, wall: float, by_others: bool) -> None:
-        self._resolve_in_flight_writes(stored)
-        if by_others and self._stored is not None:
-            why = "reason not recorded in this journal"
+    def _add_checkpoint(self, checkpoint: Checkpoint, wall: float, is_from_peer: bool) -> None:
+        self._resolve_in_flight_writes(checkpoint)
+        if is_from_peer and self._checkpoint is not None:
+            reason = "reason not recorded in this journal"
             if self._leader:
-                why = f"applied by {self._leader}; see that member's journal for the reason"
-            for change in changes_between(self._stored, stored, wall, why):
-                if sorted(change.after) != sorted(self._newest.get(change.key, change.before)):
-                    self._put(change)
-        self._stored = stored
+                reason = f"applied by {self._leader}; see that member's journal for the reason"
+            for change in changes_between(self._checkpoint, checkpoint, wall, reason):
+                if sorted(change.after) != sorted(self._last_values.get(change.key, change.before)):
+                    self._add_change(change)
+        self._checkpoint = checkpoint
 
-    def _put(self, change: ChangeView) -> None:
+    def _add_change(self, change: ChangeView) -> None:
         if change.applied_wall is not None:
-            self._newest[change.key] = change.after
+            self._last_values[change.key] = change.after
         self._changes_by_id.pop((change.id, change.created_wall), None)
         self._changes_by_id[change.id, change.created_wall] = change
 
@@ -95,7 +95,7 @@ class ChangeCollector:
         afresh.
         """
         for key, change in self._changes_by_id.items():
-            if change.state in OPEN:
+            if change.state in OPEN_STATES:
                 self._changes_by_id[key] = replace(change, state="superseded")
 
     def _note_write(self, change: ChangeView) -> None:
@@ -104,26 +104,26 @@ class ChangeCollector:
         This includes failed writes, because those may still have taken effect. Their assumed time
         of application is the time of the failure.
         """
-        sent = self._in_flight.pop(change.key, None)
+        sent_change = self._in_flight.pop(change.key, None)
         if change.applied_wall is not None:
             return
         now_wall = max(change.created_wall, self._wall)
         if change.state == "applying":
             self._in_flight[change.key] = replace(change, applied_wall=now_wall)
-        elif sent is not None and change.attempts > sent.attempts:
+        elif sent_change is not None and change.attempts > sent_change.attempts:
             if change.state == "pending":
-                sent = replace(sent, applied_wall=now_wall)
-            self._in_flight[change.key] = sent
+                sent_change = replace(sent_change, applied_wall=now_wall)
+            self._in_flight[change.key] = sent_change
 
-    def _resolve_in_flight_writes(self, stored: Checkpoint) -> None:
+    def _resolve_in_flight_writes(self, checkpoint: Checkpoint) -> None:
         """Resolve in-flight writes whose outcome was never recorded.
 
         This happens if dnslb was killed or lost the lease during a write. The write counts as
         applied if the stored state later shows its records.
         """
         for key, change in [*self._in_flight.items()]:
-            owned = stored.owned.get(key)
-            if owned is None or owned.intended is None:
+            owned_rrset = checkpoint.owned.get(key)
+            if owned_rrset is None or owned_rrset.intended is None:
                 del self._in_flight[key]
-                if sorted(change.after) == sorted(owned.values if owned else ()):
-                    self._put(replace(change, state="applied"))
+                if sorted(change.after) == sorted(owned_rrset.values if owned_rrset else ()):
+                    self._add_change(replace(change, state="applied"))

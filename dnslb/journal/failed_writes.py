@@ -56,7 +56,7 @@ class SimulatedWriteOutcome(NamedTuple):
     """The simulated outcome of a write."""
 
     failure: Failure | None
-    made_wall: float | None
+    applied_wall: float | None
     """The time at which the write is known to have been applied, or None if it was not applied.
 
     A write can be applied even though it was reported as failed.
@@ -68,18 +68,18 @@ class FailedWrites:
 
     def __init__(self, files: Sequence[JournalFile]) -> None:
         self._periods_by_zone: dict[str, list[FailurePeriod]] = {}
-        spans = _FailurePeriodBuilder()
-        self._unanswered = spans.unanswered
+        builder = _FailurePeriodBuilder()
+        self._unconfirmed_writes = builder.unconfirmed_writes
         for file in files:
             for line in read_lines(file.path, ("began", "event", "events", "change")):
-                spans.add(line)
-        for span in spans.all():
-            self._periods_by_zone.setdefault(span.zone, []).append(span)
+                builder.add(line)
+        for period in builder.all_periods():
+            self._periods_by_zone.setdefault(period.zone, []).append(period)
 
     def recoveries(self) -> list[tuple[float, str]]:
         """Return the time and zone of each recovery from write failures, oldest first."""
-        spans = (span for spans in self._periods_by_zone.values() for span in spans)
-        return sorted((span.ended_wall, span.zone) for span in spans)
+        periods = (period for spans in self._periods_by_zone.values() for period in spans)
+        return sorted((period.ended_wall, period.zone) for period in periods)
 
     def outcome_of(self, plan: Plan, wall: float) -> SimulatedWriteOutcome:
         """Return the outcome that writing ``plan`` at time ``wall`` would have had."""
@@ -88,18 +88,18 @@ class FailedWrites:
             if key in keys and began_wall <= wall < ended_wall:
                 failure = Failure("refused" if key else "unknown", "the DNS update failed")
                 return SimulatedWriteOutcome(
-                    failure, None if key else self._pop_unanswered(plan.zone, wall)
+                    failure, None if key else self._pop_unconfirmed(plan.zone, wall)
                 )
         return SimulatedWriteOutcome(None, wall)
 
-    def _pop_unanswered(self, zone: str, wall: float) -> float | None:
+    def _pop_unconfirmed(self, zone: str, wall: float) -> float | None:
         """Find a write to ``zone`` whose outcome was unknown at time ``wall``, but that turned out
         to be applied.
 
         Returns the time at which it was confirmed, or None if there is no such write. Each write is
         returned only once.
         """
-        writes = self._unanswered.get(zone, {})
+        writes = self._unconfirmed_writes.get(zone, {})
         for sent_wall, known_wall in writes.items():
             if sent_wall <= wall < known_wall:
                 del writes[sent_wall]
@@ -123,10 +123,10 @@ class _FailurePeriodBuilder:
     def __init__(self) -> None:
         # The writes that got no response but that a later read showed to be applied. For each zone,
         # this maps the time a write was sent to the time it was confirmed.
-        self.unanswered: dict[str, dict[float, float]] = {}
-        self._ended: list[FailurePeriod] = []
+        self.unconfirmed_writes: dict[str, dict[float, float]] = {}
+        self._ended_periods: list[FailurePeriod] = []
         self._ongoing_failures: dict[str, _OngoingFailure] = {}
-        self._refused: dict[RRsetKey, FailurePeriod] = {}
+        self._refusal_periods: dict[RRsetKey, FailurePeriod] = {}
         self._written_wall: dict[str, float] = {}
         self._keys: dict[str, set[RRsetKey]] = {}
 
@@ -135,14 +135,14 @@ class _FailurePeriodBuilder:
             case DnsChangeLine(change=change) if change.state == "applying" and change.plan_id:
                 self._keys.setdefault(change.plan_id, set()).add(change.key)
             case DnsChangeLine(change=change) if change.applied_wall is not None:
-                span = self._refused.get(change.key)
-                if span is not None and span.began_wall < change.applied_wall:
-                    del self._refused[change.key]
-                    self._ended.append(span._replace(ended_wall=change.applied_wall))
-                current = self._ongoing_failures.get(change.zone)
-                if current is not None and current.read_wall == change.applied_wall:
-                    writes = self.unanswered.setdefault(change.zone, {})
-                    writes[current.sent_wall] = current.read_wall
+                period = self._refusal_periods.get(change.key)
+                if period is not None and period.began_wall < change.applied_wall:
+                    del self._refusal_periods[change.key]
+                    self._ended_periods.append(period._replace(ended_wall=change.applied_wall))
+                ongoing_failure = self._ongoing_failures.get(change.zone)
+                if ongoing_failure is not None and ongoing_failure.read_wall == change.applied_wall:
+                    writes = self.unconfirmed_writes.setdefault(change.zone, {})
+                    writes[ongoing_failure.sent_wall] = ongoing_failure.read_wall
             case HeaderLine(first=True, wall=wall):
                 self._end_all(wall)
             case GenericEventLine(name="lease", at=now, value=value) if bytes(value) == _NO_LEASE:
@@ -167,45 +167,45 @@ class _FailurePeriodBuilder:
 
     def _add_outcome(self, name: str, outcome: _Outcome, wall: float) -> None:
         zone, failure = outcome.zone, outcome.failure
-        current = self._ongoing_failures.get(zone)
+        ongoing_failure = self._ongoing_failures.get(zone)
         sent_wall = wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
         sent_wall = max(sent_wall, self._written_wall.get(zone, 0.0))
-        for other, keys in outcome.exceptions:
-            if other.kind != "gated":
+        for part_failure, keys in outcome.exceptions:
+            if part_failure.kind != "gated":
                 self._refuse(zone, keys, sent_wall, wall)
         if failure is None:
             if name == "written":
-                self._end(zone, wall)
+                self._end_period(zone, wall)
                 self._written_wall[zone] = wall
-            elif name == "read" and current is not None:
-                current.read_wall = min(current.read_wall, wall)
+            elif name == "read" and ongoing_failure is not None:
+                ongoing_failure.read_wall = min(ongoing_failure.read_wall, wall)
         elif failure.kind != "gated":
             if (failure.kind == "refused" or failure.is_isolated) and name == "written":
-                others = (keys for _, keys in outcome.exceptions)
-                own = self._keys.get(outcome.plan, set()).difference(*others)
-                self._refuse(zone, own, sent_wall, wall)
+                exception_keys = (keys for _, keys in outcome.exceptions)
+                remaining_keys = self._keys.get(outcome.plan, set()).difference(*exception_keys)
+                self._refuse(zone, remaining_keys, sent_wall, wall)
                 return
-            if current is not None and current.read_wall < sent_wall:
-                self._end(zone, wall)
-            span = self._ongoing_failures.setdefault(zone, _OngoingFailure(sent_wall))
-            span.sent_wall, span.read_wall = sent_wall, math.inf
+            if ongoing_failure is not None and ongoing_failure.read_wall < sent_wall:
+                self._end_period(zone, wall)
+            period = self._ongoing_failures.setdefault(zone, _OngoingFailure(sent_wall))
+            period.sent_wall, period.read_wall = sent_wall, math.inf
 
     def _refuse(self, zone: str, keys: Iterable[RRsetKey], sent_wall: float, wall: float) -> None:
         for key in keys:
-            refused = self._refused.get(key) or FailurePeriod(zone, key, sent_wall, 0.0)
-            self._refused[key] = refused._replace(ended_wall=wall + REFUSED_S_MAX)
+            period = self._refusal_periods.get(key) or FailurePeriod(zone, key, sent_wall, 0.0)
+            self._refusal_periods[key] = period._replace(ended_wall=wall + REFUSED_S_MAX)
 
-    def _end(self, zone: str, wall: float) -> None:
-        if (span := self._ongoing_failures.pop(zone, None)) is not None:
-            ended_wall = min(span.read_wall, wall)
-            self._ended.append(FailurePeriod(zone, None, span.began_wall, ended_wall))
+    def _end_period(self, zone: str, wall: float) -> None:
+        if (period := self._ongoing_failures.pop(zone, None)) is not None:
+            ended_wall = min(period.read_wall, wall)
+            self._ended_periods.append(FailurePeriod(zone, None, period.began_wall, ended_wall))
 
     def _end_all(self, wall: float) -> None:
         """End all open periods, because this instance stopped writing and another may take over."""
         for zone in list(self._ongoing_failures):
-            self._end(zone, wall)
+            self._end_period(zone, wall)
 
-    def all(self) -> Iterator[FailurePeriod]:
+    def all_periods(self) -> Iterator[FailurePeriod]:
         self._end_all(math.inf)
-        yield from self._ended
-        yield from self._refused.values()
+        yield from self._ended_periods
+        yield from self._refusal_periods.values()

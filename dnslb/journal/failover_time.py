@@ -21,33 +21,33 @@ _TYPICAL_QUANTILE = 0.9
 class DurationRange(NamedTuple):
     """A range of durations, in seconds."""
 
-    least_s: float
-    most_s: float
+    min_s: float
+    max_s: float
 
     def __str__(self) -> str:
-        least, most = f"{self.least_s:.2f}", f"{self.most_s:.2f}"
-        return f"{most} s" if least == most else f"{least} to {most} s"
+        min_text, max_text = f"{self.min_s:.2f}", f"{self.max_s:.2f}"
+        return f"{max_text} s" if min_text == max_text else f"{min_text} to {max_text} s"
 
 
 def sum_ranges(*parts: DurationRange) -> DurationRange:
-    return DurationRange(sum(part.least_s for part in parts), sum(part.most_s for part in parts))
+    return DurationRange(sum(part.min_s for part in parts), sum(part.max_s for part in parts))
 
 
 class DetectionTime(NamedTuple):
     """The time that the agents take to detect a failure."""
 
-    ended: DurationRange
+    on_exit: DurationRange
     """Detection time when the server process exits."""
-    silent: DurationRange
+    on_timeout: DurationRange
     """Detection time when the host stops responding."""
-    is_held: bool
+    uses_idle_connection: bool
     """Whether the agents keep idle connections open, which usually lets them notice at once when a
     server process exits.
     """
 
     @property
     def overall(self) -> DurationRange:
-        return DurationRange(min(self.ended.least_s, self.silent.least_s), self.silent.most_s)
+        return DurationRange(min(self.on_exit.min_s, self.on_timeout.min_s), self.on_timeout.max_s)
 
 
 def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
@@ -57,14 +57,14 @@ def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
     after one. The repeated checks that `fall` requires start right away, even while the first check
     is still waiting for a response.
     """
-    again = [(one, (one.fall - 1) * FAILURE_GAP_S) for one in monitors]
+    again = [(monitor, (monitor.fall - 1) * FAILURE_GAP_S) for monitor in monitors]
     return DetectionTime(
-        DurationRange(min(s for _, s in again), max(one.interval_s + s for one, s in again)),
+        DurationRange(min(s for _, s in again), max(check.interval_s + s for check, s in again)),
         DurationRange(
-            min(one.timeout_s + s for one, s in again),
-            max(one.interval_s + one.timeout_s + s for one, s in again),
+            min(check.timeout_s + s for check, s in again),
+            max(check.interval_s + check.timeout_s + s for check, s in again),
         ),
-        all(one.hold for one in monitors),
+        all(check.hold for check in monitors),
     )
 
 
@@ -75,7 +75,7 @@ class DnsUpdateTime(NamedTuple):
     """
 
     span: DurationRange
-    measured: int
+    sample_count: int
     """The number of changes that were measured."""
 
 
@@ -84,11 +84,11 @@ def measure_update_time(newest_first: Iterable[ChangeView]) -> DnsUpdateTime | N
 
     Returns None if this instance has not written anything recently.
     """
-    written = [one for one in newest_first if one.decided_to_applied_s is not None][:WRITES_MAX]
-    if not written:
+    samples = [view for view in newest_first if view.decided_to_applied_s is not None][:WRITES_MAX]
+    if not samples:
         return None
-    took_s = sorted(map(_took_s, written))[: math.ceil(_TYPICAL_QUANTILE * len(written))]
-    return DnsUpdateTime(DurationRange(took_s[0], took_s[-1]), len(written))
+    durations_s = sorted(map(_took_s, samples))[: math.ceil(_TYPICAL_QUANTILE * len(samples))]
+    return DnsUpdateTime(DurationRange(durations_s[0], durations_s[-1]), len(samples))
 
 
 def _took_s(change: ChangeView) -> float:

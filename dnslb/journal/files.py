@@ -39,8 +39,8 @@ def list_journal_files(directory: Path) -> list[Path]:
         names = [entry.name for entry in os.scandir(directory)]
     except FileNotFoundError:
         return []
-    found = {m[1]: name for name in sorted(names) if (m := _NAME.fullmatch(name))}
-    return [directory / found[number] for number in sorted(found)]
+    names_by_number = {m[1]: name for name in sorted(names) if (m := _NAME.fullmatch(name))}
+    return [directory / names_by_number[number] for number in sorted(names_by_number)]
 
 
 def file_number(path: Path) -> int:
@@ -90,7 +90,7 @@ class JournalFileWriter:
         self._bytes_max = bytes_max
         self._age_s_max = age_s_max
         self._open_path: Path | None = None
-        self._waiting: deque[bytes] = deque()
+        self._write_queue: deque[bytes] = deque()
         self._lock = threading.Lock()
 
     def rotate(self, wall: float) -> None:
@@ -104,34 +104,34 @@ class JournalFileWriter:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for part in self._directory.glob("*.part"):
             part.unlink()  # Remove partial files left by a process that exited during compression.
-        for packed in self._directory.glob("*.gz"):
+        for gzip_path in self._directory.glob("*.gz"):
             # Remove the uncompressed original if it was left behind after compression.
-            packed.with_suffix("").unlink(missing_ok=True)
-        older = list_journal_files(self._directory)
-        newest = file_number(older[-1]) if older else 0
-        path = self._directory / f"{newest + 1:08}.jsonl"
+            gzip_path.with_suffix("").unlink(missing_ok=True)
+        older_files = list_journal_files(self._directory)
+        newest_number = file_number(older_files[-1]) if older_files else 0
+        path = self._directory / f"{newest_number + 1:08}.jsonl"
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
         sync_directory(self._directory)
         with self._lock:
             self._open_path = path
-            self._waiting.clear()
-        for one in older:
-            if one.suffix != ".gz":
-                _compress(one)
+            self._write_queue.clear()
+        for older_file in older_files:
+            if older_file.suffix != ".gz":
+                _compress(older_file)
         self._prune(wall)
 
     def put(self, data: bytes) -> None:
         """Queue data for `flush` without blocking."""
-        self._waiting.append(data)
+        self._write_queue.append(data)
 
     def flush(self) -> None:
         """Write the queued data in order. Safe to call from several threads."""
         with self._lock:
             assert self._open_path is not None
-            self._make_room()
+            self._free_disk_space()
             with self._open_path.open("ab") as file:
-                while self._waiting:
-                    file.write(self._waiting.popleft())
+                while self._write_queue:
+                    file.write(self._write_queue.popleft())
 
     def sync(self) -> None:
         """Make the written data durable. This can be slow, so `flush` may run concurrently."""
@@ -141,34 +141,34 @@ class JournalFileWriter:
 
     def _prune(self, wall: float) -> None:
         files = list_journal_files(self._directory)[:-1]
-        sizes = {path: path.stat() for path in files}
-        total = sum(found.st_size for found in sizes.values())
+        stats = {path: path.stat() for path in files}
+        total_bytes = sum(stat.st_size for stat in stats.values())
         disk = os.statvfs(self._directory)
         bytes_max = min(self._bytes_max, DISK_SHARE_MAX * disk.f_blocks * disk.f_frsize)
         # After a reboot the clock may be years ahead, so measure ages from the newest file.
-        wall = min([wall, *(sizes[path].st_mtime for path in files[-1:])])
+        wall = min([wall, *(stats[path].st_mtime for path in files[-1:])])
         for path in files:
-            if total <= bytes_max and sizes[path].st_mtime >= wall - self._age_s_max:
+            if total_bytes <= bytes_max and stats[path].st_mtime >= wall - self._age_s_max:
                 break
             path.unlink()
-            total -= sizes[path].st_size
+            total_bytes -= stats[path].st_size
 
-    def _make_room(self) -> None:
+    def _free_disk_space(self) -> None:
         """Delete the oldest files until enough disk space is free, or raise `OSError`.
 
         The state file may be on the same disk, and DNS updates stop if it cannot be written.
         """
-        older = list_journal_files(self._directory)[:-1]
-        while not self._has_room():
-            if not older:
-                why = (
+        older_files = list_journal_files(self._directory)[:-1]
+        while not self._has_disk_space():
+            if not older_files:
+                message = (
                     "the disk is almost full, and dnslb reserves the remaining space for saving "
                     "its state"
                 )
-                raise OSError(errno.ENOSPC, why)
-            older.pop(0).unlink()
+                raise OSError(errno.ENOSPC, message)
+            older_files.pop(0).unlink()
 
-    def _has_room(self) -> bool:
+    def _has_disk_space(self) -> bool:
         disk = os.statvfs(self._directory)
         free_min = min(FREE_BYTES_MIN, FREE_SHARE_MIN * disk.f_blocks * disk.f_frsize)
         return disk.f_bavail * disk.f_frsize >= free_min
@@ -179,16 +179,16 @@ def _compress(path: Path) -> None:
 
     After a power failure, either the original or the compressed file is intact.
     """
-    done = path.with_name(f"{path.name}.gz")
-    part = path.with_name(f"{path.name}.part")
-    with path.open("rb") as source, part.open("wb") as file:
-        with gzip.open(file, "wb", compresslevel=_GZIP_LEVEL) as packed:
-            shutil.copyfileobj(source, packed, 1 << 18)
+    gzip_path = path.with_name(f"{path.name}.gz")
+    partial_path = path.with_name(f"{path.name}.part")
+    with path.open("rb") as source, partial_path.open("wb") as file:
+        with gzip.open(file, "wb", compresslevel=_GZIP_LEVEL) as gzip_file:
+            shutil.copyfileobj(source, gzip_file, 1 << 18)
         file.flush()
         os.fsync(file.fileno())
-    changed = path.stat()
-    os.chmod(part, 0o600)
-    os.utime(part, ns=(changed.st_atime_ns, changed.st_mtime_ns))
-    part.replace(done)
+    source_stat = path.stat()
+    os.chmod(partial_path, 0o600)
+    os.utime(partial_path, ns=(source_stat.st_atime_ns, source_stat.st_mtime_ns))
+    partial_path.replace(gzip_path)
     sync_directory(path.parent)
     path.unlink()

@@ -37,25 +37,25 @@ class TimelineReader:
         self._ended_wall = since_wall
 
     def add_file(self, file: JournalFile) -> None:
-        if file.began.run != self._run_id:
+        if file.header.run != self._run_id:
             self.end()
-            self._run_id = file.began.run
-        for line in self._all() if file.began.jumped_s else ():
-            _shift(line, file.began.jumped_s)
-        for one in read_lines(file.path, ("lb", "lb-gone"), and_last_step=True):
-            if isinstance(one, InputLine):
-                self._ended_wall = one.at.wall
-            elif isinstance(one, CorruptionMarker):
+            self._run_id = file.header.run
+        for line in self._all_timelines() if file.header.jumped_s else ():
+            _shift(line, file.header.jumped_s)
+        for journal_line in read_lines(file.path, ("lb", "lb-gone"), and_last_step=True):
+            if isinstance(journal_line, InputLine):
+                self._ended_wall = journal_line.at.wall
+            elif isinstance(journal_line, CorruptionMarker):
                 self.end()
             else:
-                self._add(one)
+                self._add(journal_line)
 
     def _add(self, line: AnyLine) -> None:
         match line:
             case LoadBalancerLine():
                 self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
-                for row in line.endpoints:
-                    self._add_transition(line.name, row.id, row.state, row.since_wall)
+                for entry in line.endpoints:
+                    self._add_transition(line.name, entry.id, entry.state, entry.since_wall)
                 for id_ in line.gone:
                     if id_ in self.timelines[line.name]:
                         self._add_transition(line.name, id_, None, line.wall)
@@ -79,11 +79,11 @@ class TimelineReader:
 
     def end(self) -> None:
         """End all timelines at the last recorded step; the state after it is unknown."""
-        for line in self._all():
+        for line in self._all_timelines():
             if line and line[-1].state is not None:
                 line.append(StateTransition(max(self._ended_wall, line[-1].wall), None))
 
-    def _all(self) -> Iterator[list[StateTransition]]:
+    def _all_timelines(self) -> Iterator[list[StateTransition]]:
         for endpoints in self.timelines.values():
             yield from endpoints.values()
 

@@ -57,49 +57,49 @@ class JournalArchive:
                 "have been failing since then"
             )
         files = all_files(self.directory)
-        earlier = [file for file in files if file.began.wall <= wall]
-        if not earlier:
-            since = f"it begins at {to_time(files[0].began.wall)}" if files else "it is empty"
-            raise HistoryUnavailable(f"the journal does not go back to {to_time(wall)}: {since}")
+        earlier_files = [file for file in files if file.header.wall <= wall]
+        if not earlier_files:
+            detail = f"it begins at {to_time(files[0].header.wall)}" if files else "it is empty"
+            raise HistoryUnavailable(f"the journal does not go back to {to_time(wall)}: {detail}")
         state = ReconstructedState()
-        for line in read_lines(earlier[-1].path):
+        for line in read_lines(earlier_files[-1].path):
             if isinstance(line, InputLine) and line.at.wall > wall:
                 break
             if isinstance(line, CorruptionMarker) and wall > state.now.wall:
-                then = to_time(state.now.wall or earlier[-1].began.wall)
+                then = to_time(state.now.wall or earlier_files[-1].header.wall)
                 raise HistoryUnavailable(f"the journal is corrupt after {then}: {line.why}")
             state.add(line)
         else:
-            if earlier[-1].is_last_known and wall > state.now.wall + _PAUSE_S:
+            if earlier_files[-1].is_last_known and wall > state.now.wall + _PAUSE_S:
                 then = to_time(state.now.wall)
                 raise HistoryUnavailable(
                     f"no history is available after {then}, because the next journal file cannot "
                     "be read"
                 )
-            if earlier[-1] is not files[-1]:
-                self._check_running(state, wall, files[len(earlier)])
+            if earlier_files[-1] is not files[-1]:
+                self._check_running(state, wall, files[len(earlier_files)])
         return state
 
     def _check_running(
-        self, state: ReconstructedState, wall: float, following: JournalFile
+        self, state: ReconstructedState, wall: float, next_file: JournalFile
     ) -> None:
         """Raise `HistoryUnavailable` if nothing was being recorded at time ``wall``.
 
         That is the case if ``wall`` lies between two journal files, and dnslb was stopped or could
         not write the journal in between.
         """
-        last = state.now.wall
-        if wall <= last + _PAUSE_S:
+        last_wall = state.now.wall
+        if wall <= last_wall + _PAUSE_S:
             return
-        if following.began.gap:
+        if next_file.header.gap:
             raise HistoryUnavailable(
-                f"the journal could not be written from {to_time(last)} until "
-                f"{to_time(following.began.wall)}"
+                f"the journal could not be written from {to_time(last_wall)} until "
+                f"{to_time(next_file.header.wall)}"
             )
-        if following.began.run != state.run:
+        if next_file.header.run != state.run:
             raise HistoryUnavailable(
                 f"the journal has no data for {to_time(wall)}: dnslb last wrote to it at "
-                f"{to_time(last)} and restarted at {to_time(following.began.wall)}"
+                f"{to_time(last_wall)} and restarted at {to_time(next_file.header.wall)}"
             )
 
     def earliest_complete_time(self) -> float:
@@ -127,7 +127,7 @@ class JournalArchive:
 
     def oldest_time(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""
-        return min((file.began.wall for file in all_files(self.directory)), default=math.inf)
+        return min((file.header.wall for file in all_files(self.directory)), default=math.inf)
 
     def timelines(self, since_wall: float, *, ended: bool = False) -> Timelines:
         """Return the health timelines of all load balancers and endpoints since ``since_wall``.
@@ -147,7 +147,7 @@ class JournalArchive:
 
         Returns None if the process that was running at that time had not logged any election yet.
         """
-        files = [file for file in all_files(self.directory) if file.began.wall <= wall]
+        files = [file for file in all_files(self.directory) if file.header.wall <= wall]
         for file in reversed(files):
             terms = [
                 line.fields.get("term")
@@ -156,7 +156,7 @@ class JournalArchive:
             ]
             if terms and isinstance(terms[-1], int):
                 return terms[-1]
-            if file.began.first:
+            if file.header.first:
                 break
         return None
 
@@ -167,13 +167,13 @@ class JournalArchive:
         """
         files = files_since(self.directory, since_wall)
         runs: list[tuple[float, float | None]] = []
-        began_wall = files[0].began.wall if files else 0.0
-        for file, following in pairwise(files):
-            if file.began.run != following.began.run:
+        began_wall = files[0].header.wall if files else 0.0
+        for file, next_file in pairwise(files):
+            if file.header.run != next_file.header.run:
                 steps = read_lines(file.path, ("began",), and_last_step=True)
-                ended = (line.at.wall for line in steps if isinstance(line, InputLine))
-                runs.append((began_wall, max(ended, default=began_wall)))
-                began_wall = following.began.wall
+                step_times = (line.at.wall for line in steps if isinstance(line, InputLine))
+                runs.append((began_wall, max(step_times, default=began_wall)))
+                began_wall = next_file.header.wall
         return [*runs, (began_wall, None)] if files else []
 
     def events(self, since_wall: float) -> Iterator[LogEntry]:
@@ -191,4 +191,4 @@ class JournalArchive:
         changes = ChangeCollector()
         for file in files_since(self.directory, since_wall):
             changes.add_file(file)
-        return [one for one in changes.newest_first if one.ended_wall >= since_wall]
+        return [change for change in changes.newest_first if change.ended_wall >= since_wall]

@@ -23,14 +23,14 @@ from dnslb.journal.files import list_journal_files, read_raw_lines
 log = logging.getLogger("dnslb.journal.reading")
 
 
-_START, _END = b'{"is":"', b"}\n"
+_START, _LINE_END = b'{"is":"', b"}\n"
 
 
 class JournalFile(NamedTuple):
     """A journal file and its header line."""
 
     path: Path
-    began: HeaderLine
+    header: HeaderLine
     is_last_known: bool = False
     """Whether the file that follows this one is unreadable."""
 
@@ -41,57 +41,57 @@ def translate_read_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        why = f"{error.filename}: {error.strerror}" if error.strerror else error
-        raise HistoryUnavailable(f"the journal cannot be read: {why}") from error
+        reason = f"{error.filename}: {error.strerror}" if error.strerror else error
+        raise HistoryUnavailable(f"the journal cannot be read: {reason}") from error
 
 
 def all_files(directory: Path) -> list[JournalFile]:
     """Return the journal's files, oldest first, skipping those without a readable header."""
-    found: list[JournalFile] = []
+    files: list[JournalFile] = []
     for path in list_journal_files(directory):
         try:
-            first = next(read_raw_lines(path), None)
-            began = from_bytes(first) if first else None
+            first_line = next(read_raw_lines(path), None)
+            header = from_bytes(first_line) if first_line else None
         except UnreadableLine:
-            if found:
-                found[-1] = found[-1]._replace(is_last_known=True)
+            if files:
+                files[-1] = files[-1]._replace(is_last_known=True)
             continue
-        if isinstance(began, HeaderLine):
-            found.append(JournalFile(path, began))
-    return found
+        if isinstance(header, HeaderLine):
+            files.append(JournalFile(path, header))
+    return files
 
 
 def files_since(directory: Path, wall: float) -> list[JournalFile]:
     """Return the file that was being written at time ``wall``, and all later files."""
     files = all_files(directory)
-    before = sum(file.began.wall <= wall for file in files)
-    return files[max(before - 1, 0) :]
+    earlier_count = sum(file.header.wall <= wall for file in files)
+    return files[max(earlier_count - 1, 0) :]
 
 
 def read_lines(
-    path: Path, only: tuple[str, ...] = (), *, and_last_step: bool = False
+    path: Path, kinds: tuple[str, ...] = (), *, and_last_step: bool = False
 ) -> Iterator[AnyLine]:
     """Yield the decoded lines of a file, ending with `CorruptionMarker` if the rest is unreadable.
 
-    ``only`` selects line kinds. With ``and_last_step``, the file's last event is also yielded,
+    ``kinds`` selects line kinds. With ``and_last_step``, the file's last event is also yielded,
     whatever its kind, so that the caller learns when the file ends.
     """
-    starts = tuple(f'{{"is":"{kind}"'.encode() for kind in only)
-    last, damage = b"", None
+    prefixes = tuple(f'{{"is":"{kind}"'.encode() for kind in kinds)
+    last_line, corruption = b"", None
     try:
         for data in read_raw_lines(path):
-            is_wanted = not only or data.startswith(starts)
+            is_wanted = not kinds or data.startswith(prefixes)
             if and_last_step and data.find(b',"at":[', 0, 30) > 0:
-                last = b"" if is_wanted else data
-            if is_wanted or not data.startswith(_START) or not data.endswith(_END):
+                last_line = b"" if is_wanted else data
+            if is_wanted or not data.startswith(_START) or not data.endswith(_LINE_END):
                 yield from _decode_if_supported(data)
     except CorruptLine as error:
         log.warning("%s is corrupt; skipping the rest of the file: %s", path, error)
-        damage = CorruptionMarker(str(error))
-    if last:
-        yield from _decode_if_supported(last)
-    if damage is not None:
-        yield damage
+        corruption = CorruptionMarker(str(error))
+    if last_line:
+        yield from _decode_if_supported(last_line)
+    if corruption is not None:
+        yield corruption
 
 
 def _decode_if_supported(data: bytes) -> Iterator[AnyLine]:

@@ -116,8 +116,8 @@ class ReconstructedState:
                 self._leader = leader
             case AgentsLine(agents=agents):
                 self._agents = agents
-            case AlertListLine(rows=rows, gate=gate):
-                self._alerts, self._gate = tuple(row.to_alert() for row in rows), gate
+            case AlertListLine(rows=alert_lines, gate=gate):
+                self._alerts, self._gate = tuple(alert.to_alert() for alert in alert_lines), gate
             case _:
                 pass
 
@@ -136,34 +136,34 @@ class ReconstructedState:
                 self._lease = lease
                 if lease is None:
                     self._verification_reports.clear()
-            case PublicationChecked(verified):
-                self._verification_reports[verified.zone] = verified
+            case PublicationChecked(verification):
+                self._verification_reports[verification.zone] = verification
             case ZoneResultBatch(results):
                 seen = (one.report for one in results if isinstance(one, PublicationChecked))
-                self._verification_reports.update((verified.zone, verified) for verified in seen)
+                self._verification_reports.update((entry.zone, entry) for entry in seen)
             case ReportArrived(report):
                 self.reports[report.agent] = report
             case StateLoaded(state, guard_age_s):
                 self.guard_wall = self.now.wall - guard_age_s
                 if self._leader and not self.repeats:
-                    why = f"applied by {self._leader}"
-                    for change in changes_between(before, state.checkpoint, self.now.wall, why):
+                    reason = f"applied by {self._leader}"
+                    for change in changes_between(before, state.checkpoint, self.now.wall, reason):
                         self._add_change(change)
             case Committed(_, state) if state.checkpoint.guard != before.guard:
                 self.guard_wall = self.now.wall
 
     def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
         self._loadbalancers[line.name] = line
-        rows = self._endpoints.setdefault(line.name, {})
-        rows.update((row.id, row) for row in line.endpoints)
-        decided = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
-        past = self._decisions.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
-        if not past or replace(past[-1], at_wall=decided.at_wall) != decided:
-            past.append(decided)
+        endpoint_lines = self._endpoints.setdefault(line.name, {})
+        endpoint_lines.update((endpoint.id, endpoint) for endpoint in line.endpoints)
+        decision = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
+        history = self._decisions.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
+        if not history or replace(history[-1], at_wall=decision.at_wall) != decision:
+            history.append(decision)
 
     def _remove_loadbalancer(self, name: str) -> None:
-        for known in (self._loadbalancers, self._endpoints, self._decisions):
-            known.pop(name, None)
+        for table in (self._loadbalancers, self._endpoints, self._decisions):
+            table.pop(name, None)
 
     @property
     def state(self) -> StoredState:
@@ -182,10 +182,10 @@ class ReconstructedState:
         return {line.name: line.zone for line in self._loadbalancers.values()}
 
     @property
-    def published(self) -> dict[str, tuple[str, ...]]:
+    def published_addresses(self) -> dict[str, tuple[str, ...]]:
         """The addresses in DNS for each load balancer whose records are known."""
-        found = {line.name: self.published_of(line) for line in self._loadbalancers.values()}
-        return {name: addresses for name, addresses in found.items() if addresses is not None}
+        by_name = {line.name: self.published_of(line) for line in self._loadbalancers.values()}
+        return {name: addresses for name, addresses in by_name.items() if addresses is not None}
 
     @property
     def expanded_settings(self) -> Settings:
@@ -213,7 +213,7 @@ class ReconstructedState:
             monitors=settings.monitors,
             loadbalancers=views,
             agents=tuple(map(self._agent, self._agents)),
-            zones={name: _zone(verified) for name, verified in self._verification_reports.items()},
+            zones={name: _zone(report) for name, report in self._verification_reports.items()},
             changes=tuple(reversed(self._changes.values())),
             lease=self._lease,
             gate=self._gate,
@@ -242,23 +242,23 @@ class ReconstructedState:
     def _view(
         self, line: LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
     ) -> LoadBalancerView:
-        rows, index_of = self._endpoints[line.name], monitors.index_of
+        endpoint_lines, index_of = self._endpoints[line.name], monitors.index_of
 
-        def draw() -> tuple[EndpointView, ...]:
+        def build_endpoint_views() -> tuple[EndpointView, ...]:
             return tuple(
                 EndpointView(
                     endpoint,
-                    Verdict(row.state, row.ups, row.downs, row.unknowns),
-                    row.counts_as,
-                    row.since_wall,
-                    row.override and decode_override(row.override),
-                    row.published,
-                    row.flaps,
-                    row.reason,
+                    Verdict(entry.state, entry.ups, entry.downs, entry.unknowns),
+                    entry.counts_as,
+                    entry.since_wall,
+                    entry.override and decode_override(entry.override),
+                    entry.published,
+                    entry.flaps,
+                    entry.reason,
                     index_of.get(endpoint.monitor),
                 )
                 for endpoint in lb.endpoints
-                if (row := rows.get(endpoint.id)) is not None
+                if (entry := endpoint_lines.get(endpoint.id)) is not None
             )
 
         return LoadBalancerView(
@@ -276,7 +276,7 @@ class ReconstructedState:
             history=tuple(self._decisions[line.name]),
             ttl=lb.policy.ttl,
             min_published=lb.min_published_count,
-            draw=draw,
+            draw=build_endpoint_views,
             declared_by=lb.declared_by,
         )
 
@@ -285,18 +285,18 @@ class ReconstructedState:
 
         A follower does not read zones, so its result comes from the state that the leader stored.
         """
-        owned = self.state.checkpoint.owned
-        rrsets = [owned.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
+        owned_rrsets = self.state.checkpoint.owned
+        rrsets = [owned_rrsets.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
         if self._lease is not None or not any(rrsets):
             return None if line.published is None else tuple(line.published)
-        return tuple(value for one in rrsets if one is not None for value in one.values)
+        return tuple(value for rrset in rrsets if rrset is not None for value in rrset.values)
 
 
-def _zone(verified: VerificationReport) -> ZoneView:
+def _zone(report: VerificationReport) -> ZoneView:
     """Build a zone's status from a verification report.
 
     Only the name servers' responses are filled in, because the journal does not record the other
     fields.
     """
-    answered = dict(verified.answered)
-    return ZoneView(verified.zone, None, None, False, 0, None, None, answered=answered)
+    served_addresses = dict(report.answered)
+    return ZoneView(report.zone, None, None, False, 0, None, None, answered=served_addresses)

@@ -19,7 +19,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import Action, Event
-from dnslb.journal.codec.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
+from dnslb.journal.codec.line_format import FORMAT_VERSION, HeaderLine, JournalLine, to_bytes
 from dnslb.journal.codec.output_codec import encode_log_entry
 from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter
@@ -31,22 +31,22 @@ from dnslb.ports import Alerts
 
 log = logging.getLogger(__name__)
 
-WAITING_MAX = 20_000
+QUEUE_LENGTH_MAX = 20_000
 """Maximum number of queued steps. On overflow, the whole queue is dropped."""
-WRITE_EVERY_S = 0.2
+WRITE_INTERVAL_S = 0.2
 _IDLE_S = 1.0
 """While idle, the interval between checks for a clock jump or a due sync."""
-SYNC_EVERY_S = 5.0
+SYNC_INTERVAL_S = 5.0
 """Interval between syncs.
 
 Syncing more often would slow the state writes that decisions wait for.
 """
-TURN_S = 0.001
+TIME_SLICE_S = 0.001
 RETRY_S = 60.0
 FILE_BYTES_MIN = 4 << 20
 FILE_BYTES_FACTOR = 4
 """A file is rotated when it reaches this multiple of the size of its initial snapshot."""
-LAST_S_MAX = 1.0
+FINAL_FLUSH_S_MAX = 1.0
 JUMP_S_MIN = 1.0
 
 
@@ -105,7 +105,7 @@ class JournalRecorder:
         self._clock = clock
         self._alerts = alerts
         self._run_id = ""
-        self._waiting: deque[_Step | LogEntry] = deque()
+        self._queue: deque[_Step | LogEntry] = deque()
         self._not_empty = trio.Event()
         self._has_gap = False
         self._offset_s = 0.0
@@ -117,27 +117,27 @@ class JournalRecorder:
 
     def record(self, event: Event, now: Now, actions: list[Action]) -> None:
         """Queue a controller step without blocking."""
-        self._put(_Step(event, now, actions))
+        self._enqueue(_Step(event, now, actions))
 
     def record_log_entry(self, entry: LogEntry) -> None:
         """Queue an event log entry that does not come from the controller."""
-        self._put(entry)
+        self._enqueue(entry)
 
-    def _put(self, item: _Step | LogEntry) -> None:
-        self._waiting.append(item)
+    def _enqueue(self, item: _Step | LogEntry) -> None:
+        self._queue.append(item)
         self._not_empty.set()
-        if len(self._waiting) >= WAITING_MAX:
-            self._drop_waiting()
+        if len(self._queue) >= QUEUE_LENGTH_MAX:
+            self._drop_queued()
 
-    def _drop_waiting(self) -> None:
+    def _drop_queued(self) -> None:
         """Discard all entries that are waiting to be written, which leaves a gap in the journal.
 
         Their effect on the state is kept, so the snapshot at the start of the next journal file is
         correct.
         """
         self._has_gap = True
-        while self._waiting:
-            item = self._waiting.popleft()
+        while self._queue:
+            item = self._queue.popleft()
             if isinstance(item, _Step):
                 self._step_encoder.skip(*item)
 
@@ -146,10 +146,10 @@ class JournalRecorder:
         now = self._clock.now()
         self._run_id = f"{self._instance}@{now.wall:.3f}"
         self._offset_s = now.wall - now.mono
-        first = True
+        is_first = True
         while True:
             try:
-                await self._start_file(first=first)
+                await self._start_file(is_first=is_first)
                 self._alerts.clear(Kind.JOURNAL)
                 self.past.unwritten_since_wall = None
                 await self._write_until_rotation()
@@ -157,41 +157,41 @@ class JournalRecorder:
                 self._report_error(error)
                 self.past.unwritten_since_wall = self._written_wall
                 await trio.sleep(RETRY_S)
-                self._drop_waiting()
-            first = False
+                self._drop_queued()
+            is_first = False
 
     def _report_error(self, error: Exception) -> None:
-        why = (error.strerror if isinstance(error, OSError) else None) or str(error)
+        reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
         if not isinstance(error, OSError):
             log.error("writing the journal failed because of a bug in dnslb", exc_info=error)
         self._alerts.put(
             "warning",
             Kind.JOURNAL,
             str(self._directory),
-            f"the journal cannot be written, so its history will have a gap: {why}",
+            f"the journal cannot be written, so its history will have a gap: {reason}",
             "check the free space and permissions of the journal directory. Failover is not "
             "affected; dnslb retries every minute, and recreates the directory if it is "
             "missing",
         )
 
-    async def _start_file(self, *, first: bool) -> None:
-        now, jumped_s = self._clock.now(), 0.0 if first else self._jumped_s()
+    async def _start_file(self, *, is_first: bool) -> None:
+        now, jumped_s = self._clock.now(), 0.0 if is_first else self._jumped_s()
         wall = 0.0 if jumped_s else now.wall
         await trio.to_thread.run_sync(self._files.rotate, wall, abandon_on_cancel=True)
-        began = HeaderLine(
-            FORMAT,
+        header = HeaderLine(
+            FORMAT_VERSION,
             self._run_id,
             self._instance,
             self._version,
             now.wall,
-            first,
+            is_first,
             self._has_gap,
             jumped_s,
         )
         self._offset_s = now.wall - now.mono
         self._has_gap = False
-        lines = [began] if first else chain([began], self._step_encoder.snapshot_lines())
-        data = await self._encoded(iter(lines))
+        lines = [header] if is_first else chain([header], self._step_encoder.snapshot_lines())
+        data = await self._encode_lines(iter(lines))
         self._written = len(data)
         self._file_bytes_max = max(FILE_BYTES_MIN, FILE_BYTES_FACTOR * len(data))
         await self._append(data)
@@ -200,23 +200,23 @@ class JournalRecorder:
         """Append to the current file until it is full, steps are dropped or the clock jumps."""
         try:
             while self._written < self._file_bytes_max and not (self._has_gap or self._jumped_s()):
-                if self._waiting:
-                    await trio.sleep(WRITE_EVERY_S)
+                if self._queue:
+                    await trio.sleep(WRITE_INTERVAL_S)
                 now = self._clock.now()
-                data = await self._encoded(self._lines())
+                data = await self._encode_lines(self._lines())
                 if data:
                     await self._append(data)
                 self._written_wall = now.wall
-                if now.mono >= self._synced_mono + SYNC_EVERY_S:
+                if now.mono >= self._synced_mono + SYNC_INTERVAL_S:
                     self._synced_mono = now.mono
                     await trio.to_thread.run_sync(self._files.sync, abandon_on_cancel=True)
-                if not self._waiting:
+                if not self._queue:
                     self._not_empty = trio.Event()
                     with trio.move_on_at(next_tick(_IDLE_S)):
                         await self._not_empty.wait()
         except trio.Cancelled:
-            with trio.move_on_after(LAST_S_MAX, shield=True):
-                await self._append(await self._encoded(self._lines()))
+            with trio.move_on_after(FINAL_FLUSH_S_MAX, shield=True):
+                await self._append(await self._encode_lines(self._lines()))
             raise
 
     def _jumped_s(self) -> float:
@@ -233,25 +233,25 @@ class JournalRecorder:
         self._written += len(data)
         await trio.to_thread.run_sync(self._files.flush, abandon_on_cancel=True)
 
-    async def _encoded(self, lines: Iterator[JournalLine]) -> bytes:
+    async def _encode_lines(self, lines: Iterator[JournalLine]) -> bytes:
         """Encode lines, letting other tasks run every millisecond.
 
         Shielded from cancellation, so that the lines of one step stay together.
         """
         parts: list[bytes] = []
         with trio.CancelScope(shield=True):
-            turn_ends = mono_s() + TURN_S
+            slice_end_mono = mono_s() + TIME_SLICE_S
             for line in lines:
                 parts += (to_bytes(line), b"\n")
-                if mono_s() >= turn_ends:
+                if mono_s() >= slice_end_mono:
                     await trio.lowlevel.checkpoint()
-                    turn_ends = mono_s() + TURN_S
+                    slice_end_mono = mono_s() + TIME_SLICE_S
         return b"".join(parts)
 
     def _lines(self) -> Iterator[JournalLine]:
-        while self._waiting:
-            item = self._waiting.popleft()
+        while self._queue:
+            item = self._queue.popleft()
             if isinstance(item, LogEntry):
-                yield encode_log_entry(item, controller=False)
+                yield encode_log_entry(item, is_controller=False)
             else:
                 yield from self._step_encoder.lines(*item)

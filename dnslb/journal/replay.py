@@ -45,14 +45,14 @@ class SkippedFile(NamedTuple):
     """A journal file, or the rest of one, that cannot be replayed, and the reason."""
 
     path: Path
-    why: str
+    reason: str
 
 
 def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
     """Replay a whole journal and yield the result of each step. Uses blocking file I/O."""
     process: _ProcessReplay | None = None
     for file in all_files(directory):
-        if file.began.first:
+        if file.header.first:
             process = _ProcessReplay()
         elif process is None or not process.is_next_file(file):
             process = None
@@ -80,35 +80,35 @@ class _ProcessReplay:
         self._controller = Controller()
         self._outputs = OutputWriter()
         self._plans: dict[tuple[str, str], Plan] = {}
-        self._number = 0
+        self._file_number = 0
 
     def is_next_file(self, file: JournalFile) -> bool:
-        return file_number(file.path) == self._number + 1 and not file.began.gap
+        return file_number(file.path) == self._file_number + 1 and not file.header.gap
 
     def replay_file(self, file: JournalFile) -> Iterator[ReplayedStep]:
         """Replay the process's next file and yield each step's result. Raises `UnreadableLine`."""
-        self._number = file_number(file.path)
+        self._file_number = file_number(file.path)
         reader = EventReader(lambda zone, id_: self._plans[zone, id_])
-        repeats = not file.began.first
-        decided: ReplayedStep | None = None
+        is_in_snapshot = not file.header.first
+        pending_step: ReplayedStep | None = None
         for line in read_lines(file.path):
             if isinstance(line, CorruptionMarker):
                 raise UnreadableLine(line.why)
             event = reader.decode(line)
-            if repeats:
-                repeats = not isinstance(line, SnapshotEndLine)
+            if is_in_snapshot:
+                is_in_snapshot = not isinstance(line, SnapshotEndLine)
             elif event is not None and isinstance(line, InputLine):
-                if decided is not None:
-                    yield decided
+                if pending_step is not None:
+                    yield pending_step
                 actions = self._controller.step(event, line.at)
                 self._remember_plans(actions)
-                again = [to_bytes(one) for one in self._outputs.lines(actions)]
-                decided = ReplayedStep(line.at.wall, [], again)
-            elif decided is not None and _is_decision(line):
-                decided.recorded.append(to_bytes(line))
-        if decided is not None:
+                replayed_lines = [to_bytes(output) for output in self._outputs.lines(actions)]
+                pending_step = ReplayedStep(line.at.wall, [], replayed_lines)
+            elif pending_step is not None and _is_decision(line):
+                pending_step.recorded.append(to_bytes(line))
+        if pending_step is not None:
             # A process that was killed may have recorded only part of its last step.
-            yield decided._replace(again=decided.again[: len(decided.recorded)])
+            yield pending_step._replace(again=pending_step.again[: len(pending_step.recorded)])
 
     def _remember_plans(self, actions: list[Action]) -> None:
         for action in actions:

@@ -27,15 +27,15 @@ class AppliedCommands:
 
     def revision_at(self, boot: float) -> int:
         """Return the revision that this instance had at ``boot``, or 0 if that is not known."""
-        return next((revision for at, revision in reversed(self._revisions) if at <= boot), 0)
+        return next((revision for time, revision in reversed(self._revisions) if time <= boot), 0)
 
     def backdate(self, stamp: Stamp, known_revision: int = 0) -> Stamp:
         """Lower a new stamp's revision below the commands of other leases that may be later.
 
         ``known_revision`` is one that another member had when the stamped command was issued.
         """
-        known = max(known_revision, self.revision_at(stamp.issued_us / 1e6))
+        revision = max(known_revision, self.revision_at(stamp.issued_us / 1e6))
         for record in self._state.history:
-            if known < record.revision <= stamp.revision and record.stamp.lease != stamp.lease:
+            if revision < record.revision <= stamp.revision and record.stamp.lease != stamp.lease:
                 return stamp._replace(revision=record.revision - 1)
         return stamp

@@ -32,9 +32,9 @@ class Stamp(NamedTuple):
     @classmethod
     def from_text(cls, text: str) -> Stamp:
         """Parse the result of `to_text`. Raises `InvalidValue`."""
-        if (found := _TEXT.fullmatch(text)) is None:
+        if (match := _TEXT.fullmatch(text)) is None:
             raise InvalidValue(f"invalid stamp {text[:40]!r}")
-        return cls(int(found[1]), found[2], int(found[3]))
+        return cls(int(match[1]), match[2], int(match[3]))
 
     def to_text(self) -> str:
         return "_".join(map(str, self))

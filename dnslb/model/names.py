@@ -45,8 +45,8 @@ def to_name(text: str) -> str:
                 f"{text!r} is not a valid DNS name: label {label!r} is longer than 63 characters"
             )
         if not label:
-            where = "contains two consecutive dots" if i else "starts with a dot"
-            raise InvalidValue(f"{text!r} is not a valid DNS name: it {where}")
+            problem = "contains two consecutive dots" if i else "starts with a dot"
+            raise InvalidValue(f"{text!r} is not a valid DNS name: it {problem}")
         if not _LABEL.fullmatch(label):
             raise InvalidValue(f"{text!r} is not a valid DNS name: invalid label {label!r}")
     return name
@@ -60,8 +60,8 @@ def _to_ascii(text: str) -> str:
     import idna  # noqa: PLC0415  # its tables take 13 MB, which few installations need
 
     try:
-        mapped = idna.uts46_remap(text, std3_rules=False, transitional=False)
-        labels = mapped.split(".")
+        mapped_text = idna.uts46_remap(text, std3_rules=False, transitional=False)
+        labels = mapped_text.split(".")
         return ".".join(label if label.isascii() else _to_a_label(label) for label in labels)
     except (idna.IDNAError, UnicodeError) as e:
         raise InvalidValue(
@@ -78,10 +78,10 @@ def _to_a_label(label: str) -> str:
     except idna.InvalidCodepoint:
         # IDNA 2008 rejects underscores and symbols, although some registries have sold such names.
         # Accept them if IDNA 2003 yields the same A-label, which makes the encoding unambiguous.
-        encoded = f"xn--{label.encode('punycode').decode('ascii')}"
-        if encoded != label.encode("idna").decode("ascii"):
+        a_label = f"xn--{label.encode('punycode').decode('ascii')}"
+        if a_label != label.encode("idna").decode("ascii"):
             raise
-        return encoded
+        return a_label
 
 
 def is_within(name: str, zone: str) -> bool:
@@ -130,8 +130,8 @@ def provider_in(name: str) -> str:
 
 def to_qualified_name(text: str) -> str:
     """Normalize a name like `to_name`, but allow an ``@provider`` suffix."""
-    name, at, provider = text.strip().partition("@")
-    return qualify_name(to_name(name), provider) if at else to_name(name)
+    name, separator, provider = text.strip().partition("@")
+    return qualify_name(to_name(name), provider) if separator else to_name(name)
 
 
 def name_spellings(name: str, provider: str = "") -> tuple[str, ...]:
@@ -139,16 +139,16 @@ def name_spellings(name: str, provider: str = "") -> tuple[str, ...]:
 
     The unqualified name comes first; it selects all providers that host the name.
     """
-    plain = plain_name(name)
-    if plain != name:
-        return plain, name
-    return (plain, qualify_name(plain, provider)) if provider else (plain,)
+    base_name = plain_name(name)
+    if base_name != name:
+        return base_name, name
+    return (base_name, qualify_name(base_name, provider)) if provider else (base_name,)
 
 
-def qualify_if_known(name: str, provider: str, known: Container[str]) -> str:
-    """Return ``name@provider`` if that is in ``known``, otherwise the unqualified ``name``."""
-    other = qualify_name(name, provider)
-    return other if provider and other in known else name
+def qualify_if_known(name: str, provider: str, known_names: Container[str]) -> str:
+    """Return ``name@provider`` if that is in ``known_names``, else the unqualified ``name``."""
+    qualified_name = qualify_name(name, provider)
+    return qualified_name if provider and qualified_name in known_names else name
 
 
 def is_ip_address(text: str) -> bool:

@@ -176,11 +176,11 @@ class OperatorState:
     @cached_property
     def by_address(self) -> Mapping[tuple[str, str], list[Override]]:
         """The drains and force-downs, by load balancer and `Override.target`."""
-        found: dict[tuple[str, str], list[Override]] = {}
+        overrides_by_address: dict[tuple[str, str], list[Override]] = {}
         for key in sorted(self.overrides):
-            if (one := self.overrides[key]).kind != "force-up":
-                found.setdefault((one.lb, one.target), []).append(one)
-        return found
+            if (override := self.overrides[key]).kind != "force-up":
+                overrides_by_address.setdefault((override.lb, override.target), []).append(override)
+        return overrides_by_address
 
 
 class CommandRecord(NamedTuple):
@@ -198,19 +198,19 @@ class CommandRecord(NamedTuple):
 
     def apply(self, state: OperatorState) -> OperatorState:
         # Older releases do not store the history, so an upgraded member's may have a gap.
-        kept = state.history[1 - HISTORY_MAX :] if self.revision == state.revision + 1 else ()
-        return replace(state, history=(*kept, self))
+        history = state.history[1 - HISTORY_MAX :] if self.revision == state.revision + 1 else ()
+        return replace(state, history=(*history, self))
 
 
 def _with_overrides(state: OperatorState, new: dict[tuple[str, str], Override]) -> OperatorState:
     """Replace the overrides, keeping `Override.covered` while any override of its command stays."""
-    for old in state.overrides.values():
-        if old.covered and new.get(old.key) is not old:
-            command = (old.address, old.created_wall, old.kind)
-            rest = [o for o in new.values() if (o.address, o.created_wall, o.kind) == command]
-            if rest and not any(o.key == old.key or o.covered for o in rest):
-                successor = min(rest, key=lambda one: one.key)
-                new[successor.key] = replace(successor, covered=old.covered)
+    for old_override in state.overrides.values():
+        if old_override.covered and new.get(old_override.key) is not old_override:
+            command = (old_override.address, old_override.created_wall, old_override.kind)
+            siblings = [o for o in new.values() if (o.address, o.created_wall, o.kind) == command]
+            if siblings and not any(o.key == old_override.key or o.covered for o in siblings):
+                successor = min(siblings, key=lambda override: override.key)
+                new[successor.key] = replace(successor, covered=old_override.covered)
     return replace(state, overrides=new)
 
 
@@ -227,8 +227,8 @@ class ClearOverrides:
     keys: tuple[tuple[str, str], ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        kept = {k: o for k, o in state.overrides.items() if k not in self.keys}
-        return _with_overrides(state, kept)
+        remaining_overrides = {k: o for k, o in state.overrides.items() if k not in self.keys}
+        return _with_overrides(state, remaining_overrides)
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,8 +244,8 @@ class ClearPauses:
     scopes: tuple[str, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        kept = {s: p for s, p in state.pauses.items() if s not in self.scopes}
-        return replace(state, pauses=kept)
+        remaining_pauses = {s: p for s, p in state.pauses.items() if s not in self.scopes}
+        return replace(state, pauses=remaining_pauses)
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,9 +253,9 @@ class Approve:
     approvals: tuple[Approval, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        new = {a.held_id: a for a in self.approvals}
-        dropped = {i: a for i, a in state.dropped.items() if i not in new}
-        return replace(state, approvals={**state.approvals, **new}, dropped=dropped)
+        new_approvals = {a.held_id: a for a in self.approvals}
+        rejections = {i: a for i, a in state.dropped.items() if i not in new_approvals}
+        return replace(state, approvals={**state.approvals, **new_approvals}, dropped=rejections)
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,9 +265,9 @@ class RejectHeldChanges:
     drops: tuple[Approval, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        new = {a.held_id: a for a in self.drops}
-        approvals = {i: a for i, a in state.approvals.items() if i not in new}
-        return replace(state, dropped={**state.dropped, **new}, approvals=approvals)
+        new_rejections = {a.held_id: a for a in self.drops}
+        approvals = {i: a for i, a in state.approvals.items() if i not in new_rejections}
+        return replace(state, dropped={**state.dropped, **new_rejections}, approvals=approvals)
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,6 @@ def single_line(text: str) -> str:
     return " ".join(printable(text).split())
 
 
-def truncate(text: str, length_max: int, mark: str = "…") -> str:
-    """Shorten ``text`` to ``length_max`` characters, ending it with ``mark`` if it was longer."""
-    return text if len(text) <= length_max else text[: length_max - len(mark)] + mark
+def truncate(text: str, length_max: int, ellipsis: str = "…") -> str:
+    """Shorten ``text`` to ``length_max`` characters, ending with ``ellipsis`` if it was cut."""
+    return text if len(text) <= length_max else text[: length_max - len(ellipsis)] + ellipsis

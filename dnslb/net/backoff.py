@@ -37,7 +37,7 @@ class Backoff:
         if not 0 <= fraction <= 1:
             raise ValueError(f"fraction must be between 0 and 1, not {fraction}")
         try:
-            whole_s = min(self.max_s, self.first_s * self.factor ** (attempt - 1))
+            full_delay_s = min(self.max_s, self.first_s * self.factor ** (attempt - 1))
         except OverflowError:
-            whole_s = self.max_s
-        return whole_s * (1 - self.jitter + self.jitter * fraction)
+            full_delay_s = self.max_s
+        return full_delay_s * (1 - self.jitter + self.jitter * fraction)

@@ -145,7 +145,7 @@ class StallDetector(trio.abc.Instrument):
         self._woke_at = math.inf
         self._due_at = math.inf
         self._late_s = 0.0
-        self._noticed = trio.Event()
+        self._stall_detected = trio.Event()
         self._sleep_scope = trio.CancelScope()
 
     def set_period(self, period_s: float) -> None:
@@ -157,10 +157,10 @@ class StallDetector(trio.abc.Instrument):
         try:
             while True:
                 with trio.CancelScope(deadline=mono_s() + self.period_s) as self._sleep_scope:
-                    await self._noticed.wait()
-                if self._noticed.is_set():
+                    await self._stall_detected.wait()
+                if self._stall_detected.is_set():
                     late_s, self._late_s = self._late_s, 0.0
-                    self._noticed = trio.Event()
+                    self._stall_detected = trio.Event()
                     self._on_stall(late_s)
         finally:
             trio.lowlevel.remove_instrument(self)
@@ -176,7 +176,7 @@ class StallDetector(trio.abc.Instrument):
         now = self._woke_at = self._read_s()
         self._late_s = max(self._late_s, now - self._due_at)
         if self._late_s > self._limit_s:
-            self._noticed.set()
+            self._stall_detected.set()
         else:
             self._late_s = 0.0
             # The iterations that follow one wakeup need not each move the deadline.
@@ -190,17 +190,17 @@ class ChangeThrottle:
 
     def __init__(self, first_s: float, max_s: float) -> None:
         # Whether a change is waiting to be reported. The caller sets this, and `is_due` clears it.
-        self.waits = False
+        self.is_pending = False
         self._first_s = self._pause_s = first_s
         self._max_s = max_s
         self._reported_mono = -math.inf
 
     def is_due(self, mono: float) -> bool:
         """Return whether a pending change may be reported now, and if so mark it as reported."""
-        since_s = mono - self._reported_mono
-        if not self.waits or since_s < self._pause_s:
+        elapsed_s = mono - self._reported_mono
+        if not self.is_pending or elapsed_s < self._pause_s:
             return False
-        self.waits, self._reported_mono = False, mono
-        again = since_s < 2 * self._pause_s
-        self._pause_s = min(2 * self._pause_s, self._max_s) if again else self._first_s
+        self.is_pending, self._reported_mono = False, mono
+        is_repeat = elapsed_s < 2 * self._pause_s
+        self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._first_s
         return True

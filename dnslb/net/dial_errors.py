@@ -10,8 +10,8 @@ def describe_connect_error(error: OSError) -> str:
 
     trio tries every address of a host and stores the individual errors in the exception's cause.
     """
-    tried = error.__cause__
-    each = tried.exceptions if isinstance(tried, ExceptionGroup) else ()
-    codes = {one.errno for one in each if isinstance(one, OSError) and one.errno}
+    cause = error.__cause__
+    attempt_errors = cause.exceptions if isinstance(cause, ExceptionGroup) else ()
+    codes = {exc.errno for exc in attempt_errors if isinstance(exc, OSError) and exc.errno}
     reasons = "; ".join(sorted(os.strerror(code) for code in codes))
     return reasons or error.strerror or str(error) or "unknown error"

@@ -15,13 +15,13 @@ async def read_first_bytes(stream: trio.abc.Stream) -> bytes:
 
     The result equals `PREFACE` for an HTTP/2 client, and is empty if the client sent nothing.
     """
-    received = b""
-    while received != PREFACE and PREFACE.startswith(received):
+    first_bytes = b""
+    while first_bytes != PREFACE and PREFACE.startswith(first_bytes):
         byte = await stream.receive_some(1)
         if not byte:
             break
-        received += byte
-    return received
+        first_bytes += byte
+    return first_bytes
 
 
 async def peek_is_preface(stream: trio.abc.Stream) -> bool:

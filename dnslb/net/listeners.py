@@ -66,36 +66,36 @@ async def open_tcp(
 
     Port 0 selects a free port; see `bound_port`. Raises `ListenError`.
     """
-    where = join_address(host, port)
+    address_text = join_address(host, port)
     try:
-        found = await trio.socket.getaddrinfo(
+        address_infos = await trio.socket.getaddrinfo(
             host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
     except (socket.gaierror, UnicodeError) as error:
-        raise ListenError(f"cannot listen on {where}: the host name is unknown") from error
+        raise ListenError(f"cannot listen on {address_text}: the host name is unknown") from error
     # Skip addresses that this host lacks (::1 without IPv6), as long as one address works. A port
     # in use is always an error, because listening on only some addresses would be worse.
     listeners: list[trio.SocketListener] = []
-    lacking: OSError | None = None
+    unavailable_error: OSError | None = None
     try:
-        for family, address in dict.fromkeys((entry[0], entry[4]) for entry in found):
+        for family, address in dict.fromkeys((entry[0], entry[4]) for entry in address_infos):
             common_port = bound_port(listeners[0]) if listeners else port
             try:
                 listeners.append(
-                    _open_one(family, (address[0], common_port, *address[2:]), backlog)
+                    _open_listener(family, (address[0], common_port, *address[2:]), backlog)
                 )
             except OSError as error:
                 if error.errno not in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
                     raise
-                lacking = error
+                unavailable_error = error
     except BaseException as error:
         for listener in listeners:
             listener.socket.close()
         if isinstance(error, OSError):
-            raise _tcp_error(where, error) from error
+            raise _tcp_error(address_text, error) from error
         raise
     if not listeners:
-        raise _tcp_error(where, lacking) from lacking
+        raise _tcp_error(address_text, unavailable_error) from unavailable_error
     return listeners
 
 
@@ -106,7 +106,7 @@ def bound_port(listener: trio.SocketListener) -> int:
     return port
 
 
-def _open_one(family: int, address: tuple[object, ...], backlog: int) -> trio.SocketListener:
+def _open_listener(family: int, address: tuple[object, ...], backlog: int) -> trio.SocketListener:
     """Listen on one numeric address. No name lookup is needed, so this does not block."""
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
@@ -123,13 +123,13 @@ def _open_one(family: int, address: tuple[object, ...], backlog: int) -> trio.So
 
 def _tcp_error(where: str, error: OSError | None) -> ListenError:
     code = error.errno if error else errno.EADDRNOTAVAIL
-    why = {
+    reason = {
         errno.EADDRINUSE: "the port is already in use by another process",
         errno.EADDRNOTAVAIL: "this machine does not have that address",
         errno.EAFNOSUPPORT: "this machine does not support that address family",
         errno.EACCES: "not permitted (a port below 1024 needs CAP_NET_BIND_SERVICE)",
     }.get(code or 0, error.strerror if error else None)
-    return ListenError(f"cannot listen on {where}: {why}", in_use=code == errno.EADDRINUSE)
+    return ListenError(f"cannot listen on {where}: {reason}", in_use=code == errno.EADDRINUSE)
 
 
 class UnixListener(trio.abc.Listener[trio.SocketStream]):
@@ -139,14 +139,14 @@ class UnixListener(trio.abc.Listener[trio.SocketStream]):
         self.path = path
         self._listener = trio.SocketListener(sock)
         self._inode = inode
-        self._closed = False
+        self._is_closed = False
 
     async def accept(self) -> trio.SocketStream:
         return await self._listener.accept()
 
     async def aclose(self) -> None:
-        if not self._closed:
-            self._closed = True
+        if not self._is_closed:
+            self._is_closed = True
             # Unlink before closing, while no other process can claim the path. Leave the file alone
             # if it has been replaced by hand.
             with contextlib.suppress(OSError):
@@ -182,8 +182,8 @@ async def open_unix(
         finally:
             os.close(directory_fd)
     except OSError as error:
-        why = error.strerror or str(error)
-        raise ListenError(f"cannot listen on {path}: {why}") from error
+        reason = error.strerror or str(error)
+        raise ListenError(f"cannot listen on {path}: {reason}") from error
 
 
 def group_id(group: str | int | None) -> int | None:
@@ -209,32 +209,32 @@ def _make_directory(directory: Path, gid: int | None) -> None:
             if gid is not None:
                 os.chown(directory, -1, gid)
                 directory.chmod(0o750)
-    found = directory.stat()
-    if not stat.S_ISDIR(found.st_mode):
+    directory_stat = directory.stat()
+    if not stat.S_ISDIR(directory_stat.st_mode):
         raise ListenError(f"{directory} is not a directory")
-    if found.st_uid not in {os.geteuid(), 0}:
+    if directory_stat.st_uid not in {os.geteuid(), 0}:
         raise ListenError(
-            f"{directory} belongs to user {found.st_uid}, so it is unsafe for the control "
+            f"{directory} belongs to user {directory_stat.st_uid}, so it is unsafe for the control "
             "socket; it must belong to the user that runs dnslb, or to root"
         )
-    if found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX:
+    if directory_stat.st_mode & stat.S_IWOTH and not directory_stat.st_mode & stat.S_ISVTX:
         raise ListenError(
             f"{directory} is world-writable, so it is unsafe for the control socket; run chmod o-w "
             "on it"
         )
-    if gid is not None and found.st_uid == os.geteuid():
-        _grant_group_access(directory, found, gid)
+    if gid is not None and directory_stat.st_uid == os.geteuid():
+        _grant_group_access(directory, directory_stat, gid)
 
 
-def _grant_group_access(directory: Path, found: os.stat_result, gid: int) -> None:
+def _grant_group_access(directory: Path, dir_stat: os.stat_result, gid: int) -> None:
     """Give the group access to an existing socket directory that it cannot enter.
 
     A directory that contains anything but sockets, such as a home directory, is left unchanged.
     """
-    enters = stat.S_IXGRP if found.st_gid == gid else stat.S_IXOTH
-    if not found.st_mode & enters and all(one.is_socket() for one in directory.iterdir()):
+    enters = stat.S_IXGRP if dir_stat.st_gid == gid else stat.S_IXOTH
+    if not dir_stat.st_mode & enters and all(entry.is_socket() for entry in directory.iterdir()):
         os.chown(directory, -1, gid)
-        directory.chmod(stat.S_IMODE(found.st_mode) | 0o050)
+        directory.chmod(stat.S_IMODE(dir_stat.st_mode) | 0o050)
 
 
 async def _lock(directory_fd: int, path: Path) -> None:
@@ -294,21 +294,21 @@ def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:
 
 
 def _inode(path: Path) -> tuple[int, int]:
-    found = path.lstat()
-    return found.st_dev, found.st_ino
+    file_stat = path.lstat()
+    return file_stat.st_dev, file_stat.st_ino
 
 
 class ConnectionSlots:
-    """Limits unauthenticated connections to ``most`` in total and ``most_each`` per peer.
+    """Limits unauthenticated connections to ``total_max``, and to ``per_account_max`` per peer.
 
     A new connection always gets a slot. If none is free, the oldest connection of the peer with the
     most slots is closed. A flood therefore hurts its own sender, while a prompt new client is still
     served.
     """
 
-    def __init__(self, most: int, most_each: int) -> None:
-        self._most = most
-        self._most_each = most_each
+    def __init__(self, total_max: int, per_account_max: int) -> None:
+        self._total_max = total_max
+        self._per_account_max = per_account_max
         # Occupied slots by `PeerIdentity.limit_key`, in order of arrival.
         self._occupied_slots: dict[Hashable, dict[trio.CancelScope, None]] = {}
 
@@ -336,14 +336,14 @@ class ConnectionSlots:
                 scope.cancel()
 
     def _make_room(self, account: Hashable) -> None:
-        of_account = self._occupied_slots.get(account, {})
-        if len(of_account) >= self._most_each:
-            _evict_oldest(of_account)
-        elif len(self) >= self._most:
-            with_newest = {one: len(scopes) for one, scopes in self._occupied_slots.items()}
-            with_newest[account] = len(of_account) + 1
-            fullest = max(self._occupied_slots, key=with_newest.__getitem__)
-            _evict_oldest(self._occupied_slots[fullest])
+        account_slots = self._occupied_slots.get(account, {})
+        if len(account_slots) >= self._per_account_max:
+            _evict_oldest(account_slots)
+        elif len(self) >= self._total_max:
+            slot_counts = {key: len(scopes) for key, scopes in self._occupied_slots.items()}
+            slot_counts[account] = len(account_slots) + 1
+            largest_account = max(self._occupied_slots, key=slot_counts.__getitem__)
+            _evict_oldest(self._occupied_slots[largest_account])
 
 
 def _evict_oldest(scopes: dict[trio.CancelScope, None]) -> None:
@@ -394,11 +394,11 @@ class PeerIdentity:
         return self.certificate or self.limit_key
 
     def __str__(self) -> str:
-        where = join_address(*self.address) if self.address else "an unnamed peer"
+        address_text = join_address(*self.address) if self.address else "an unnamed peer"
         if self.credentials is not None:
-            where = f"process {self.credentials.pid} of user {self.credentials.uid}"
+            address_text = f"process {self.credentials.pid} of user {self.credentials.uid}"
         name = self.certificate.common_name if self.certificate else None
-        return f"{name!r} at {where}" if name else where
+        return f"{name!r} at {address_text}" if name else address_text
 
 
 def _network(host: str) -> str:
@@ -425,9 +425,9 @@ def read_peer(stream: trio.abc.Stream) -> PeerIdentity:
         return PeerIdentity(certificate=certificate)
     sock = stream.socket
     if sock.family == socket.AF_UNIX:
-        raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
+        raw_credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
         return PeerIdentity(
-            credentials=UnixCredentials(*_UCRED.unpack(raw)), certificate=certificate
+            credentials=UnixCredentials(*_UCRED.unpack(raw_credentials)), certificate=certificate
         )
     host, port = sock.getpeername()[:2]
     return PeerIdentity(address=(host, port), certificate=certificate)

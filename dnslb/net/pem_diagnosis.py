@@ -13,17 +13,17 @@ def find_damage(content: bytes, *, one_line_is_enough: bool = False) -> str | No
     Set ``one_line_is_enough`` if the consumer accepts a BEGIN marker in the middle of a line.
     """
     open_block: tuple[int, str] | None = None
-    for mark in _BOUNDARY.finditer(content):
-        line, what = content.count(b"\n", 0, mark.start()) + 1, mark[2].decode().lower()
-        if mark[1] == b"END":
+    for match in _BOUNDARY.finditer(content):
+        line, label = content.count(b"\n", 0, match.start()) + 1, match[2].decode().lower()
+        if match[1] == b"END":
             open_block = None
             continue
         if open_block is not None:
             break
-        open_block = line, what
-        is_first = mark.start() == 0 or content[mark.start() - 1 : mark.start()] in b"\r\n"
-        if not (is_first or one_line_is_enough):
-            return f"line {line}: the {what} must begin on a new line"
+        open_block = line, label
+        starts_line = match.start() == 0 or content[match.start() - 1 : match.start()] in b"\r\n"
+        if not (starts_line or one_line_is_enough):
+            return f"line {line}: the {label} must begin on a new line"
     return (
         None
         if open_block is None

@@ -20,8 +20,8 @@ from dnslb.net.http2_preface import PREFACE, peek_is_preface, read_first_bytes
 from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer
 from dnslb.net.tls import accept_tls, describe_handshake_error
 
-HTTP_FIRST = bytes(range(ord("A"), ord("Z") + 1))
-TLS_FIRST = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
+HTTP_FIRST_BYTES = bytes(range(ord("A"), ord("Z") + 1))
+TLS_FIRST_BYTE = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
 _NO_HTTP2 = "the client uses gRPC or HTTP/2, which this port does not support"
 _CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
@@ -54,39 +54,39 @@ class Serve(Protocol):
 
 
 class SharedPort:
-    """Dispatches each connection to ``http`` or ``others`` by protocol. It can be run only once.
+    """Dispatches each connection to ``serve_http`` or ``serve_other`` by protocol; runs only once.
 
-    ``others_first`` lists the bytes with which the other protocol can start. ``tls`` returns the
-    current TLS context, which must require client certificates; None disables TLS.
+    ``other_first_bytes`` lists the bytes with which the other protocol can start. ``tls`` returns
+    the current TLS context, which must require client certificates; None disables TLS.
     """
 
     def __init__(
         self,
         *,
-        http: Serve,
-        others: Serve,
-        others_first: bytes = b"\0",
+        serve_http: Serve,
+        serve_other: Serve,
+        other_first_bytes: bytes = b"\0",
         tls: Callable[[], ssl.SSLContext] | None = None,
         limits: PortLimits = PortLimits(),
         on_refused: OnRefused = lambda kind, peer, sentence: None,
     ) -> None:
-        if not others_first or set(others_first) & {*HTTP_FIRST, *TLS_FIRST}:
+        if not other_first_bytes or set(other_first_bytes) & {*HTTP_FIRST_BYTES, *TLS_FIRST_BYTE}:
             raise ValueError(
                 "others_first must not be empty, or contain a byte that starts HTTP or TLS"
             )
-        self._http = http
-        self._others = others
-        self._others_first = others_first
+        self._serve_http = serve_http
+        self._serve_other = serve_other
+        self._other_first_bytes = other_first_bytes
         self._tls = tls
         self._limits = limits
         self._on_refused = on_refused
         self._closing = trio.Event()
         self._slots = ConnectionSlots(limits.undecided_max, limits.undecided_per_peer_max)
-        self._waiting: list[_Waiter] = []
+        self._waiters: list[_Waiter] = []
         self._next_handshake_mono = 0.0
 
     @property
-    def undecided(self) -> int:
+    def undecided_count(self) -> int:
         """The number of connections whose protocol is not yet known."""
         return len(self._slots)
 
@@ -97,11 +97,11 @@ class SharedPort:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve until `shutdown`, then wait for the dispatched connections to end."""
-        async with trio.open_nursery() as connections, trio.open_nursery() as accepting:
-            accepting.start_soon(self._accept, listeners, connections)
+        async with trio.open_nursery() as connections, trio.open_nursery() as acceptors:
+            acceptors.start_soon(self._accept, listeners, connections)
             task_status.started()
             await self._closing.wait()
-            accepting.cancel_scope.cancel()
+            acceptors.cancel_scope.cancel()
 
     async def _accept(
         self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], connections: trio.Nursery
@@ -121,63 +121,63 @@ class SharedPort:
         ``peer`` overrides the identity read from the stream before TLS.
         """
         try:
-            decided = await self._detect_protocol_in_slot(stream, peer)
-            if decided is not None:
-                serve, secured, received, peer = decided
-                await serve(secured, received=received, peer=peer)
+            detection = await self._detect_protocol_in_slot(stream, peer)
+            if detection is not None:
+                serve, client_stream, first_bytes, peer = detection
+                await serve(client_stream, received=first_bytes, peer=peer)
         finally:
             await trio.aclose_forcefully(stream)
 
     async def _detect_protocol_in_slot(
-        self, stream: trio.abc.Stream, known: PeerIdentity | None
-    ) -> _Decided | None:
+        self, stream: trio.abc.Stream, known_peer: PeerIdentity | None
+    ) -> _DetectedProtocol | None:
         try:
-            peer = known or read_peer(stream)
+            peer = known_peer or read_peer(stream)
         except OSError:
             return None  # the client has already disconnected
-        decided = None
+        detection = None
         with self._slots.occupy(peer.limit_key) as scope:
             if not self._closing.is_set():
-                decided = await self._detect_protocol(stream, peer)
+                detection = await self._detect_protocol(stream, peer)
         if scope.cancelled_caught and not self._closing.is_set():
             self._on_refused(
                 RejectionReason.EVICTED,
                 peer,
                 "closed a connection that had sent no data, to make room for a new one",
             )
-        return decided
+        return detection
 
     # --------------------------------------------------------------------------- the first byte
 
     async def _detect_protocol(
         self, stream: trio.abc.Stream, peer: PeerIdentity
-    ) -> _Decided | None:
+    ) -> _DetectedProtocol | None:
         try:
             if self._tls is not None:
-                secured = await self._handshake(stream, self._tls(), peer)
-                if secured is None:
+                tls_stream = await self._handshake(stream, self._tls(), peer)
+                if tls_stream is None:
                     return None
-                stream, peer = secured, read_peer(secured)
-            with trio.move_on_after(self._limits.first_byte_s) as in_time:
-                received = await read_first_bytes(stream)
+                stream, peer = tls_stream, read_peer(tls_stream)
+            with trio.move_on_after(self._limits.first_byte_s) as timeout_scope:
+                first_bytes = await read_first_bytes(stream)
         except _CLOSED_ERRORS:
             return None
-        if in_time.cancelled_caught:
+        if timeout_scope.cancelled_caught:
             self._on_refused(
                 RejectionReason.HEADER_TIMEOUT, peer, "the client connected but sent no data"
             )
             return None
-        if not received:
+        if not first_bytes:
             return None  # The client closed without sending data, as a TCP health check does.
-        if received == PREFACE:
+        if first_bytes == PREFACE:
             self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
             return None
-        first = received[:1]
-        if first in HTTP_FIRST:
-            return self._http, stream, received, peer
-        if first in self._others_first:
-            return self._others, stream, received, peer
-        what = "TLS on a plaintext port" if first == TLS_FIRST else "an unknown protocol"
+        first_byte = first_bytes[:1]
+        if first_byte in HTTP_FIRST_BYTES:
+            return self._serve_http, stream, first_bytes, peer
+        if first_byte in self._other_first_bytes:
+            return self._serve_other, stream, first_bytes, peer
+        what = "TLS on a plaintext port" if first_byte == TLS_FIRST_BYTE else "an unknown protocol"
         self._on_refused(RejectionReason.UNSUPPORTED, peer, f"the client uses {what}")
         return None
 
@@ -207,10 +207,10 @@ class SharedPort:
         A flood evicts the oldest connections, so in FIFO order none would survive until its turn.
         """
         waiter = _Waiter()
-        self._waiting.append(waiter)
+        self._waiters.append(waiter)
         try:
             while (
-                is_older := self._waiting[-1] is not waiter
+                is_older := self._waiters[-1] is not waiter
             ) or mono_s() < self._next_handshake_mono:
                 if is_older:
                     waiter.is_newest = trio.Event()
@@ -219,9 +219,9 @@ class SharedPort:
                     await trio.sleep_until(self._next_handshake_mono)
             self._next_handshake_mono = mono_s() + 1 / self._limits.handshakes_per_s
         finally:
-            self._waiting.remove(waiter)
-            if self._waiting:
-                self._waiting[-1].is_newest.set()
+            self._waiters.remove(waiter)
+            if self._waiters:
+                self._waiters[-1].is_newest.set()
 
 
 class _Waiter:
@@ -231,4 +231,4 @@ class _Waiter:
         self.is_newest = trio.Event()
 
 
-_Decided = tuple[Serve, trio.abc.Stream, bytes, PeerIdentity]
+_DetectedProtocol = tuple[Serve, trio.abc.Stream, bytes, PeerIdentity]

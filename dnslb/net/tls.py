@@ -72,14 +72,14 @@ class CertificateNames:
 
         No role implies another.
         """
-        return self._after(ROLE_PREFIX)
+        return self._uri_suffixes(ROLE_PREFIX)
 
     @property
     def instances(self) -> frozenset[str]:
         """The member ids that the certificate is valid for, from its ``urn:dnslb:instance:ID``
         URIs.
         """
-        return self._after(INSTANCE_PREFIX)
+        return self._uri_suffixes(INSTANCE_PREFIX)
 
     def why_not_member(self, instance_id: str) -> str | None:
         """Return why the certificate does not identify the member ``instance_id``, or None if it
@@ -90,8 +90,8 @@ class CertificateNames:
         """
         peer = repr(self.common_name) if self.common_name else "an unnamed peer"
         if MEMBER not in self.roles:
-            actual = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
-            return f"the certificate of {peer} has {actual}, but the role member is required"
+            roles_text = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
+            return f"the certificate of {peer} has {roles_text}, but the role member is required"
         if instance_id not in self.instances:
             if not self.instances:
                 return f"the certificate of {peer} has no member id (expected {instance_id!r})"
@@ -110,13 +110,13 @@ class CertificateNames:
         roles = ", ".join(sorted(self.roles))
         return f"the certificate of {peer} has role {roles}, but the role agent is required"
 
-    def _after(self, prefix: str) -> frozenset[str]:
+    def _uri_suffixes(self, prefix: str) -> frozenset[str]:
         """Return the remainder of each URI that starts with ``prefix``.
 
         Only the prefix is case-insensitive, as RFC 8141 3.1 requires for ``urn`` and the namespace.
         """
-        cut = len(prefix)
-        return frozenset(uri[cut:] for uri in self.uris if uri[:cut].lower() == prefix)
+        length = len(prefix)
+        return frozenset(uri[length:] for uri in self.uris if uri[:length].lower() == prefix)
 
     @classmethod
     def from_peercert(cls, certificate: Mapping[str, Any] | None) -> CertificateNames:
@@ -124,12 +124,12 @@ class CertificateNames:
         certificate.
         """
         subject = (certificate or {}).get("subject", ())
-        alternative = (certificate or {}).get("subjectAltName", ())
-        common = [value for rdn in subject for kind, value in rdn if kind == "commonName"]
+        alt_names = (certificate or {}).get("subjectAltName", ())
+        common_names = [value for rdn in subject for kind, value in rdn if kind == "commonName"]
         return cls(
-            common_name=common[-1] if common else None,
-            dns_names=tuple(value for kind, value in alternative if kind == "DNS"),
-            uris=tuple(value for kind, value in alternative if kind == "URI"),
+            common_name=common_names[-1] if common_names else None,
+            dns_names=tuple(value for kind, value in alt_names if kind == "DNS"),
+            uris=tuple(value for kind, value in alt_names if kind == "URI"),
         )
 
 
@@ -215,10 +215,10 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     # Python 3.11.2 (Debian 12) sets this option, which makes truncated responses look complete.
     context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
     context.set_alpn_protocols(["http/1.1"])
-    for path, what in ((files.ca, "CERTIFICATE"), (files.crl, "X509 CRL")):
+    for path, pem_label in ((files.ca, "CERTIFICATE"), (files.crl, "X509 CRL")):
         if path is None:
             continue
-        _check_pem(path, what)
+        _check_pem(path, pem_label)
         try:
             context.load_verify_locations(path)
         except (ssl.SSLError, OSError) as error:
@@ -226,7 +226,7 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
                 if (damage := find_damage(path.read_bytes())) is not None:
                     raise TlsError(f"{path}: {damage}", file=path) from error
             raise TlsError(
-                f"{path}: not a usable PEM file ({what.lower()} expected)", file=path
+                f"{path}: not a usable PEM file ({pem_label.lower()} expected)", file=path
             ) from error
     if files.crl is not None:
         # Like curl, disallow partial chains with a CRL:
@@ -274,7 +274,7 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
 _BOM_PREFIXES = (codecs.BOM_UTF8 + b"-----BEGIN ", codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
-def _check_pem(path: Path, what: str) -> None:
+def _check_pem(path: Path, pem_label: str) -> None:
     """Check that a file is PEM of the expected type; OpenSSL's errors do not name the file."""
     try:
         content = path.read_bytes()
@@ -287,8 +287,8 @@ def _check_pem(path: Path, what: str) -> None:
         )
     if b"-----BEGIN " not in content:
         raise TlsError(f"{path}: not a PEM file", file=path)
-    if what.encode() + b"-----" not in content:
-        raise TlsError(f"{path}: contains no {what.lower()}", file=path)
+    if pem_label.encode() + b"-----" not in content:
+        raise TlsError(f"{path}: contains no {pem_label.lower()}", file=path)
 
 
 _Signature = tuple[tuple[int, int, int] | None, ...]
@@ -326,13 +326,13 @@ class ReloadingContext:
         self._timeout_error: TlsError | None = None
         self._load_error: TlsError | None = None
         try:
-            self._seen_signature, found = call_with_timeout(self._rebuild_if_changed)
+            self._seen_signature, result = call_with_timeout(self._rebuild_if_changed)
         except TimeoutError as error:
             raise self._describe_timeout(error) from error
-        if isinstance(found, TlsError):
-            raise found
-        assert found is not None
-        self._context = found
+        if isinstance(result, TlsError):
+            raise result
+        assert result is not None
+        self._context = result
 
     @property
     def problem(self) -> TlsError | None:
@@ -359,7 +359,7 @@ class ReloadingContext:
                 RELOAD_WAIT_S_MAX,
             )
         try:
-            seen, found = self._pending_reload.result(wait_s)
+            signature, result = self._pending_reload.result(wait_s)
         except TimeoutError as error:
             if self._timeout_error is None and boot_s() - self._reload_began_boot >= FILE_S_MAX:
                 self._timeout_error = self._describe_timeout(error)
@@ -369,12 +369,12 @@ class ReloadingContext:
         # Remember this version of the certificate files even if it is invalid, so that it is not
         # reloaded for every connection. If a renewal is still in progress, the files will change
         # again, which triggers another load.
-        self._seen_signature = seen
-        if isinstance(found, ssl.SSLContext):
-            self._context, self._load_error = found, None
-        elif found is not None:
-            self._load_error = found
-            self._on_problem(found)
+        self._seen_signature = signature
+        if isinstance(result, ssl.SSLContext):
+            self._context, self._load_error = result, None
+        elif result is not None:
+            self._load_error = result
+            self._on_problem(result)
         return self._context
 
     def _describe_timeout(self, error: TimeoutError) -> TlsError:
@@ -399,10 +399,10 @@ def _stamp(path: Path | None) -> tuple[int, int, int] | None:
     if path is None:
         return None
     try:
-        found = path.stat()
+        file_stat = path.stat()
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return file_stat.st_mtime_ns, file_stat.st_size, file_stat.st_ino
 
 
 class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
@@ -499,8 +499,8 @@ def describe_verify_error(error: ssl.SSLCertVerificationError) -> str:
 
 def _certificate_fault(error: ssl.SSLCertVerificationError) -> str | None:
     # Python reveals the name or address that it expected only in this message.
-    _, found, expected = (error.verify_message or "").partition("certificate is not valid for ")
-    if found and (name := expected.strip("'.")):
+    _, separator, expected = (error.verify_message or "").partition("certificate is not valid for ")
+    if separator and (name := expected.strip("'.")):
         return f"is not valid for {name}"
     return _CERTIFICATE_FAULTS.get(error.verify_code)
 
@@ -573,10 +573,10 @@ class _AlertCapture:
         self.outgoing = ssl.MemoryBIO()
 
     def wrap_bio(
-        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **given: Any
+        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **options: Any
     ) -> ssl.SSLObject:
         self.outgoing = outgoing
-        return self._context.wrap_bio(incoming, outgoing, **given)
+        return self._context.wrap_bio(incoming, outgoing, **options)
 
 
 async def accept_tls(transport: T, context: ssl.SSLContext) -> trio.SSLStream[T]:
@@ -605,9 +605,9 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
             await transport.send_all(alert)
             if isinstance(transport, trio.abc.HalfCloseableStream):
                 await transport.send_eof()
-            left = LINGER_BYTES_MAX
-            while left > 0 and (data := await transport.receive_some(left)):
-                left -= len(data)
+            remaining_bytes = LINGER_BYTES_MAX
+            while remaining_bytes > 0 and (data := await transport.receive_some(remaining_bytes)):
+                remaining_bytes -= len(data)
         except _CLOSED_ERRORS:
             pass  # the client has already closed or reset the connection
 
@@ -646,30 +646,30 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     client = contexts[1].wrap_bio(to_client, to_server, server_hostname=host)
     try:
         for _ in range(ROUNDS_MAX):
-            waiting = [end for end in (client, server) if not _handshake(end)]
-            if not waiting:
+            pending_sides = [side for side in (client, server) if not _handshake(side)]
+            if not pending_sides:
                 break
     except ssl.SSLCertVerificationError as error:
-        why = describe_verify_error(error)
+        reason = describe_verify_error(error)
         if error.verify_code in _UNTRUSTED_CA_CODES:
-            why = f"it is not signed by {files.ca}"
+            reason = f"it is not signed by {files.ca}"
         raise OwnCertificateRejected(
-            f"{files.cert} would be rejected by peers connecting to {host}: {why}"
+            f"{files.cert} would be rejected by peers connecting to {host}: {reason}"
         ) from error
     except ssl.SSLError as error:
         raise TlsError(f"{files.cert} is unusable: {describe_handshake_error(error)}") from error
-    found = client.getpeercert() or {}
+    certificate = client.getpeercert() or {}
     return OwnCertificate(
-        CertificateNames.from_peercert(found),
-        ssl.cert_time_to_seconds(str(found["notBefore"])),
-        ssl.cert_time_to_seconds(str(found["notAfter"])),
+        CertificateNames.from_peercert(certificate),
+        ssl.cert_time_to_seconds(str(certificate["notBefore"])),
+        ssl.cert_time_to_seconds(str(certificate["notAfter"])),
     )
 
 
-def _handshake(end: ssl.SSLObject) -> bool:
+def _handshake(side: ssl.SSLObject) -> bool:
     """Advance one side of an in-memory handshake, and return whether that side has finished."""
     try:
-        end.do_handshake()
+        side.do_handshake()
     except ssl.SSLWantReadError:
         return False
     return True

@@ -19,7 +19,7 @@ class Watchable(Generic[T]):
     def __init__(self, value: T) -> None:
         self._value = value
         self._revision = 0
-        self._changed = trio.Event()
+        self._change_event = trio.Event()
 
     @property
     def value(self) -> T:
@@ -35,8 +35,8 @@ class Watchable(Generic[T]):
         """Replace the value and wake all waiters, even if the new value is equal to the old one."""
         self._value = value
         self._revision += 1
-        changed, self._changed = self._changed, trio.Event()
-        changed.set()
+        event, self._change_event = self._change_event, trio.Event()
+        event.set()
 
     async def wait_changed(self, revision: int) -> T:
         """Wait until the revision differs from ``revision``, and return the current value.
@@ -46,7 +46,7 @@ class Watchable(Generic[T]):
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._revision == revision:
             while self._revision == revision:
-                await self._changed.wait()
+                await self._change_event.wait()
         else:
             await trio.lowlevel.cancel_shielded_checkpoint()
         return self._value
@@ -58,7 +58,7 @@ class Watchable(Generic[T]):
         """
         await trio.lowlevel.checkpoint()
         while not predicate(self._value):
-            await self._changed.wait()
+            await self._change_event.wait()
         return self._value
 
 

@@ -118,7 +118,7 @@ class Background(Protocol):
 
 
 @runtime_checkable
-class Watch(Protocol):
+class Watcher(Protocol):
     """Can detect external changes to its zones."""
 
     async def watch(self, listener: ZoneChangeListener) -> None:

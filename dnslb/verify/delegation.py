@@ -42,18 +42,18 @@ ZONE_S = 5.0
 """The pause between the checks of two zones."""
 HOSTS_MAX = 3
 """The maximum number of name servers to try, in the parent zone or in the delegation."""
-ENDED_S = 300.0
+EXPIRY_GRACE_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
 DELEGATED, SIGNATURES = Kind.DELEGATED_ELSEWHERE, Kind.SIGNATURES_ENDED
 
 SendQuery = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""
-Find = Callable[[str], Awaitable[tuple[NameServer, ...]]]
+FindServers = Callable[[str], Awaitable[tuple[NameServer, ...]]]
 
 
 async def query(address: str, question: Question) -> DnsResponse | None:
-    found = await DnsQueryClient().exchange(NameServer(address), question, QUERY_S_MAX)
-    return None if isinstance(found, QueryFailure) else found
+    response = await DnsQueryClient().exchange(NameServer(address), question, QUERY_S_MAX)
+    return None if isinstance(response, QueryFailure) else response
 
 
 class Referral(NamedTuple):
@@ -68,13 +68,13 @@ class Referral(NamedTuple):
 class DelegationChecker:
     """Periodically alerts on zones that are delegated elsewhere or have expired DNSSEC signatures.
 
-    ``find`` returns the name servers that dnslb verifies for a zone, or raises
+    ``find_servers`` returns the name servers that dnslb verifies for a zone, or raises
     `NameServersUnknown`.
     """
 
     def __init__(
         self,
-        find: Find,
+        find_servers: FindServers,
         published: PublishedRecords,
         alerts: Alerts,
         clock: Clock,
@@ -83,7 +83,7 @@ class DelegationChecker:
         name_servers: LookUp = resolve_name_servers,
         addresses: LookUp = resolve_addresses,
     ) -> None:
-        self._find = find
+        self._find_servers = find_servers
         self._published = published
         self._alerts = alerts
         self._clock = clock
@@ -99,8 +99,8 @@ class DelegationChecker:
             await trio.sleep(FIRST_S)
             zones: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
             for name in self._published.names():
-                if (found := self._published.records(name)) is not None and found[1]:
-                    zones.setdefault(*found)
+                if (zone_records := self._published.records(name)) is not None and zone_records[1]:
+                    zones.setdefault(*zone_records)
             for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
             for zone, records in zones.items():
@@ -109,13 +109,13 @@ class DelegationChecker:
                 await self._check_zone(zone, records)
                 # Recheck a zone with an alert sooner, so that the alert resolves soon after the
                 # fix.
-                is_alerting = any(zone == alerted for _, alerted in self._firing_alerts)
+                is_alerting = any(zone == alert_zone for _, alert_zone in self._firing_alerts)
                 due_mono[zone] = self._clock.now().mono + (FIRST_S if is_alerting else INTERVAL_S)
                 await trio.sleep(ZONE_S)
 
     async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
         try:
-            servers = [s for s in await self._find(zone) if not is_loopback(s.address)]
+            servers = [s for s in await self._find_servers(zone) if not is_loopback(s.address)]
             referral = await self._referral(zone) if servers else None
             if referral is None:
                 return
@@ -157,16 +157,16 @@ class DelegationChecker:
         parent, hosts = zone, tuple[str, ...]()
         while not hosts and (parent := parent.partition(".")[2]):
             hosts = await self._name_servers(parent)
-        _, response = await self._first_answer(hosts, Question(zone, "NS", dnssec=True))
+        _, response = await self._first_response(hosts, Question(zone, "NS", dnssec=True))
         if response is None:
             return None
-        found = {rrs.rtype: rrs for rrs in _records_at(zone, response)}
-        if NS not in found:
+        rrsets_by_type = {rrset.rtype: rrset for rrset in _records_at(zone, response)}
+        if NS not in rrsets_by_type:
             return None
-        targets = (decode_name(rdata).lower() for rdata in found[NS].rdatas)
-        return Referral(frozenset(targets), DS in found)
+        targets = (decode_name(rdata).lower() for rdata in rrsets_by_type[NS].rdatas)
+        return Referral(frozenset(targets), DS in rrsets_by_type)
 
-    async def _first_answer(
+    async def _first_response(
         self, hosts: Iterable[str], question: Question
     ) -> tuple[str, DnsResponse | None]:
         """Query the hosts in turn, and return the first one that responds together with its
@@ -196,11 +196,11 @@ class DelegationChecker:
         if (
             key.rtype == "CNAME"
         ):  # The resolver follows a CNAME, and returns the target's addresses.
-            ours = {one for target in ours for one in await self._addresses(target[:-1])}
+            ours = {address for target in ours for address in await self._addresses(target[:-1])}
         if not ours.isdisjoint(await self._addresses(key.name)):
             return ""
         question = Question(*key)
-        host, response = await self._first_answer(referral.hosts, question)
+        host, response = await self._first_response(referral.hosts, question)
         answer = None if response is None else to_answer(question, response)
         if answer is None or (
             isinstance(answer, Records) and frozenset(answer.values) == frozenset(records[key])
@@ -218,19 +218,19 @@ class DelegationChecker:
             response = await self._query(server.address, Question(zone, "SOA", dnssec=True))
             if response is None or not response.flags & AUTHORITATIVE:
                 continue
-            ends = [
+            expiry_times = [
                 # Bytes 8 to 11 of an RRSIG record are the signature's expiry time (RFC 4034 3.1).
                 float(int.from_bytes(rdata[8:12], "big"))
-                for rrs in _records_at(zone, response)
-                if rrs.rtype == RRSIG
-                for rdata in rrs.rdatas
+                for rrset in _records_at(zone, response)
+                if rrset.rtype == RRSIG
+                for rdata in rrset.rdatas
             ]
-            if ends and max(ends) < self._clock.now().wall - ENDED_S:
-                return f"the DNSSEC signatures on {server} expired at {to_time(max(ends))}"
+            if expiry_times and max(expiry_times) < self._clock.now().wall - EXPIRY_GRACE_S:
+                return f"the DNSSEC signatures on {server} expired at {to_time(max(expiry_times))}"
         return ""
 
 
 def _records_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:
     """Return the response's records for ``name`` from both the answer and authority sections."""
     owner = encode_name(name)
-    return (rrs for rrs in (*response.answer, *response.authority) if rrs.owner == owner)
+    return (rrset for rrset in (*response.answer, *response.authority) if rrset.owner == owner)

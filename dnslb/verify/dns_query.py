@@ -41,7 +41,7 @@ from dnslb.net.dns.wire import (
 )
 from dnslb.net.listeners import join_address
 
-_SHOWN_MAX = 4
+_VALUES_SHOWN_MAX = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +60,8 @@ class Records:
             return f"returns a CNAME to {self.alias}"
         if not self.values:
             return "returns no records"
-        shown = join_limited(sorted(self.values), _SHOWN_MAX, keep_dots=True)
-        return f"returns {shown} (TTL {self.ttl})"
+        value_list = join_limited(sorted(self.values), _VALUES_SHOWN_MAX, keep_dots=True)
+        return f"returns {value_list} (TTL {self.ttl})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class QueryFailure:
 
     sentence: str
     """The reason, worded to follow the server's name in a message."""
-    unreachable: bool = False
+    is_unreachable: bool = False
     """Whether this machine has no route to the server's address."""
     rcode: str = field(default="", compare=False)
     """The response code of an unusable response; "" if there was no response."""
@@ -108,27 +108,27 @@ def to_answer(question: Question, response: DnsResponse) -> Answer:
             return Records((f"{target.lower()}.",), alias.ttl)
         return Records(ttl=alias.ttl, alias=target)
     rtype = {"A": A, "AAAA": AAAA}.get(question.rtype)
-    found = None if rtype is None else response.find(question.name, rtype)
-    if found is None:
+    rrset = None if rtype is None else response.find(question.name, rtype)
+    if rrset is None:
         return Records()
-    return Records(tuple(str(ipaddress.ip_address(rdata)) for rdata in found.rdatas), found.ttl)
+    return Records(tuple(str(ipaddress.ip_address(rdata)) for rdata in rrset.rdatas), rrset.ttl)
 
 
 def to_serial(question: Question, response: DnsResponse) -> int | QueryFailure:
     """Extract the zone's serial from an SOA response, or the reason why it is unusable."""
     if (failure := _failure_in(response)) is not None:
         return failure
-    found = response.find(question.name, SOA)
-    if found is None:
+    soa_rrset = response.find(question.name, SOA)
+    if soa_rrset is None:
         return QueryFailure("does not serve this zone (it returns no SOA record)", not_serving=True)
     # An SOA record ends with five 32-bit numbers, the first of which is the serial.
-    return int.from_bytes(found.rdatas[0][-20:-16], "big")
+    return int.from_bytes(soa_rrset.rdatas[0][-20:-16], "big")
 
 
 def to_targets(question: Question, response: DnsResponse) -> tuple[str, ...]:
     """Return the host names in a response to an NS query."""
-    found = response.find(question.name, NS)
-    return () if found is None else tuple(map(decode_name, found.rdatas))
+    ns_rrset = response.find(question.name, NS)
+    return () if ns_rrset is None else tuple(map(decode_name, ns_rrset.rdatas))
 
 
 def _failure_in(response: DnsResponse) -> QueryFailure | None:
@@ -136,11 +136,11 @@ def _failure_in(response: DnsResponse) -> QueryFailure | None:
     if has_answer and response.flags & AUTHORITATIVE:
         return None
     rcode = dns.rcode.to_text(response.rcode)
-    why = "a non-authoritative response, so it does not serve this zone" if has_answer else rcode
-    return QueryFailure(f"returns {why}", rcode=rcode, not_serving=True)
+    reason = "a non-authoritative response, so it does not serve this zone" if has_answer else rcode
+    return QueryFailure(f"returns {reason}", rcode=rcode, not_serving=True)
 
 
-REFUSED_S = 300.0
+KEY_REFUSED_S = 300.0
 """How long a server that rejected the TSIG key is queried without it."""
 UNANSWERED_S = 10.0
 """How long a server that ignored a signed query is queried without the key.
@@ -182,16 +182,16 @@ class TsigKeyPolicy:
         key = self._key()
         if key is None or owner:
             return key
-        refused, until = self._key_refused_until.get(socket_address, (None, 0.0))
-        return None if refused == key and mono_s() < until else key
+        refused_key, refused_until = self._key_refused_until.get(socket_address, (None, 0.0))
+        return None if refused_key == key and mono_s() < refused_until else key
 
-    def accepted(self, socket_address: SocketAddress, key: Signer) -> None:
+    def record_accepted(self, socket_address: SocketAddress, key: Signer) -> None:
         self._put(self._accepted_keys, socket_address, key)
 
-    def refused(self, socket_address: SocketAddress, key: Signer) -> None:
-        self._put(self._key_refused_until, socket_address, (key, mono_s() + REFUSED_S))
+    def record_refused(self, socket_address: SocketAddress, key: Signer) -> None:
+        self._put(self._key_refused_until, socket_address, (key, mono_s() + KEY_REFUSED_S))
 
-    def unanswered(self, socket_address: SocketAddress, key: Signer | None) -> None:
+    def record_timeout(self, socket_address: SocketAddress, key: Signer | None) -> None:
         """Record a query timeout. ``key`` is the key that the query was signed with, if any."""
         if key is None:
             self._key_refused_until.pop(socket_address, None)
@@ -226,8 +226,8 @@ class NameServer(NamedTuple):
     """
 
     def __str__(self) -> str:
-        where = self.address if self.port == 53 else join_address(self.address, self.port)
-        return f"{self.name} ({where})" if self.name else where
+        location = self.address if self.port == 53 else join_address(self.address, self.port)
+        return f"{self.name} ({location})" if self.name else location
 
 
 class DnsQueryClient:
@@ -239,7 +239,7 @@ class DnsQueryClient:
     """
 
     def __init__(self, key: Callable[[], Signer | None] = lambda: None) -> None:
-        self._sockets = trio.CapacityLimiter(SOCKETS_MAX)
+        self._socket_limiter = trio.CapacityLimiter(SOCKETS_MAX)
         # Weak references, so that a server's limiter only exists while it is in use.
         self._servers = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
         self._keys = TsigKeyPolicy(key)
@@ -248,7 +248,7 @@ class DnsQueryClient:
     def has_key(self) -> bool:
         return self._keys.has_key
 
-    async def ask(
+    async def query(
         self, server: NameServer, question: Question, limit_s: float, *, signed: bool = True
     ) -> Answer:
         """Query a server for addresses within ``limit_s`` seconds.
@@ -272,39 +272,39 @@ class DnsQueryClient:
             limiter = self._servers[socket_address] = trio.CapacityLimiter(SERVER_SOCKETS_MAX)
         # Acquire the per-server socket limit before the global one, so that queries waiting for a
         # slow server do not hold global slots.
-        async with limiter, self._sockets:
+        async with limiter, self._socket_limiter:
             try:
                 with trio.fail_after(limit_s):
                     if key is not None:
-                        return await self._ask_with_key(server, question, key, limit_s)
+                        return await self._query_with_key(server, question, key, limit_s)
                     return await _exchange(server, question, None, limit_s)
             except trio.TooSlowError:
                 if signed:
-                    self._keys.unanswered(socket_address, key)
+                    self._keys.record_timeout(socket_address, key)
                 return QueryFailure(f"does not respond within {limit_s:g} s")
             except (OSError, trio.BrokenResourceError) as e:
-                return _no_answer(e)
+                return _to_query_failure(e)
 
-    async def _ask_with_key(
-        self, server: NameServer, question: Question, key: Signer, limit_s: float
+    async def _query_with_key(
+        self, server: NameServer, question: Question, key: Signer, timeout_s: float
     ) -> DnsResponse | QueryFailure:
         """Send a signed query, and retry unsigned if a server other than the primary gives no
         usable response.
         """
         socket_address = server.address, server.port
         try:
-            reply = await _exchange(server, question, key, limit_s)
+            reply = await _exchange(server, question, key, timeout_s)
         except (NotSigned, TsigRejected) as e:
             if server.has_key:
-                refuses = isinstance(e, TsigRejected) and f"rejects the TSIG key ({e.code})"
-                why = refuses or "returns a response that is not signed with the TSIG key"
-                return QueryFailure(why, rcode=NO_KEY, not_serving=not refuses)
-            self._keys.refused(socket_address, key)
+                rejection = isinstance(e, TsigRejected) and f"rejects the TSIG key ({e.code})"
+                reason = rejection or "returns a response that is not signed with the TSIG key"
+                return QueryFailure(reason, rcode=NO_KEY, not_serving=not rejection)
+            self._keys.record_refused(socket_address, key)
         else:
-            self._keys.accepted(socket_address, key)
+            self._keys.record_accepted(socket_address, key)
             if server.has_key or (isinstance(reply, DnsResponse) and is_authoritative(reply)):
                 return reply
-        return await _exchange(server, question, None, limit_s)
+        return await _exchange(server, question, None, timeout_s)
 
 
 NO_TCP, NO_KEY = "TRUNCATED", "KEY REFUSED"
@@ -314,7 +314,7 @@ key.
 
 
 async def _exchange(
-    server: NameServer, question: Question, key: Signer | None, limit_s: float
+    server: NameServer, question: Question, key: Signer | None, timeout_s: float
 ) -> DnsResponse | QueryFailure:
     """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `TsigRejected`."""
     name, rtype, rclass, dnssec = question
@@ -324,9 +324,9 @@ async def _exchange(
     reply = await query_udp(server.address, server.port, request)
     if not reply.flags & TRUNCATED:
         return reply
-    why = ""
+    detail = ""
     # Give up before the caller's deadline, so that the failure can be attributed to TCP.
-    with trio.move_on_at(trio.current_effective_deadline() - 0.3 * limit_s):
+    with trio.move_on_at(trio.current_effective_deadline() - 0.3 * timeout_s):
         try:
             return await query_tcp(server.address, server.port, request)
         except (NotSigned, TsigRejected):
@@ -334,22 +334,22 @@ async def _exchange(
         except BadMessage:
             return QueryFailure("returns an invalid response over TCP", not_serving=True)
         except (OSError, trio.BrokenResourceError) as e:
-            why = f" ({_no_answer(e)})"
+            detail = f" ({_to_query_failure(e)})"
     return QueryFailure(
-        f"sends a truncated UDP response and does not respond over TCP{why}", rcode=NO_TCP
+        f"sends a truncated UDP response and does not respond over TCP{detail}", rcode=NO_TCP
     )
 
 
-def _no_answer(error: BaseException) -> QueryFailure:
+def _to_query_failure(error: BaseException) -> QueryFailure:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    number = error.errno if isinstance(error, OSError) else None
+    code = error.errno if isinstance(error, OSError) else None
     cause = error.__cause__
-    if number is None and cause is not None:
-        return _no_answer(cause)
-    if number is None:
+    if code is None and cause is not None:
+        return _to_query_failure(cause)
+    if code is None:
         return QueryFailure("closes the connection")
-    why = os.strerror(number).lower()
-    if number in _UNREACHABLE_ERRNOS:
-        return QueryFailure(f"cannot be reached from here ({why})", unreachable=True)
-    return QueryFailure(f"does not respond ({why})")
+    reason = os.strerror(code).lower()
+    if code in _UNREACHABLE_ERRNOS:
+        return QueryFailure(f"cannot be reached from here ({reason})", is_unreachable=True)
+    return QueryFailure(f"does not respond ({reason})")

@@ -15,14 +15,14 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.errors import NameServersUnknown
 from dnslb.net.dns.wire import HTTPS, QUESTION, name_end
 from dnslb.ports import Alerts, PublishedRecords
-from dnslb.verify.delegation import Find
+from dnslb.verify.delegation import FindServers
 from dnslb.verify.dns_query import DnsQueryClient, QueryFailure, Question
 from dnslb.verify.servers import QUERY_S_MAX
 
 INTERVAL_S = 10.0
 NAME_S = 0.1
 """The pause between the queries for two names."""
-DEAD_HINT = Kind.DEAD_HINT
+STALE_HINT_KIND = Kind.DEAD_HINT
 _HINT_ADDRESS_BYTES = {4: 4, 6: 16}
 """The address size in bytes for the parameter keys of ``ipv4hint`` and ``ipv6hint``."""
 
@@ -35,9 +35,9 @@ class HttpsHintChecker:
     """
 
     def __init__(
-        self, find: Find, client: DnsQueryClient, published: PublishedRecords, alerts: Alerts
+        self, find: FindServers, client: DnsQueryClient, published: PublishedRecords, alerts: Alerts
     ) -> None:
-        self._find = find
+        self._find_servers = find
         self._client = client
         self._published = published
         self._alerts = alerts
@@ -51,14 +51,14 @@ class HttpsHintChecker:
         """
         while True:
             await trio.sleep(INTERVAL_S)
-            down = self._published.withdrawn_as_down()
-            for name in self._alerted_names - down.keys():
+            down_by_name = self._published.withdrawn_as_down()
+            for name in self._alerted_names - down_by_name.keys():
                 self._set_alert(name, set())
-            for name, addresses in down.items():
-                found = self._published.records(name)
+            for name, addresses in down_by_name.items():
+                zone_records = self._published.records(name)
                 if (
-                    found is not None
-                    and (hints := await self._query_hints(found[0], name)) is not None
+                    zone_records is not None
+                    and (hints := await self._query_hints(zone_records[0], name)) is not None
                 ):
                     self._set_alert(name, hints & set(addresses))
                 await trio.sleep(NAME_S)
@@ -68,27 +68,27 @@ class HttpsHintChecker:
         does.
         """
         try:
-            servers = await self._find(zone)
+            servers = await self._find_servers(zone)
         except NameServersUnknown:
             return None
         for server in servers:
             response = await self._client.exchange(server, Question(name, "HTTPS"), QUERY_S_MAX)
             if not isinstance(response, QueryFailure):
                 rrs = response.find(name, HTTPS)
-                return {one for rdata in (rrs.rdatas if rrs else ()) for one in hints_in(rdata)}
+                return {hint for rdata in (rrs.rdatas if rrs else ()) for hint in hints_in(rdata)}
         return None
 
-    def _set_alert(self, name: str, down: set[str]) -> None:
-        if not down:
+    def _set_alert(self, name: str, down_hints: set[str]) -> None:
+        if not down_hints:
             self._alerted_names.discard(name)
-            self._alerts.clear(DEAD_HINT, name)
+            self._alerts.clear(STALE_HINT_KIND, name)
             return
         self._alerted_names.add(name)
         self._alerts.put(
             "warning",
-            DEAD_HINT,
+            STALE_HINT_KIND,
             name,
-            f"the HTTPS record of {name} has an address hint for {', '.join(sorted(down))}, "
+            f"the HTTPS record of {name} has an address hint for {', '.join(sorted(down_hints))}, "
             "which is down: browsers may try it first",
             "remove ipv4hint and ipv6hint from that record, so that browsers use the A and "
             "AAAA records that dnslb manages",
@@ -101,12 +101,12 @@ def hints_in(rdata: bytes) -> Iterator[str]:
     The data consists of a priority, a target name, and then key-value parameters.
     """
     try:
-        at = name_end(rdata, 2)
+        offset = name_end(rdata, 2)
     except IndexError:
         return
-    while at + 4 <= len(rdata):
-        key, size = QUESTION.unpack_from(rdata, at)
-        value, at = rdata[at + 4 : at + 4 + size], at + 4 + size
+    while offset + 4 <= len(rdata):
+        key, size = QUESTION.unpack_from(rdata, offset)
+        value, offset = rdata[offset + 4 : offset + 4 + size], offset + 4 + size
         if (length := _HINT_ADDRESS_BYTES.get(key)) is not None:
-            for first in range(0, len(value) - length + 1, length):
-                yield str(ipaddress.ip_address(value[first : first + length]))
+            for start in range(0, len(value) - length + 1, length):
+                yield str(ipaddress.ip_address(value[start : start + length]))

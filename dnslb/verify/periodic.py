@@ -50,7 +50,7 @@ class PeriodicChecker:
 
     def __init__(
         self,
-        watch: PropagationWatcher,
+        watcher: PropagationWatcher,
         client: DnsQueryClient,
         published: PublishedRecords,
         clock: Clock,
@@ -62,7 +62,7 @@ class PeriodicChecker:
         self._throttles = defaultdict[str, ChangeThrottle](
             lambda: ChangeThrottle(PAUSE_S, PAUSE_S_MAX)
         )
-        self._watch = watch
+        self._watcher = watcher
         self._client = client
         self._published = published
         self._clock = clock
@@ -92,15 +92,15 @@ class PeriodicChecker:
         while True:
             names = self._published.names()
             if not names:
-                await self._rest(POLL_S)
+                await self._pause(POLL_S)
                 continue
             pause_s = max(self._round_s / len(names), self._name_s_min)
             async with trio.open_nursery() as nursery:
                 for name in names:
-                    await self._rest(pause_s)
+                    await self._pause(pause_s)
                     nursery.start_soon(self._check_name, name)
 
-    async def _rest(self, pause_s: float) -> None:
+    async def _pause(self, pause_s: float) -> None:
         end_mono = self._clock.now().mono + pause_s
         while self._clock.now().mono < end_mono:
             await trio.sleep_until(min(end_mono, next_tick(POLL_S)))
@@ -115,49 +115,49 @@ class PeriodicChecker:
         A response no longer matters once the servers return the expected records, or once dnslb has
         changed those records.
         """
-        open_ = self._watch.suspects_in(zone)
+        open_ = self._watcher.suspects_in(zone)
         self._suspect_rrsets[zone] = remaining = {k: e for k, e in suspects.items() if k in open_}
-        gone = {key for key, one in remaining.items() if self._expected(zone, key) != one.rrset}
+        gone = {key for key, entry in remaining.items() if self._expected(zone, key) != entry.rrset}
         for key in gone:
             del remaining[key]
         if gone:
-            self._watch.set_suspects_nowait(zone, remaining)
+            self._watcher.set_suspects_nowait(zone, remaining)
         if not remaining:
             del self._suspect_rrsets[zone]
 
     def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
-        found = self._published.records(key.name)
-        values = found[1].get(key) if found is not None and found[0] == zone else None
+        entry = self._published.records(key.name)
+        values = entry[1].get(key) if entry is not None and entry[0] == zone else None
         return None if values is None else RRset(key, TTL_MAX, values)
 
     async def _check_name(self, name: str) -> None:
-        found = self._published.records(name)
-        if found is None:
+        zone_records = self._published.records(name)
+        if zone_records is None:
             return
-        zone, records = found
+        zone, records = zone_records
         try:
-            servers = (await self._watch.find(zone)).servers
+            servers = (await self._watcher.find(zone)).servers
         except NameServersUnknown:
             # Skip the name. The failed lookup of its name servers is reported when the next write
             # is verified.
             return
-        mismatched: set[RRsetKey] = set()
+        mismatched_keys: set[RRsetKey] = set()
 
         async def query(server: NameServer, key: RRsetKey) -> None:
             if not await self._serves_expected(zone, server, key, records[key]):
-                mismatched.add(key)
+                mismatched_keys.add(key)
 
         async with trio.open_nursery() as nursery:
             for server in servers:
                 for key in records:
                     nursery.start_soon(query, server, key)
-        if mismatched and self._published.records(name) == found:
+        if mismatched_keys and self._published.records(name) == zone_records:
             now, suspects = self._clock.now(), self._suspect_rrsets.setdefault(zone, {})
-            for key in mismatched - suspects.keys():
+            for key in mismatched_keys - suspects.keys():
                 rrset = RRset(key, TTL_MAX, records[key])
                 suspects[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
-            self._watch.set_suspects_nowait(zone, suspects)
-            self._throttles[zone].waits = True
+            self._watcher.set_suspects_nowait(zone, suspects)
+            self._throttles[zone].is_pending = True
             if self._throttles[zone].is_due(now.mono):
                 self._published.report_mismatch(zone)
 
@@ -169,9 +169,9 @@ class PeriodicChecker:
         A failed query also passes if this machine has no route to the server, or if the server is
         not required to serve the zone.
         """
-        answer = await self._client.ask(server, Question(*key), QUERY_S_MAX)
+        answer = await self._client.query(server, Question(*key), QUERY_S_MAX)
         if isinstance(answer, QueryFailure):
-            return answer.unreachable or not self._watch.must_serve_zone(zone, server)
+            return answer.is_unreachable or not self._watcher.must_serve_zone(zone, server)
         return answer.alias is None and frozenset(answer.values) == frozenset(values)
 
 
@@ -185,27 +185,27 @@ class DnsVerifier:
 
     def __init__(
         self,
-        watch: PropagationWatcher,
+        watcher: PropagationWatcher,
         client: DnsQueryClient,
         clock: Clock,
         *,
         is_quick: bool = False,
     ) -> None:
         self._is_quick = is_quick
-        self._watch = watch
+        self._watcher = watcher
         self._client = client
         self._clock = clock
-        self.expect_nowait = watch.expect_nowait
+        self.expect_nowait = watcher.expect_nowait
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
-        async def find(zone: str) -> tuple[NameServer, ...]:
-            return (await self._watch.find(zone)).servers
+        async def find_servers(zone: str) -> tuple[NameServer, ...]:
+            return (await self._watcher.find(zone)).servers
 
-        outside = DelegationChecker(find, published, alerts, self._clock)
-        shared = (self._watch, self._client, published, self._clock)
-        checker = PeriodicChecker(*shared, is_quick=self._is_quick)
+        delegation_checker = DelegationChecker(find_servers, published, alerts, self._clock)
+        common_args = (self._watcher, self._client, published, self._clock)
+        checker = PeriodicChecker(*common_args, is_quick=self._is_quick)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch.run, on_report)
+            nursery.start_soon(self._watcher.run, on_report)
             nursery.start_soon(checker.run)
-            nursery.start_soon(outside.run)
-            nursery.start_soon(HttpsHintChecker(find, self._client, published, alerts).run)
+            nursery.start_soon(delegation_checker.run)
+            nursery.start_soon(HttpsHintChecker(find_servers, self._client, published, alerts).run)

@@ -60,7 +60,7 @@ UNHURRIED_S = 0.05
 there may be many.
 """
 NAMES_REPORTED_MAX = 3
-ANSWER_S = (0.5, 1.0, 2.0)
+QUERY_TIMEOUTS_S = (0.5, 1.0, 2.0)
 """The query timeout for each successive attempt.
 
 It starts short, so that lost packets are retried quickly.
@@ -70,7 +70,7 @@ REPORT_AFTER_S = 1.0
 
 A NOTIFY and zone transfer normally take less.
 """
-SLOW_S = 10.0
+SLOW_POLL_S = 10.0
 """The longest interval between polling rounds once all missing records are overdue."""
 ANSWERED_S = 30.0
 """The minimum interval between two reports if the only change is which outdated addresses the
@@ -78,7 +78,7 @@ lagging servers return.
 """
 SURVEY_AHEAD_S = 5.0
 """How long before a server is overdue it is queried for all records. This exceeds one round."""
-REPLACED_MAX = 16
+REPLACED_VERSIONS_MAX = 16
 """The number of superseded versions remembered for each RRset that a server has not caught up on.
 """
 GUESS_S = 30.0
@@ -97,7 +97,7 @@ class Mismatch(NamedTuple):
     answer: Answer | None = None
 
     @property
-    def silent(self) -> bool:
+    def is_unanswered(self) -> bool:
         return not isinstance(self.answer, Records)
 
 
@@ -106,13 +106,13 @@ class ServerWatch:
 
     The server is queried in rounds, which continue only while it returns the expected records. A
     lagging or unresponsive server therefore gets one query per round, however many records it
-    lacks, apart from one `survey`. A record that is still missing moves to the end of ``missing``,
-    so that the others get their turn. Newer versions of a record do not reset the time for which
-    the server has lagged.
+    lacks, apart from one `query_unchecked`. A record that is still missing moves to the end of
+    ``missing``, so that the others get their turn. Newer versions of a record do not reset the time
+    for which the server has lagged.
 
     ``was_read`` means that the zone was read from this server when the lease was acquired.
-    ``serves`` records which servers have ever answered for the zone, and is shared by all of the
-    zone's watches.
+    ``serves_zone`` records which servers have ever answered for the zone, and is shared by all of
+    the zone's watches.
     """
 
     def __init__(
@@ -120,21 +120,21 @@ class ServerWatch:
         zone: str,
         server: NameServer,
         client: DnsQueryClient,
-        serves: dict[NameServer, bool],
+        serves_zone: dict[NameServer, bool],
         *,
         was_read: bool,
     ) -> None:
         self.server = server
-        self.is_own = is_local_address(server.address)
+        self.is_local = is_local_address(server.address)
         self.missing: dict[RRsetKey, ExpectedRRset] = {}
-        self._replaced: dict[RRsetKey, list[ExpectedRRset]] = {}
+        self._replaced_versions: dict[RRsetKey, list[ExpectedRRset]] = {}
         self.attempt = 0
-        self.unreachable: QueryFailure | None = None
-        self.news = trio.Event()
+        self.route_failure: QueryFailure | None = None
+        self.wakeup = trio.Event()
         self._zone = zone
         self._client = client
         self._was_read = was_read
-        self._serves = serves
+        self._serves_zone = serves_zone
         self._mismatches: dict[RRsetKey, Mismatch] = {}
         self._last_mismatch = Mismatch("has not been queried yet")
         self._is_other_view = False
@@ -154,61 +154,61 @@ class ServerWatch:
         server that the zone was read from.
         """
         if self._was_read:
-            gone = gone | {k for k, one in new.items() if one.plan_id is None and k not in suspects}
+            gone = gone | {k for k, e in new.items() if e.plan_id is None and k not in suspects}
             new = {key: expected for key, expected in new.items() if key not in gone}
         for key in gone:
             self._forget(key)
         if new:
             for key in new.keys() & self.missing.keys():
-                replaced = self._replaced.setdefault(key, [])
-                if len(replaced) < REPLACED_MAX:
-                    replaced.append(self.missing[key])
-            old = {k: e for k, e in self.missing.items() if k not in new}
-            self.missing = {**new, **old}
+                old_versions = self._replaced_versions.setdefault(key, [])
+                if len(old_versions) < REPLACED_VERSIONS_MAX:
+                    old_versions.append(self.missing[key])
+            still_missing = {k: e for k, e in self.missing.items() if k not in new}
+            self.missing = {**new, **still_missing}
             # An outdated response stays known until its record's next turn, unless it now matches.
             for key in new.keys() & self._mismatches.keys():
                 answer = self._mismatches[key].answer
                 if isinstance(answer, Records) and new[key].is_met_by(answer.values, answer.ttl):
                     del self._mismatches[key]
             self.attempt = 0
-            self.unreachable = None
-            self.news.set()
+            self.route_failure = None
+            self.wakeup.set()
 
     def _forget(self, key: RRsetKey) -> None:
         self.missing.pop(key, None)
         self._mismatches.pop(key, None)
-        self._replaced.pop(key, None)
+        self._replaced_versions.pop(key, None)
 
-    async def round(self) -> bool:
+    async def poll_once(self) -> bool:
         """Query this server for the records that it lacked, until a response is unexpected.
 
         Returns whether all responses were as expected. At most `BATCHES_MAX` batches are sent.
         """
-        size, missed = 1, False
+        size, has_mismatch = 1, False
         for _ in range(BATCHES_MAX):
-            queried = list(islice(self.missing.values(), size))
-            if not queried or missed:
+            batch = list(islice(self.missing.values(), size))
+            if not batch or has_mismatch:
                 break
-            answers = await self._query_all(queried)
-            taken = [self._apply_answer(*pair) for pair in zip(queried, answers, strict=True)]
-            missed = not all(taken)
+            answers = await self._query_all(batch)
+            matches = [self._apply_answer(*pair) for pair in zip(batch, answers, strict=True)]
+            has_mismatch = not all(matches)
             size = BATCH_MAX
-            if self.missing and all(expected.plan_id is None for expected in queried):
+            if self.missing and all(expected.plan_id is None for expected in batch):
                 with trio.move_on_after(UNHURRIED_S):
-                    await self.news.wait()
-        self.attempt = self.attempt + 1 if missed else 0
-        return not missed
+                    await self.wakeup.wait()
+        self.attempt = self.attempt + 1 if has_mismatch else 0
+        return not has_mismatch
 
-    async def survey(self, mono: float, timeout_s: float) -> None:
+    async def query_unchecked(self, now_mono: float, timeout_s: float) -> None:
         """Query a server that will soon be overdue once for each record with no known response.
 
         At one query per round, many names would not get their alerts by `verify-timeout`.
         """
-        if not self.missing or not self._is_overdue(mono, timeout_s - SURVEY_AHEAD_S):
+        if not self.missing or not self._is_overdue(now_mono, timeout_s - SURVEY_AHEAD_S):
             return
-        unknown = iter([one for key, one in self.missing.items() if key not in self._mismatches])
-        while not self._last_mismatch.silent and (queried := list(islice(unknown, BATCH_MAX))):
-            for pair in zip(queried, await self._query_all(queried), strict=True):
+        backlog = iter([e for key, e in self.missing.items() if key not in self._mismatches])
+        while not self._last_mismatch.is_unanswered and (batch := list(islice(backlog, BATCH_MAX))):
+            for pair in zip(batch, await self._query_all(batch), strict=True):
                 self._apply_answer(*pair)
 
     def _apply_answer(self, expected: ExpectedRRset, answer: Answer) -> bool:
@@ -218,9 +218,9 @@ class ServerWatch:
         changed while the query was in flight.
         """
         key = expected.key
-        self.unreachable = None
+        self.route_failure = None
         if isinstance(answer, Records):
-            self._serves[self.server] = True
+            self._serves_zone[self.server] = True
         if self.missing.get(key) is not expected:
             return True
         if isinstance(answer, Records) and not answer.alias:
@@ -229,13 +229,13 @@ class ServerWatch:
                 return True
             self._note_progress(key, answer)
         elif isinstance(answer, QueryFailure) and (
-            answer.unreachable or self._does_not_serve_zone(answer)
+            answer.is_unreachable or self._does_not_serve_zone(answer)
         ):
-            self.unreachable = answer
+            self.route_failure = answer
         self.missing[key] = self.missing.pop(key)
         has_failed = isinstance(answer, QueryFailure)
-        miss = Mismatch(str(answer) if has_failed else f"{answer} for {key}", answer)
-        self._mismatches[key] = self._last_mismatch = miss
+        mismatch = Mismatch(str(answer) if has_failed else f"{answer} for {key}", answer)
+        self._mismatches[key] = self._last_mismatch = mismatch
         return False
 
     def _note_progress(self, key: RRsetKey, answer: Records) -> None:
@@ -244,29 +244,29 @@ class ServerWatch:
 
         The server then counts as lagging only behind the later versions.
         """
-        replaced = self._replaced.get(key, [])
-        for i, earlier in enumerate(replaced):
-            if earlier.is_met_by(answer.values, answer.ttl):
-                self._replaced[key] = replaced[i + 1 :]
+        old_versions = self._replaced_versions.get(key, [])
+        for i, version in enumerate(old_versions):
+            if version.is_met_by(answer.values, answer.ttl):
+                self._replaced_versions[key] = old_versions[i + 1 :]
 
     def _does_not_serve_zone(self, failure: QueryFailure) -> bool:
         """Return whether this is an auto-detected server that does not serve the zone to this
         machine.
         """
-        if not self.server.guessed or self._serves.get(self.server):
+        if not self.server.guessed or self._serves_zone.get(self.server):
             return False
         if failure.rcode in ("SERVFAIL", NO_TCP):
             return False
-        is_known = self.server in self._serves or bool(failure.rcode)
+        is_known = self.server in self._serves_zone or bool(failure.rcode)
         if is_known or self.attempt + 1 >= GUESS_TRIES:
-            self._serves[self.server] = False
+            self._serves_zone[self.server] = False
             return True
         return False
 
-    async def _query_all(self, queried: list[ExpectedRRset]) -> list[Answer]:
-        if len(queried) == 1:
-            return [await self._query(queried[0])]
-        return await gather(queried, self._query)
+    async def _query_all(self, batch: list[ExpectedRRset]) -> list[Answer]:
+        if len(batch) == 1:
+            return [await self._query(batch[0])]
+        return await gather(batch, self._query)
 
     async def _query(self, expected: ExpectedRRset) -> Answer:
         name, rtype = expected.key
@@ -290,15 +290,15 @@ class ServerWatch:
         return answer
 
     async def _query_with_timeout(self, name: str, rtype: str) -> Answer:
-        limit_s = ANSWER_S[min(self.attempt, len(ANSWER_S) - 1)]
-        answer = await self._client.ask(self.server, Question(name, rtype), limit_s)
+        timeout_s = QUERY_TIMEOUTS_S[min(self.attempt, len(QUERY_TIMEOUTS_S) - 1)]
+        answer = await self._client.query(self.server, Question(name, rtype), timeout_s)
         if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.guessed:
             # Distinguish a broken zone from an offline resolver by querying a name that never
             # exists (RFC 6761). An offline resolver returns SERVFAIL for that name too.
-            other = await self._client.ask(self.server, Question("invalid", "A"), limit_s)
+            other = await self._client.query(self.server, Question("invalid", "A"), timeout_s)
             if isinstance(other, QueryFailure) and other.rcode == answer.rcode:
                 return QueryFailure(
-                    "returns SERVFAIL for all queries", unreachable=True, not_serving=True
+                    "returns SERVFAIL for all queries", is_unreachable=True, not_serving=True
                 )
         return answer
 
@@ -311,12 +311,12 @@ class ServerWatch:
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         return None if isinstance(serial, QueryFailure) else serial
 
-    async def diagnose_lag(self, zone: ZoneWatch, mono: float, timeout_s: float) -> None:
+    async def diagnose_lag(self, zone: ZoneWatch, now_mono: float, timeout_s: float) -> None:
         """Diagnose an overdue record: check whether the server shows another view, or else compare
         serials.
         """
         self._is_other_view, self._serials, self._is_older = False, None, False
-        if not self.missing or not self._mismatches or not self._is_overdue(mono, timeout_s):
+        if not self.missing or not self._mismatches or not self._is_overdue(now_mono, timeout_s):
             return
         key = min(self._mismatches)
         expected, answer = self.missing[key], self._mismatches[key].answer
@@ -325,36 +325,36 @@ class ServerWatch:
         self._is_other_view = await zone.views.is_explained_by_view(self.server, expected, answer)
         if not self._is_other_view and (serial := await self.serial()) is not None:
             self._is_older = zone.had_serial(serial)
-            if (newest := await zone.newest_serial(self)) is not None:
-                self._serials = SerialComparison(serial, *newest)
+            if (newest_serial := await zone.newest_serial(self)) is not None:
+                self._serials = SerialComparison(serial, *newest_serial)
 
-    def _is_overdue(self, mono: float, timeout_s: float) -> bool:
-        return mono - self._oldest().applied_mono >= timeout_s
+    def _is_overdue(self, now_mono: float, timeout_s: float) -> bool:
+        return now_mono - self._oldest_missing().applied_mono >= timeout_s
 
-    def _oldest(self) -> ExpectedRRset:
+    def _oldest_missing(self) -> ExpectedRRset:
         """Return the record version that has been missing the longest, even if it has been
         superseded.
         """
-        replaced = (earlier[0] for earlier in self._replaced.values() if earlier)
-        return min((*self.missing.values(), *replaced), key=attrgetter("applied_mono"))
+        first_versions = (versions[0] for versions in self._replaced_versions.values() if versions)
+        return min((*self.missing.values(), *first_versions), key=attrgetter("applied_mono"))
 
-    def pause_s(self, mono: float, timeout_s: float, jitter: float) -> float:
+    def pause_s(self, now_mono: float, timeout_s: float, jitter: float) -> float:
         """Return how long to wait before querying this server again for the records that it still
         lacks.
         """
-        if self.unreachable is not None and self.server.guessed:
+        if self.route_failure is not None and self.server.guessed:
             return GUESS_S
         newest_mono = max(expected.applied_mono for expected in self.missing.values())
-        if mono - newest_mono >= timeout_s:
-            return max(min(SLOW_S, timeout_s), _POLL_BACKOFF.max_s)
+        if now_mono - newest_mono >= timeout_s:
+            return max(min(SLOW_POLL_S, timeout_s), _POLL_BACKOFF.max_s)
         return _POLL_BACKOFF.delay_s(max(self.attempt, 1), jitter)
 
-    def answers(self) -> dict[RRsetKey, tuple[str, ...]]:
+    def served_values(self) -> dict[RRsetKey, tuple[str, ...]]:
         """Return the addresses that this server serves for the RRsets where it differs from the
         expected ones.
         """
-        misses = ((key, miss.answer) for key, miss in self._mismatches.items())
-        return {key: answer.values for key, answer in misses if isinstance(answer, Records)}
+        answers = ((key, mismatch.answer) for key, mismatch in self._mismatches.items())
+        return {key: answer.values for key, answer in answers if isinstance(answer, Records)}
 
     def _has_our_zone(self) -> bool:
         """Return whether an auto-detected name server seems to serve an outdated version of our
@@ -363,17 +363,17 @@ class ServerWatch:
         If not, it may serve an unrelated zone of the same name, such as an internal view, and its
         different responses are no fault.
         """
-        if self._last_mismatch.silent or self._is_older:
+        if self._last_mismatch.is_unanswered or self._is_older:
             return True
-        found = self.answers()
+        answers = self.served_values()
         return any(
-            expected.rrset is not None and not set(expected.rrset.values).isdisjoint(found[key])
+            expected.rrset is not None and not set(expected.rrset.values).isdisjoint(answers[key])
             for key, expected in self.missing.items()
-            if key in found
+            if key in answers
         )
 
     def to_lag(
-        self, mono: float, timeout_s: float, reload_s: float, *, is_new_here: bool
+        self, now_mono: float, timeout_s: float, reload_s: float, *, is_new_here: bool
     ) -> ServerLag | None:
         """Return a report of this server's lag, or None if it is unreachable or not lagging
         noticeably.
@@ -381,31 +381,31 @@ class ServerWatch:
         ``reload_s`` is the time allowed for an auto-detected server to load the zone.
         ``is_new_here`` means that another server on this machine is up to date.
         """
-        if not self.missing or not self._mismatches or self.unreachable is not None:
+        if not self.missing or not self._mismatches or self.route_failure is not None:
             return None
-        oldest = self._oldest()
-        oldest_s = mono - oldest.applied_mono
+        oldest_rrset = self._oldest_missing()
+        oldest_s = now_mono - oldest_rrset.applied_mono
         if oldest_s < REPORT_AFTER_S:
             return None
         # Describe the unexpected response for the alphabetically first RRset, so that the alert
         # text does not keep changing. If the server has since started or stopped responding,
         # describe the latest unexpected response instead.
-        miss = self._mismatches[min(self._mismatches)]
-        if miss.silent != self._last_mismatch.silent:
-            miss = self._last_mismatch
+        mismatch = self._mismatches[min(self._mismatches)]
+        if mismatch.is_unanswered != self._last_mismatch.is_unanswered:
+            mismatch = self._last_mismatch
         return ServerLag(
             server=str(self.server),
-            silent=miss.silent,
-            sentence=miss.sentence,
+            silent=mismatch.is_unanswered,
+            sentence=mismatch.sentence,
             names=tuple(str(key) for key in heapq.nsmallest(NAMES_REPORTED_MAX, self.missing)),
             count=len(self.missing),
-            since_wall=oldest.applied_wall,
+            since_wall=oldest_rrset.applied_wall,
             overdue=oldest_s >= timeout_s,
-            other_view=self._is_other_view and not miss.silent,
-            serials=None if miss.silent else self._serials,
+            other_view=self._is_other_view and not mismatch.is_unanswered,
+            serials=None if mismatch.is_unanswered else self._serials,
             is_fault=not self.server.guessed or (oldest_s >= reload_s and self._has_our_zone()),
-            is_here=self.is_own and not is_new_here,
-            rcode=miss.answer.rcode if isinstance(miss.answer, QueryFailure) else "",
+            is_here=self.is_local and not is_new_here,
+            rcode=mismatch.answer.rcode if isinstance(mismatch.answer, QueryFailure) else "",
         )
 
 
@@ -443,7 +443,7 @@ class PropagationWatcher:
         self.jitter = jitter
         self.file_serials = file_serials
         self.reload_s = max(timeout_s, reload_s)
-        self._serves: dict[str, dict[NameServer, bool]] = {}
+        self._serves_zone: dict[str, dict[NameServer, bool]] = {}
         self._zones: dict[str, ZoneWatch] = {}
         self._zone_servers: dict[str, tuple[ZoneServers, float]] = {}
         self.views = SplitViewDetector(finder, client)
@@ -476,7 +476,7 @@ class PropagationWatcher:
 
         An auto-detected server must do so only if it has answered for the zone before.
         """
-        return not server.guessed or self._serves.get(zone, {}).get(server, False)
+        return not server.guessed or self._serves_zone.get(zone, {}).get(server, False)
 
     def _zone(self, zone: str, *, is_new: bool) -> ZoneWatch | None:
         watch = self._zones.get(zone)
@@ -507,8 +507,8 @@ class PropagationWatcher:
         self._send_report(report)
 
     def watch_server(self, zone: str, server: NameServer, *, was_read: bool) -> ServerWatch:
-        serves = self._serves.setdefault(zone, {})
-        return ServerWatch(zone, server, self._client, serves, was_read=was_read)
+        serves_zone = self._serves_zone.setdefault(zone, {})
+        return ServerWatch(zone, server, self._client, serves_zone, was_read=was_read)
 
     async def find_primary(self) -> tuple[NameServer, ...]:
         try:
@@ -516,7 +516,7 @@ class PropagationWatcher:
         except NameServersUnknown:
             return ()
 
-    def mono(self) -> float:
+    def now_mono(self) -> float:
         return self._clock.now().mono
 
     async def find(self, zone: str) -> ZoneServers:
@@ -524,17 +524,17 @@ class PropagationWatcher:
 
         Raises `NameServersUnknown` if the lookup fails and nothing is cached.
         """
-        known = self._zone_servers.get(zone)
-        if known is not None and self.mono() < known[1] + SERVERS_S_MAX:
-            return known[0]
+        cache_entry = self._zone_servers.get(zone)
+        if cache_entry is not None and self.now_mono() < cache_entry[1] + SERVERS_S_MAX:
+            return cache_entry[0]
         try:
-            found = await self._finder.find(zone)
+            zone_servers = await self._finder.find(zone)
         except NameServersUnknown:
-            if known is None:
+            if cache_entry is None:
                 raise
-            found = known[0]
-        self._zone_servers[zone] = (found, self.mono())
-        return found
+            zone_servers = cache_entry[0]
+        self._zone_servers[zone] = (zone_servers, self.now_mono())
+        return zone_servers
 
 
 class ZoneWatch:
@@ -544,17 +544,17 @@ class ZoneWatch:
     records remain.
     """
 
-    def __init__(self, zone: str, watch: PropagationWatcher) -> None:
+    def __init__(self, zone: str, watcher: PropagationWatcher) -> None:
         self.zone = zone
-        self._watch = watch
+        self._watch = watcher
         self._expected: dict[RRsetKey, ExpectedRRset] = {}
         self.suspects: dict[RRsetKey, ExpectedRRset] = {}
         self._servers: dict[NameServer, ServerWatch] = {}
         self._skipped_reasons: tuple[str, ...] = ()
         self._last_report = VerificationReport(zone)
         self._reported_mono = float("-inf")
-        self._finished = trio.Event()
-        self.views = watch.views
+        self._done_event = trio.Event()
+        self.views = watcher.views
 
     def had_serial(self, serial: int) -> bool:
         """Return whether the SOA serial lies between the first and the newest serial seen in the
@@ -562,25 +562,25 @@ class ZoneWatch:
         """
         if (serials := self._watch.file_serials(self.zone)) is None:
             return False
-        first, newest = serials
-        return not (is_newer_serial(first, serial) or is_newer_serial(serial, newest))
+        first_serial, last_serial = serials
+        return not (is_newer_serial(first_serial, serial) or is_newer_serial(serial, last_serial))
 
-    async def newest_serial(self, late: ServerWatch) -> tuple[int, str] | None:
+    async def newest_serial(self, lagging_server: ServerWatch) -> tuple[int, str] | None:
         """Return the zone's current serial and its source: the zone file, or a server other than
-        ``late``.
+        ``lagging_server``.
         """
         if (serials := self._watch.file_serials(self.zone)) is not None:
             return serials[1], "the zone file"
-        others = [one for one in self._servers.values() if not one.missing]
-        others += (
+        current_servers = [watch for watch in self._servers.values() if not watch.missing]
+        current_servers += (
             self._watch.watch_server(self.zone, server, was_read=False)
             for server in await self._watch.find_primary()
         )
-        for one in others:
-            if one.server.address == late.server.address:
+        for watch in current_servers:
+            if watch.server.address == lagging_server.server.address:
                 continue
-            if (serial := await one.serial()) is not None:
-                return serial, str(one.server)
+            if (serial := await watch.serial()) is not None:
+                return serial, str(watch.server)
         return None
 
     def set_suspects(self, suspects: Mapping[RRsetKey, ExpectedRRset]) -> None:
@@ -606,27 +606,27 @@ class ZoneWatch:
         """
         self.suspects = {k: e for k, e in self.suspects.items() if k not in expected}
         expected = {**self.suspects, **expected}
-        known = self._expected.get
+        get_old = self._expected.get
         # Compare by identity first: there can be thousands of records, and most are unchanged
         # objects.
-        new = {k: e for k, e in expected.items() if known(k) is not e and known(k) != e}
-        gone = self._expected.keys() - expected.keys()
+        updates = {k: e for k, e in expected.items() if get_old(k) is not e and get_old(k) != e}
+        removed_keys = self._expected.keys() - expected.keys()
         # Keep the existing objects of unchanged records, because `ServerWatch` compares them by
         # identity.
-        kept = {k: e for k, e in self._expected.items() if k in expected and k not in new}
-        self._expected = {**new, **kept}
+        kept = {k: e for k, e in self._expected.items() if k in expected and k not in updates}
+        self._expected = {**updates, **kept}
         for server in self._servers.values():
-            server.expect(new, gone, self.suspects)
+            server.expect(updates, removed_keys, self.suspects)
         if not self._expected:
-            self._finished.set()
+            self._done_event.set()
 
     async def run(self) -> None:
         """Poll the zone's name servers until no records remain to be verified."""
         while self._expected:
-            self._finished = trio.Event()
-            found = await self._find_servers()
-            if found is not None:
-                await self._poll_servers(found)
+            self._done_event = trio.Event()
+            zone_servers = await self._find_servers()
+            if zone_servers is not None:
+                await self._poll_servers(zone_servers)
 
     async def _find_servers(self) -> ZoneServers | None:
         """Look up the zone's name servers, retrying on failure; return None once nothing is left to
@@ -640,20 +640,20 @@ class ZoneWatch:
                 self._report_state(VerificationReport(self.zone, unverified=str(e)))
             attempt += 1
             with trio.move_on_after(_SERVER_LOOKUP_BACKOFF.delay_s(attempt, self._watch.jitter())):
-                await self._finished.wait()
+                await self._done_event.wait()
         return None
 
-    async def _poll_servers(self, found: ZoneServers) -> None:
+    async def _poll_servers(self, zone_servers: ZoneServers) -> None:
         """Poll the servers until all records are verified or the server list is due to be
         refreshed.
         """
-        old, self._servers = self._servers, {}
-        self._skipped_reasons = found.left_out
+        old_watches, self._servers = self._servers, {}
+        self._skipped_reasons = zone_servers.skip_reasons
         # If the primary name server has several addresses, they may be different machines, and the
         # zone was read from only one of them.
-        has_one_key = sum(server.has_key for server in found.servers) == 1
-        for server in found.servers:
-            watch = old.get(server)
+        has_one_key = sum(server.has_key for server in zone_servers.servers) == 1
+        for server in zone_servers.servers:
+            watch = old_watches.get(server)
             if watch is None:
                 was_read = server.has_key and has_one_key
                 watch = self._watch.watch_server(self.zone, server, was_read=was_read)
@@ -665,56 +665,56 @@ class ZoneWatch:
             return
         async with trio.open_nursery() as nursery:
             for watch in self._servers.values():
-                nursery.start_soon(self._ask_server, watch)
+                nursery.start_soon(self._poll_server, watch)
             with trio.move_on_after(SERVERS_S_MAX):
-                await self._finished.wait()
+                await self._done_event.wait()
             nursery.cancel_scope.cancel()
 
-    async def _ask_server(self, server: ServerWatch) -> None:
+    async def _poll_server(self, server: ServerWatch) -> None:
         while True:
-            server.news = trio.Event()
+            server.wakeup = trio.Event()
             pause_s = float("inf")
-            watch = self._watch
+            watcher = self._watch
             if server.missing:
-                await server.round()
-                await server.survey(watch.mono(), watch.timeout_s)
-                await server.diagnose_lag(self, watch.mono(), watch.timeout_s)
+                await server.poll_once()
+                await server.query_unchecked(watcher.now_mono(), watcher.timeout_s)
+                await server.diagnose_lag(self, watcher.now_mono(), watcher.timeout_s)
                 self._finish_verified_records()
             if server.missing:
-                pause_s = server.pause_s(watch.mono(), watch.timeout_s, watch.jitter())
+                pause_s = server.pause_s(watcher.now_mono(), watcher.timeout_s, watcher.jitter())
             with trio.move_on_after(pause_s):
-                await server.news.wait()
+                await server.wakeup.wait()
 
     def _finish_verified_records(self) -> None:
         """Stop watching records that all reachable servers have returned, and report changes."""
-        mono = self._watch.mono()
-        servers = [server for server in self._servers.values() if server.unreachable is None]
-        seen: list[ConfirmedRRset] = []
+        now_mono = self._watch.now_mono()
+        servers = [server for server in self._servers.values() if server.route_failure is None]
+        confirmations: list[ConfirmedRRset] = []
         if servers:
-            missing = set().union(*(server.missing for server in servers))
-            for key in [key for key in self._expected if key not in missing]:
+            missing_keys = set().union(*(server.missing for server in servers))
+            for key in [key for key in self._expected if key not in missing_keys]:
                 expected = self._expected.pop(key)
                 self.suspects.pop(key, None)
-                seen.append(ConfirmedRRset(expected, mono - expected.applied_mono))
+                confirmations.append(ConfirmedRRset(expected, now_mono - expected.applied_mono))
                 for server in self._servers.values():
                     server.expect({}, {key})
-        self._report_state(self._verification_report(servers, mono), tuple(seen))
+        self._report_state(self._verification_report(servers, now_mono), tuple(confirmations))
         if not self._expected:
-            self._finished.set()
+            self._done_event.set()
 
     def _verification_report(
         self, servers: Collection[ServerWatch], mono: float
     ) -> VerificationReport:
         """Describe the zone's name servers, of which ``servers`` are the reachable ones."""
         cut_off = [
-            (f"{one.server} {one.unreachable}", one.unreachable.not_serving)
-            for one in self._servers.values()
+            (f"{server.server} {server.route_failure}", server.route_failure.not_serving)
+            for server in self._servers.values()
             # Do not report an unusable name server on this machine if other servers serve the zone.
-            if one.unreachable is not None and not (servers and one.server == LOCAL_SERVER)
+            if server.route_failure is not None and not (servers and server.server == LOCAL_SERVER)
         ]
-        skipped = (*self._skipped_reasons, *(why for why, _ in cut_off))
+        skip_reasons = (*self._skipped_reasons, *(reason for reason, _ in cut_off))
         watch = self._watch
-        is_new_here = any(server.is_own and not server.missing for server in servers)
+        is_new_here = any(server.is_local and not server.missing for server in servers)
         lags = {
             one: lag
             for one in servers
@@ -723,39 +723,39 @@ class ZoneWatch:
         return VerificationReport(
             self.zone,
             lagging=tuple(lags.values()),
-            unasked=skipped if servers else (),
-            not_serving=tuple(why for why, responds in cut_off if responds and servers),
-            unverified=None if servers else "; ".join(skipped),
+            unasked=skip_reasons if servers else (),
+            not_serving=tuple(reason for reason, responds in cut_off if responds and servers),
+            unverified=None if servers else "; ".join(skip_reasons),
             answered=self._addresses_served_by_lagging(list(lags), servers),
             silent=bool(servers) and sum(lag.silent for lag in lags.values()) == len(servers),
-            queried=tuple(str(one.server) for one in servers),
+            queried=tuple(str(server.server) for server in servers),
         )
 
     def _addresses_served_by_lagging(
-        self, late: Collection[ServerWatch], servers: Collection[ServerWatch]
+        self, lagging_servers: Collection[ServerWatch], servers: Collection[ServerWatch]
     ) -> tuple[tuple[RRsetKey, tuple[str, ...]], ...]:
-        """Return the addresses that clients may get for each RRset where a ``late`` server lags."""
-        found: dict[RRsetKey, set[str]] = {}
-        for one in late:
-            for key, values in one.answers().items():
-                found.setdefault(key, set()).update(values)
-        for key, values_ in found.items():
+        """Return the addresses clients may get for each RRset that lags on ``lagging_servers``."""
+        values_by_key: dict[RRsetKey, set[str]] = {}
+        for server in lagging_servers:
+            for key, values in server.served_values().items():
+                values_by_key.setdefault(key, set()).update(values)
+        for key, served_values in values_by_key.items():
             rrset = self._expected[key].rrset
-            if rrset is not None and any(key not in one.missing for one in servers):
-                values_.update(rrset.values)
-        return tuple((key, tuple(sorted(found[key]))) for key in sorted(found))
+            if rrset is not None and any(key not in server.missing for server in servers):
+                served_values.update(rrset.values)
+        return tuple((key, tuple(sorted(values_by_key[key]))) for key in sorted(values_by_key))
 
     def _report_state(
-        self, state: VerificationReport, seen: tuple[ConfirmedRRset, ...] = ()
+        self, state: VerificationReport, confirmations: tuple[ConfirmedRRset, ...] = ()
     ) -> None:
-        mono, last_report = self._watch.mono(), self._last_report
-        is_soon = last_report.answered and mono < self._reported_mono + ANSWERED_S
+        now_mono, last_report = self._watch.now_mono(), self._last_report
+        is_soon = last_report.answered and now_mono < self._reported_mono + ANSWERED_S
         is_same_lag = replace(state, answered=last_report.answered) == last_report
         if is_soon and is_same_lag and set(last_report.answered) < set(state.answered):
             # If the only change is that lagging servers returned further outdated addresses, report
             # it later. Each query can add such an address, and each report makes the controller run
             # a pass.
             state = last_report
-        if seen or state != self._last_report:
-            self._last_report, self._reported_mono = state, mono
-            self._watch.report(replace(state, seen=seen))
+        if confirmations or state != self._last_report:
+            self._last_report, self._reported_mono = state, now_mono
+            self._watch.report(replace(state, seen=confirmations))

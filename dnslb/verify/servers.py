@@ -54,7 +54,7 @@ class ZoneServers:
     """The name servers found for a zone."""
 
     servers: tuple[NameServer, ...]
-    left_out: tuple[str, ...] = ()
+    skip_reasons: tuple[str, ...] = ()
     """A description of each server that should be queried but cannot be, with the reason."""
 
 
@@ -64,12 +64,12 @@ class ServerFinder:
     It gets the NS records from the primary or the provider where possible, because they also know
     zones that are not delegated yet, and otherwise from the system resolver.
 
-    - ``named``: configured hosts and ports, which replace the zone's own servers.
-    - ``primary``: returns the server that is queried first and owns the TSIG key, if any.
+    - ``configured_servers``: configured hosts and ports, which replace the zone's own servers.
+    - ``get_primary``: returns the server that is queried first and owns the TSIG key, if any.
     - ``provider``: returns a zone's name servers from the provider; raises `ProviderError`.
     - ``name_servers``, ``addresses``: system resolver lookups; they raise `NameServersUnknown`.
     - ``port``: the port of the servers in the NS records.
-    - ``guesses``: it is unknown which servers load the zone, as with zone files, so a server on
+    - ``auto_detect``: it is unknown which servers load the zone, as with zone files, so a server on
       this machine is tried as well.
     """
 
@@ -77,49 +77,49 @@ class ServerFinder:
         self,
         client: DnsQueryClient,
         *,
-        named: tuple[tuple[str, int], ...] = (),
-        primary: Callable[[], tuple[str, int] | None] = lambda: None,
+        configured_servers: tuple[tuple[str, int], ...] = (),
+        get_primary: Callable[[], tuple[str, int] | None] = lambda: None,
         provider: LookUp | None = None,
         name_servers: LookUp | None = None,
         addresses: LookUp | None = None,
         port: int = 53,
-        guesses: bool = False,
+        auto_detect: bool = False,
     ) -> None:
         self._client = client
-        self._named = named
-        self._primary = primary
+        self._configured_servers = configured_servers
+        self._get_primary = get_primary
         self._provider = provider
         self._name_servers = name_servers or resolve_name_servers
         self._addresses = addresses or resolve_addresses
         self._port = port
-        self._guesses = guesses
+        self._auto_detect = auto_detect
 
     async def find(self, zone: str) -> ZoneServers:
         """Return the zone's name servers.
 
         Raises `NameServersUnknown` if they cannot be determined.
         """
-        if self._named:
+        if self._configured_servers:
             try:
                 primary = await self.find_primary()
             except NameServersUnknown:
                 # The primary server could not be looked up. Continue with the configured name
                 # servers, and treat none of them as the primary.
                 primary = ()
-            return await self._look_up(self._named, primary, queried=None)
-        if self._guesses:
+            return await self._look_up(self._configured_servers, primary, queried_server=None)
+        if self._auto_detect:
             return await self._auto_detect_servers(zone)
         primary = await self.find_primary()
         hosts: tuple[str, ...] = ()
-        queried = None
+        source = None
         for server in primary:
-            if hosts := await self._ask_primary(server, zone):
-                queried = server
+            if hosts := await self._query_primary(server, zone):
+                source = server
                 break
         hosts = hosts or await self._fetch_provider_servers(zone) or await self._name_servers(zone)
         if not hosts:
             raise NameServersUnknown(f"no name servers are known for {zone}")
-        return await self._look_up([(host, self._port) for host in sorted(hosts)], primary, queried)
+        return await self._look_up([(host, self._port) for host in sorted(hosts)], primary, source)
 
     async def _auto_detect_servers(self, zone: str) -> ZoneServers:
         """Auto-detect the servers of a zone file: its NS hosts and this machine.
@@ -127,31 +127,31 @@ class ServerFinder:
         Failed lookups are skipped.
         """
         servers: dict[str, NameServer] = {}
-        left_out: list[str] = []
+        skip_reasons: list[str] = []
         for host in sorted(await self._fetch_provider_servers(zone)):
             try:
                 addresses = await self._addresses(host)
             except NameServersUnknown as e:
-                left_out.append(str(e))
+                skip_reasons.append(str(e))
                 continue
             if not addresses:
-                left_out.append(f"{host} has no address")
+                skip_reasons.append(f"{host} has no address")
             for address in addresses:
                 if _is_documentation_address(address):
-                    left_out.append(
+                    skip_reasons.append(
                         f"{host} is skipped because it resolves to {address}, "
                         f"{_DOCUMENTATION_REASON}"
                     )
                 else:
                     server = NameServer(address, self._port, host, guessed=True)
                     servers.setdefault(address, server)
-        found = tuple(servers.values())[:SERVERS_MAX]
-        if any(is_local_address(server.address) for server in found):
-            return ZoneServers(found, tuple(left_out))
+        candidates = tuple(servers.values())[:SERVERS_MAX]
+        if any(is_local_address(server.address) for server in candidates):
+            return ZoneServers(candidates, tuple(skip_reasons))
         if await self._is_dnsmasq(LOCAL_SERVER):
-            left_out.append(f"{LOCAL_SERVER} is a resolver, not an authoritative server")
-            return ZoneServers(found, tuple(left_out))
-        return ZoneServers((*found, LOCAL_SERVER), tuple(left_out))
+            skip_reasons.append(f"{LOCAL_SERVER} is a resolver, not an authoritative server")
+            return ZoneServers(candidates, tuple(skip_reasons))
+        return ZoneServers((*candidates, LOCAL_SERVER), tuple(skip_reasons))
 
     async def _is_dnsmasq(self, server: NameServer) -> bool:
         """Return whether the server is dnsmasq.
@@ -163,14 +163,14 @@ class ServerFinder:
         response = await self._client.exchange(server, question, QUERY_S_MAX)
         if isinstance(response, QueryFailure):
             return False
-        return any(b"dnsmasq" in rdata for found in response.answer for rdata in found.rdatas)
+        return any(b"dnsmasq" in rdata for rrset in response.answer for rdata in rrset.rdatas)
 
     async def find_primary(self) -> tuple[NameServer, ...]:
         """Return all addresses of the primary name server, if there is one.
 
         Raises `NameServersUnknown`.
         """
-        sockaddr = self._primary()
+        sockaddr = self._get_primary()
         if sockaddr is None:
             return ()
         host, port = sockaddr
@@ -183,47 +183,47 @@ class ServerFinder:
         self,
         hosts: Iterable[tuple[str, int]],
         primary: tuple[NameServer, ...],
-        queried: NameServer | None,
+        queried_server: NameServer | None,
     ) -> ZoneServers:
         """Resolve name server hosts to their addresses.
 
-        If ``queried`` is given, that primary server is queried for the addresses first.
+        If ``queried_server`` is given, that primary server is queried for the addresses first.
         """
         has_key = {(server.address, server.port) for server in primary}
         servers: dict[tuple[str, int], NameServer] = {}
-        left_out: list[str] = []
+        skip_reasons: list[str] = []
         for host, port in hosts:
             name = None if is_ip_address(host) else host
-            addresses = (host,) if name is None else await self._addresses_of(host, queried)
+            addresses = (host,) if name is None else await self._addresses_of(host, queried_server)
             if not addresses:
-                left_out.append(f"{host} has no address")
+                skip_reasons.append(f"{host} has no address")
             for address in addresses:
-                if not self._named and _is_documentation_address(address):
-                    left_out.append(
+                if not self._configured_servers and _is_documentation_address(address):
+                    skip_reasons.append(
                         f"{host} is skipped because it resolves to {address}, "
                         f"{_DOCUMENTATION_REASON}"
                     )
                     continue
                 sockaddr = address, port
                 servers.setdefault(sockaddr, NameServer(address, port, name, sockaddr in has_key))
-        selected = tuple(servers.values())[:SERVERS_MAX]
-        left_out += [
+        selected_servers = tuple(servers.values())[:SERVERS_MAX]
+        skip_reasons += [
             f"{s} is skipped because at most {SERVERS_MAX} servers are queried"
             for s in list(servers.values())[SERVERS_MAX:]
         ]
-        if not selected:
-            raise NameServersUnknown("; ".join(left_out))
-        return ZoneServers(selected, tuple(left_out))
+        if not selected_servers:
+            raise NameServersUnknown("; ".join(skip_reasons))
+        return ZoneServers(selected_servers, tuple(skip_reasons))
 
     async def _addresses_of(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
         if primary is not None:
-            found = [await self._query(primary, host, rtype) for rtype in ("A", "AAAA")]
-            values = tuple(v for f in found if isinstance(f, Records) for v in f.values)
+            results = [await self._query(primary, host, rtype) for rtype in ("A", "AAAA")]
+            values = tuple(v for f in results if isinstance(f, Records) for v in f.values)
             if values:
                 return values
         return await self._addresses(host)
 
-    async def _ask_primary(self, primary: NameServer, zone: str) -> tuple[str, ...]:
+    async def _query_primary(self, primary: NameServer, zone: str) -> tuple[str, ...]:
         question = Question(zone, "NS")
         response = await self._client.exchange(primary, question, QUERY_S_MAX)
         if isinstance(response, QueryFailure) or not is_authoritative(response):
@@ -241,7 +241,7 @@ class ServerFinder:
             return ()
 
     async def _query(self, server: NameServer, name: str, rtype: str) -> Records | QueryFailure:
-        return await self._client.ask(server, Question(name, rtype), QUERY_S_MAX)
+        return await self._client.query(server, Question(name, rtype), QUERY_S_MAX)
 
 
 def _is_documentation_address(address: str) -> bool:
@@ -274,7 +274,7 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
     """Look up a host's addresses with the system resolver; the result is empty if it has none."""
     try:
         with trio.fail_after(LOOKUP_S_MAX):
-            found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
+            address_infos = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except trio.TooSlowError as e:
         raise NameServersUnknown(
             f"the address of {host} could not be looked up within {LOOKUP_S_MAX:g} s"
@@ -287,7 +287,7 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
         ) from e
     except UnicodeError:
         return ()  # An invalid host name has no addresses.
-    return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found))
+    return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in address_infos))
 
 
 class ZoneSerialQuerier:
@@ -299,22 +299,22 @@ class ZoneSerialQuerier:
         self._finder = finder
         self._client = client
 
-    async def ask(self, zone: str) -> tuple[ServerSerial, ...]:
+    async def query(self, zone: str) -> tuple[ServerSerial, ...]:
         """Query all of the zone's name servers concurrently for its serial, with a two-second
         timeout.
 
         Raises `NameServersUnknown` if the servers cannot be determined.
         """
-        found = await self._finder.find(zone)
-        return tuple(await gather(found.servers, lambda server: self._query(server, zone)))
+        zone_servers = await self._finder.find(zone)
+        return tuple(await gather(zone_servers.servers, lambda server: self._query(server, zone)))
 
     async def _query(self, server: NameServer, zone: str) -> ServerSerial:
         question = Question(zone, "SOA")
         response = await self._client.exchange(server, question, QUERY_S_MAX)
-        responds = not isinstance(response, QueryFailure)
+        has_responded = not isinstance(response, QueryFailure)
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         if isinstance(serial, QueryFailure):
-            return ServerSerial(str(server), server.address, None, serial.sentence, responds)
+            return ServerSerial(str(server), server.address, None, serial.sentence, has_responded)
         return ServerSerial(str(server), server.address, serial, f"returns serial {serial}")
 
 
@@ -345,12 +345,14 @@ class SplitViewDetector:
             primary = await self._finder.find_primary()
         except NameServersUnknown:
             return False
-        for one in primary:
-            right = await self._client.ask(one, Question(*expected.key), QUERY_S_MAX)
-            if isinstance(right, Records):
-                return expected.is_met_by(right.values, right.ttl) and await self._is_answered(
-                    one, expected, answer
-                )
+        for primary_server in primary:
+            primary_answer = await self._client.query(
+                primary_server, Question(*expected.key), QUERY_S_MAX
+            )
+            if isinstance(primary_answer, Records):
+                return expected.is_met_by(
+                    primary_answer.values, primary_answer.ttl
+                ) and await self._is_answered(primary_server, expected, answer)
         return False
 
     async def _is_answered(
@@ -358,7 +360,7 @@ class SplitViewDetector:
     ) -> bool:
         """Return whether ``server`` returns ``answer`` to an unsigned query."""
         question = Question(*expected.key)
-        other = await self._client.ask(server, question, QUERY_S_MAX, signed=False)
-        if isinstance(other, QueryFailure):
+        reply = await self._client.query(server, question, QUERY_S_MAX, signed=False)
+        if isinstance(reply, QueryFailure):
             return False
-        return (other.alias, frozenset(other.values)) == (answer.alias, frozenset(answer.values))
+        return (reply.alias, frozenset(reply.values)) == (answer.alias, frozenset(answer.values))

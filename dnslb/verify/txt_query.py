@@ -27,20 +27,20 @@ class TxtRecordQuerier:
         self._finder = finder
         self._client = client
 
-    async def ask(self, zone: str, name: str) -> list[ServedText]:
+    async def query(self, zone: str, name: str) -> list[ServedText]:
         """Return the response of each server that is authoritative for ``zone``."""
         try:
-            found = await self._finder.find(zone)
+            zone_servers = await self._finder.find(zone)
         except NameServersUnknown:
             return []  # The verifier already reports that the name servers are unknown.
-        served: list[ServedText] = []
+        results: list[ServedText] = []
         async with trio.open_nursery() as nursery:
-            for server in found.servers:
-                nursery.start_soon(self._query, server, zone, name, served)
-        return served
+            for server in zone_servers.servers:
+                nursery.start_soon(self._query, server, zone, name, results)
+        return results
 
     async def _query(
-        self, server: NameServer, zone: str, name: str, served: list[ServedText]
+        self, server: NameServer, zone: str, name: str, results: list[ServedText]
     ) -> None:
         soa = Question(zone, "SOA")
         response = await self._client.exchange(server, soa, QUERY_S_MAX)
@@ -53,4 +53,4 @@ class TxtRecordQuerier:
         records = response.find(name, TXT)
         # Strip the length byte. Only TXT records that consist of a single string matter here.
         texts = tuple(rdata[1:].decode("latin-1") for rdata in records.rdatas) if records else ()
-        served.append(ServedText(serial, texts, server.guessed))
+        results.append(ServedText(serial, texts, server.guessed))

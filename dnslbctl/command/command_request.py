@@ -40,12 +40,12 @@ def send_command(
     if call.has("--wait") and not wait:
         timeout_s = min(timeout_s, COMMAND_TIMEOUT_S)
     request: dict[str, object] = {"kind": kind, "subjects": subjects, **fields}
-    if reason := call.given.get("--reason"):
+    if reason := call.options.get("--reason"):
         request["reason"] = reason
-    if lb := call.given.get("--lb"):
+    if lb := call.options.get("--lb"):
         request["lb"] = lb
-    if (length := call.given.get("--for")) and length != cli.FOREVER:
-        request["for_seconds"] = cli.duration_s(length)
+    if (duration := call.options.get("--for")) and duration != cli.FOREVER:
+        request["for_seconds"] = cli.duration_s(duration)
     if call.has("--yes"):
         request["insist"] = True
     if wait:
@@ -60,7 +60,7 @@ def show_reply(session: CommandSession, reply: messages.CommandReply) -> None:
 
 
 def _post_with_retries(
-    session: CommandSession, issued: IssuedCommand, request: dict[str, object], timeout_s: float
+    session: CommandSession, command: IssuedCommand, request: dict[str, object], timeout_s: float
 ) -> Reply:
     """Send a command, retrying until the timeout if the leader or daemon goes away.
 
@@ -73,9 +73,9 @@ def _post_with_retries(
     unconfirmed_error = None
     while True:
         try:
-            return issued.post(client, {**request, "timeout": left_s}, left_s)
+            return command.post(client, {**request, "timeout": left_s}, left_s)
         except (Unreached, NoLeader) as error:
-            is_safe = isinstance(error, NoLeader) or issued.stamp is not None
+            is_safe = isinstance(error, NoLeader) or command.stamp is not None
             if not (should_wait or (is_safe and session.call.has("--leader"))):
                 raise
             # A later "nothing was changed" is true only of that attempt.
@@ -84,5 +84,5 @@ def _post_with_retries(
                 raise unconfirmed_error or error from None
         time.sleep(RETRY_S)
         with contextlib.suppress(Unreached, NoLeader):
-            client = session.renewed().command_client()
+            client = session.new_session().command_client()
         left_s = max(deadline.left_s, RETRY_S)

@@ -19,7 +19,7 @@ from dnslbctl.connection.session import COMMAND_TIMEOUT_S, CommandSession
 from dnslbctl.text import output, streams
 
 COMPLETION_TIMEOUT = "2"
-NO_TERMINAL = (
+NO_TERMINAL_MESSAGE = (
     "the interactive console requires a terminal; use dnslbctl status for a summary, or "
     "dnslbctl --help for the list of commands"
 )
@@ -27,20 +27,20 @@ NO_TERMINAL = (
 
 def console(session: CommandSession) -> int:
     """Start the interactive console, which requires a terminal. This is the default command."""
-    dumb = os.environ.get("TERM", "dumb") in ("", "dumb")
-    if dumb or not (sys.stdin.isatty() and sys.stdout.isatty()):
-        raise Failed(NO_TERMINAL)
-    watched = session.console_clients()
+    is_dumb_terminal = os.environ.get("TERM", "dumb") in ("", "dumb")
+    if is_dumb_terminal or not (sys.stdin.isatty() and sys.stdout.isatty()):
+        raise Failed(NO_TERMINAL_MESSAGE)
+    clients = session.console_clients()
     from dnslbctl.splash import SplashScreen  # noqa: PLC0415 - only for the console
 
-    opening = SplashScreen(watched[0], session.terminal)
+    splash = SplashScreen(clients[0], session.terminal)
     try:
         from dnslbctl.console.launch import run  # noqa: PLC0415 - no command may load Textual
     except BaseException:  # Restore the terminal after any failure of the import, including Ctrl-C.
-        opening.restore_terminal()
+        splash.restore_terminal()
         raise
-    opening.end()
-    return run(watched, session.terminal, read_only=session.call.has("--read-only"))
+    splash.end()
+    return run(clients, session.terminal, read_only=session.call.has("--read-only"))
 
 
 # ------------------------------------------------------------------------------------- queries
@@ -110,21 +110,21 @@ def raft(session: CommandSession) -> int:
     """Run a `dnslbctl raft` subcommand, prompting first if it is destructive."""
     from dnslbctl.usage import raft_usage  # noqa: PLC0415 - rare
 
-    words, is_confirmed = session.call.arguments, session.call.has("--yes")
-    words = [*map(raft_usage.canonical_name, words[:1]), *words[1:]]
+    args, is_confirmed = session.call.arguments, session.call.has("--yes")
+    args = [*map(raft_usage.canonical_name, args[:1]), *args[1:]]
     # A trailing --yes is an option, except after apply_log, where it could be the log data.
-    if words[-1:] in (["--yes"], ["-y"]) and words[0] != "apply_log":
-        words, is_confirmed = words[:-1], True
-    command = " ".join(words[:-1])
-    if words[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
+    if args[-1:] in (["--yes"], ["-y"]) and args[0] != "apply_log":
+        args, is_confirmed = args[:-1], True
+    command = " ".join(args[:-1])
+    if args[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
         streams.print_lines(raft_usage.help_for(command))
         return 0
-    if words[:2] == ["snapshot", "save"]:
-        return save_snapshot(session, words[2:])
+    if args[:2] == ["snapshot", "save"]:
+        return save_snapshot(session, args[2:])
     try:
-        command, arguments = raft_usage.parse_raft_command(words, raft_usage.DNSLBCTL)
+        command, arguments = raft_usage.parse_raft_command(args, raft_usage.DNSLBCTL)
     except raft_usage.RaftUsageError as error:
-        names = (word.partition("=")[0] for word in words[1:] if word.startswith("-"))
+        names = (arg.partition("=")[0] for arg in args[1:] if arg.startswith("-"))
         if late := next((name for name in names if cli.find_option(name, cli.OPTIONS)), None):
             sys.stderr.write(f"dnslbctl: {late} must come before {session.call.arguments[0]}\n")
         sys.stderr.write(f"{error}\n")
@@ -145,13 +145,13 @@ def _run_raft_command(session: CommandSession, command: str, arguments: list[str
     client = session.command_client()
     is_interactive = sys.stderr.isatty() and not session.call.has("--async")
     changes_members = is_interactive and command in raft_outcome.MEMBERSHIP_COMMANDS
-    before = raft_outcome.fetch_members(client) if changes_members else None
+    members_before = raft_outcome.fetch_members(client) if changes_members else None
     wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
     reply = client.post("/raft", request, wait_s).value
     values, summary = reply["values"], ""
     session.show(values, lambda: map(output.sanitize, reply["lines"]))
     if changes_members:
-        summary = raft_outcome.summarize_change(client, command, arguments, before)
+        summary = raft_outcome.summarize_change(client, command, arguments, members_before)
     elif is_interactive and command.startswith("leadership_transfer"):
         summary = f"{values['id']} is now the leader (term {values['term']})"
     if summary:
@@ -181,9 +181,9 @@ def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
     from dnslbctl.raft import backup_writer as raft_backup_writer  # noqa: PLC0415 - rare
 
     path = arguments[0]
-    if stale := raft_backup_writer.save(path, session.get("/snapshot").value):
+    if stale_warning := raft_backup_writer.save(path, session.get("/snapshot").value):
         sys.stderr.write(
-            f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale)}\n"
+            f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale_warning)}\n"
         )
     if not session.json:
         streams.print_lines(
@@ -203,15 +203,15 @@ def reload(session: CommandSession) -> int:
 
 def exec_dnslb(session: CommandSession) -> int:
     """Replace this process with `dnslb`, which implements `config` and `pki`."""
-    words = ["dnslb", session.call.command, *session.call.arguments]
+    argv = ["dnslb", session.call.command, *session.call.arguments]
     sibling = os.path.join(os.path.dirname(os.path.abspath(sys.argv[0])), "dnslb")
     program = sibling if os.access(sibling, os.X_OK) and os.path.isfile(sibling) else "dnslb"
     sys.stdout.flush()
     try:
-        os.execvp(program, words)
+        os.execvp(program, argv)
     except OSError as error:
-        why_not = error.strerror or str(error)
-        sentence = f"cannot run {program}, which implements the {words[1]} command: {why_not}"
+        reason = error.strerror or str(error)
+        sentence = f"cannot run {program}, which implements the {argv[1]} command: {reason}"
         raise Failed(sentence) from error
 
 
@@ -236,21 +236,21 @@ def complete(session: CommandSession) -> int:
     from dnslb.api.shell_completion import split_line  # noqa: PLC0415 - rare
     from dnslbctl import completion  # noqa: PLC0415 - rare
 
-    def connect(given: Mapping[str, str]) -> Callable[[str], Reply]:
-        where = {o: given[o] for o in ("--socket", *cli.REMOTE_OPTIONS) if o in given}
-        call = cli.Invocation("", [], {"--timeout": COMPLETION_TIMEOUT, **where})
+    def connect(options: Mapping[str, str]) -> Callable[[str], Reply]:
+        conn_options = {o: options[o] for o in ("--socket", *cli.REMOTE_OPTIONS) if o in options}
+        call = cli.Invocation("", [], {"--timeout": COMPLETION_TIMEOUT, **conn_options})
         cli.check_options(call)
-        return CommandSession(call, warns=False).get
+        return CommandSession(call, should_warn=False).get
 
-    mode, *typed = session.call.arguments or [""]
+    mode, *typed_words = session.call.arguments or [""]
     try:
         if mode == completion.LINE:
-            found = completion.complete_words(split_line("".join(typed)), connect)
+            candidates = completion.complete_words(split_line("".join(typed_words)), connect)
         elif mode == completion.WORDS:
-            found = completion.complete_words(typed, connect)
+            candidates = completion.complete_words(typed_words, connect)
         else:
-            found = [*completion.candidates_of_kind(mode, session.get)]
-        streams.print_lines(found)
+            candidates = [*completion.candidates_of_kind(mode, session.get)]
+        streams.print_lines(candidates)
     except (Failed, cli.UsageError):
         return 1
     return 0
@@ -278,5 +278,5 @@ HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "config": exec_dnslb,
     "pki": exec_dnslb,
     "completion": completion,
-    cli.COMPLETE: complete,
+    cli.COMPLETE_COMMAND: complete,
 }

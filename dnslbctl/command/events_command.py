@@ -17,42 +17,42 @@ from dnslbctl.text import streams
 from dnslbctl.text.output import sanitize
 
 PAUSE_S = 1.0
-STOPPED = "the daemon is shutting down and closed the stream"
+SHUTDOWN_MESSAGE = "the daemon is shutting down and closed the stream"
 
 
 def events(session: CommandSession) -> int:
     """Print events; follow the stream with -f, and also reconnect with --watch."""
-    given = session.call.given
-    count = given.get("-n")
+    options = session.call.options
+    count = options.get("-n")
     if count is not None and not (count.isascii() and count.isdecimal()):
         raise cli.UsageError(f"-n: invalid value {count[:40]!r}; expected a whole number", "events")
-    watches = "--watch" in given
-    follow = "1" if watches or "-f" in given else None
-    fields = query(follow=follow, since=given.get("--since"), last=count)
+    should_watch = "--watch" in options
+    follow = "1" if should_watch or "-f" in options else None
+    fields = query(follow=follow, since=options.get("--since"), last=count)
     printer, last_error = EventPrinter(session), ""
 
     def on_missing(sentence: str) -> None:
-        if not printer.since:
+        if not printer.resume_time:
             sys.stderr.write(f"{sanitize(sentence)}\n")
 
     while True:
         try:
             printer.print(session.client().lines(f"/events{fields}", on_missing))
-            message = STOPPED
+            message = SHUTDOWN_MESSAGE
         except Failed as error:
-            if not (watches and printer.since) or isinstance(error, Refused):
+            if not (should_watch and printer.resume_time) or isinstance(error, Refused):
                 raise
             message = str(error).partition("\n")[0]
         if follow is None:
             return 0
-        if not watches:
+        if not should_watch:
             raise Failed(message)
         if message != last_error:
             sys.stderr.write(f"dnslbctl: {sanitize(message)}; retrying\n")
             last_error = message
         time.sleep(PAUSE_S)
-        session = session.renewed()
-        fields = query(follow=follow, since=printer.since) if printer.since else fields
+        session = session.new_session()
+        fields = query(follow=follow, since=printer.resume_time) if printer.resume_time else fields
 
 
 class EventPrinter:
@@ -60,29 +60,29 @@ class EventPrinter:
 
     def __init__(self, session: CommandSession) -> None:
         self._session = session
-        self._printed: deque[dict[str, Any]] = deque(maxlen=1000)
+        self._printed_events: deque[dict[str, Any]] = deque(maxlen=1000)
 
     @property
-    def since(self) -> str:
+    def resume_time(self) -> str:
         """The time from which to resume after reconnecting; "" until an event has been printed."""
-        if not self._printed:
+        if not self._printed_events:
             return ""
         # Start a millisecond before the last printed event: timestamps are rounded, so other events
         # of the same millisecond may be slightly older.
-        return to_time(from_time(self._printed[-1]["at"]) - 0.001)
+        return to_time(from_time(self._printed_events[-1]["at"]) - 0.001)
 
     def print(self, events: Iterable[dict[str, Any]]) -> None:
-        session, before, last = self._session, [*self._printed], None
+        session, earlier_events, last_seq = self._session, [*self._printed_events], None
         for event in events:
             seq = event.get("seq")
             if isinstance(seq, int):
-                if last is not None and seq > last + 1 and not session.json:
-                    missing = seq - last - 1
-                    streams.print_lines([f"({missing} events skipped: they arrived too fast)"])
-                last = seq
+                if last_seq is not None and seq > last_seq + 1 and not session.json:
+                    gap_count = seq - last_seq - 1
+                    streams.print_lines([f"({gap_count} events skipped: they arrived too fast)"])
+                last_seq = seq
             fields = {key: value for key, value in event.items() if key != "seq"}
-            if fields in before:
+            if fields in earlier_events:
                 continue
-            self._printed.append(fields)
+            self._printed_events.append(fields)
             line = event_line(event, str(event.get("at", "")), session.terminal)
             session.show(event, lambda line=line: [line])  # type: ignore[misc]

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 MATCHES_LISTED_MAX = 20
-_WAITING = (
+_WAIT_MESSAGE = (
     "waiting for the name servers to update and for cached responses to expire; "
     "Ctrl-C does not undo the drain"
 )
@@ -33,20 +33,20 @@ def run_override(session: CommandSession) -> int:
     kind = "clear" if session.call.command == "undrain" else session.call.command
     subjects = [*dict.fromkeys(session.call.arguments)]
     matches = {subject: _find_matches(session, kind, subject) for subject in subjects}
-    unmatched = [subject for subject in subjects if not matches[subject]]
+    unmatched_subjects = [subject for subject in subjects if not matches[subject]]
     if len(subjects) > 1:
-        for subject in unmatched:
+        for subject in unmatched_subjects:
             _reject_load_balancer_name(session, kind, subject)
     _confirm_ambiguous(session, kind, matches)
     if kind == "drain" and session.call.has("--wait") and sys.stderr.isatty():
-        sys.stderr.write(f"{_WAITING}\n")
+        sys.stderr.write(f"{_WAIT_MESSAGE}\n")
     if len(subjects) > 1:
         _send_each(session, kind, subjects)
         return 0
     try:
         show_reply(session, send_command(session, kind, subjects, wait=session.call.has("--wait")))
     except Refused as refusal:
-        if unmatched and not isinstance(refusal, Denied):
+        if unmatched_subjects and not isinstance(refusal, Denied):
             _reject_load_balancer_name(session, kind, subjects[0])
         raise
     return 0
@@ -57,14 +57,14 @@ def _find_matches(session: CommandSession, kind: str, subject: str) -> list[mess
 
     `clear` needs no match, because an override can outlive its endpoint's configuration.
     """
-    lb = session.call.given.get("--lb")
+    lb = session.call.options.get("--lb")
     reply = session.command_client().get("/endpoints" + query(lb=lb, called=subject))
     matches: list[messages.Endpoint] = reply.value
     if not matches and kind != "clear":
         _reject_load_balancer_name(session, kind, subject)
-        where = f" in {lb}" if lb else ""
+        scope = f" in {lb}" if lb else ""
         advice = _suggest_site(session, subject) or "dnslbctl endpoints lists them"
-        raise Refused(f"no endpoint matches {subject}{where}; {advice}")
+        raise Refused(f"no endpoint matches {subject}{scope}; {advice}")
     return matches
 
 
@@ -101,17 +101,17 @@ def _confirm_ambiguous(
     An argument is ambiguous if it matches several addresses or load balancers, and is not a site.
     Without a terminal, as in a script, the command applies to all matches.
     """
-    ambiguous = {
+    ambiguous_matches = {
         subject: endpoints
         for subject, endpoints in matches.items()
         if len({(endpoint["lb"], endpoint["address"]) for endpoint in endpoints}) > 1
         and not subject.strip().lower().startswith("site:")
     }
-    if session.json or not ambiguous:
+    if session.json or not ambiguous_matches:
         return
     from dnslbctl.pages.endpoints import namer  # noqa: PLC0415 - rare
 
-    for subject, endpoints in ambiguous.items():
+    for subject, endpoints in ambiguous_matches.items():
         lines = [f"{subject} matches {output.count(len(endpoints), 'endpoint')}:"]
         name = namer(endpoints)
         lines += [f"  {e['lb']}  {name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
@@ -128,11 +128,11 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
     With --wait, all are applied before waiting for any, so that their TTLs elapse together.
     """
     sentences: list[str] = []
-    issued = {subject: IssuedCommand(session.elapsed_s) for subject in subjects}
+    commands = {subject: IssuedCommand(session.elapsed_s) for subject in subjects}
     for wait in (False, True) if session.call.has("--wait") else (False,):
         for index, subject in enumerate(subjects):
             try:
-                reply = send_command(session, kind, [subject], wait=wait, issued=issued[subject])
+                reply = send_command(session, kind, [subject], wait=wait, issued=commands[subject])
             except Failed as error:
                 applied, skipped = (
                     (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 OPTIONAL_TIMEOUT_S = 1.0
-WIDE = 120
+WIDE_COLUMNS = 120
 """The terminal width from which the endpoint table has room for a NAME column."""
 
 
@@ -25,22 +25,22 @@ class CommandOutput:
     """The result of a read-only command, ready to be printed as JSON or as text.
 
     `value` is the JSON value, `page` renders it as lines, and `at` is the daemon's time.
-    `exit_code` is set if the exit code is itself the result (`status --check`). `top` renders the
-    page when only that many lines are visible, with empty placeholders for the rest.
+    `exit_code` is set if the exit code is itself the result (`status --check`). `top_lines` renders
+    the page when only that many lines are visible, with empty placeholders for the rest.
     """
 
-    __slots__ = ("at", "exit_code", "page", "top", "value")
+    __slots__ = ("at", "exit_code", "page", "top_lines", "value")
 
     def __init__(
         self,
         reply: Reply,
         page: Callable[[], Iterable[str]],
         exit_code: int | None = None,
-        top: Callable[[int], Iterable[str]] | None = None,
+        top_lines: Callable[[int], Iterable[str]] | None = None,
     ) -> None:
         self.value, self.at = reply.value, reply.at
         self.page, self.exit_code = page, exit_code
-        self.top = top or (lambda height: page())
+        self.top_lines = top_lines or (lambda height: page())
 
 
 def status(session: CommandSession) -> CommandOutput:
@@ -50,10 +50,10 @@ def status(session: CommandSession) -> CommandOutput:
     value: messages.Status = reply.value
     if not session.call.has("--check"):
         targets = () if session.json else ("/members", "/changes")
-        known = [_fetch_optional(session, target) for target in targets]
-        return CommandOutput(reply, lambda: status_page(value, session.terminal, *known))
-    urgent = any(row["severity"] != "info" for row in value["attention"])
-    code = 4 if value["leader"] is None else int(urgent)
+        extra_lists = [_fetch_optional(session, target) for target in targets]
+        return CommandOutput(reply, lambda: status_page(value, session.terminal, *extra_lists))
+    is_urgent = any(alert["severity"] != "info" for alert in value["attention"])
+    code = 4 if value["leader"] is None else int(is_urgent)
     return CommandOutput(reply, lambda: check_page(value, session.terminal), code)
 
 
@@ -80,26 +80,26 @@ def members(session: CommandSession) -> CommandOutput:
 
 
 def endpoints(session: CommandSession) -> CommandOutput:
-    given = session.call.given
+    options = session.call.options
     if session.call.arguments:
-        if "--lb" in given:
+        if "--lb" in options:
             raise cli.UsageError("NAME and --lb cannot be combined", "endpoints")
         reply = _query_by_partial_name(session, lambda name: _fetch_endpoints(session, lb=name))
     else:
-        reply = _fetch_endpoints(session, lb=given.get("--lb"))
+        reply = _fetch_endpoints(session, lb=options.get("--lb"))
     # With --watch only one screenful is visible, so the worst endpoints must come first.
-    keys = cli.split_commas(given.get("--sort", "state" if "--watch" in given else ""))
-    states = cli.split_commas(given.get("--state", ""))
-    sites = cli.split_commas(given.get("--site", ""))
-    unfiltered = reply.value
+    keys = cli.split_commas(options.get("--sort", "state" if "--watch" in options else ""))
+    states = cli.split_commas(options.get("--state", ""))
+    sites = cli.split_commas(options.get("--site", ""))
+    all_endpoints = reply.value
     if keys or states or sites:
         from dnslbctl.state import endpoint_filters  # noqa: PLC0415
 
-        shown = endpoint_filters.filter_endpoints(reply.value, states, sites)
-        reply.value = endpoint_filters.sort_endpoints(shown, keys)
+        matches = endpoint_filters.filter_endpoints(reply.value, states, sites)
+        reply.value = endpoint_filters.sort_endpoints(matches, keys)
         if not reply.value and (states or sites):
             return CommandOutput(reply, lambda: ["no endpoints match the filter"])
-    return _endpoints_view(session, reply, unfiltered, mixed=keys[:1] not in ([], ["name"]))
+    return _endpoints_view(session, reply, all_endpoints, mixed=keys[:1] not in ([], ["name"]))
 
 
 def _services_flag(session: CommandSession) -> str | None:
@@ -107,12 +107,12 @@ def _services_flag(session: CommandSession) -> str | None:
     return None if session.json else "1"
 
 
-def _fetch_endpoints(session: CommandSession, lb: str | None, called: str | None = None) -> Reply:
-    return session.get("/endpoints" + query(lb=lb, called=called, services=_services_flag(session)))
+def _fetch_endpoints(session: CommandSession, lb: str | None, name: str | None = None) -> Reply:
+    return session.get("/endpoints" + query(lb=lb, called=name, services=_services_flag(session)))
 
 
 def _endpoints_view(
-    session: CommandSession, reply: Reply, unfiltered: list[messages.Endpoint], *, mixed: bool
+    session: CommandSession, reply: Reply, all_endpoints: list[messages.Endpoint], *, mixed: bool
 ) -> CommandOutput:
     """Build the view of the endpoint table.
 
@@ -121,38 +121,38 @@ def _endpoints_view(
     """
     from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few commands need it
 
-    why = "" if session.json else _why_unread(session, reply.value)
+    unread_reason = "" if session.json else _unread_reason(session, reply.value)
     has_unpublished = any(
-        one["counts_as"] == "living" and not one["published"] for one in reply.value
+        endpoint["counts_as"] == "living" and not endpoint["published"] for endpoint in reply.value
     )
     changes = _fetch_optional(session, "/changes") if has_unpublished and not session.json else []
 
     def page(height: int | None = None) -> list[str]:
-        terminal, several = session.terminal, len({one["lb"] for one in reply.value}) > 1
-        column = mixed and several and (terminal.width or WIDE) >= WIDE
-        seen = reply.value[:height]
+        terminal, has_many_lbs = session.terminal, len({e["lb"] for e in reply.value}) > 1
+        show_column = mixed and has_many_lbs and (terminal.width or WIDE_COLUMNS) >= WIDE_COLUMNS
+        visible_endpoints = reply.value[:height]
         lines = endpoints_page(
-            seen,
+            visible_endpoints,
             reply.at,
             terminal,
-            mixed=column,
-            unfiltered=unfiltered,
-            why_unread=why,
+            show_name_column=show_column,
+            all_endpoints=all_endpoints,
+            unread_reason=unread_reason,
             changes=changes,
         )
-        return lines + [""] * (len(reply.value) - len(seen))
+        return lines + [""] * (len(reply.value) - len(visible_endpoints))
 
-    return CommandOutput(reply, page, top=page)
+    return CommandOutput(reply, page, top_lines=page)
 
 
-def _why_unread(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
+def _unread_reason(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
     """Return why none of the endpoints' DNS records are known, or "" if some are."""
-    if not endpoints or not all(one.get("unread") for one in endpoints):
+    if not endpoints or not all(endpoint.get("unread") for endpoint in endpoints):
         return ""
-    from dnslbctl.pages.status import why_unread  # noqa: PLC0415 - rare
+    from dnslbctl.pages.status import unread_reason  # noqa: PLC0415 - rare
 
-    known: Any = _fetch_optional(session, "/status")
-    return why_unread(known) if known else ""
+    summary: Any = _fetch_optional(session, "/status")
+    return unread_reason(summary) if summary else ""
 
 
 def changes(session: CommandSession) -> CommandOutput:
@@ -160,17 +160,17 @@ def changes(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few commands
 
     summary: Any = None if session.json else session.get("/status").value
-    everything = "1" if session.call.has("--all") else None
-    since = session.call.given.get("--since")
-    reply = session.get("/changes" + query(all=everything, since=since))
+    all_flag = "1" if session.call.has("--all") else None
+    since = session.call.options.get("--since")
+    reply = session.get("/changes" + query(all=all_flag, since=since))
 
     def page() -> list[str]:
         if since and not reply.value:
             return [pages.no_changes_in_period(summary)]
-        waiting = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
-        rejected = rejected_change_ids(summary)
-        table = pages.changes_page(reply.value, reply.at, session.terminal, rejected=rejected)
-        return [*table, *waiting]
+        notes = pages.propagation_lines(reply.value, summary["zones"], reply.at, session.terminal)
+        rejected_ids = rejected_change_ids(summary)
+        table = pages.changes_page(reply.value, reply.at, session.terminal, rejected=rejected_ids)
+        return [*table, *notes]
 
     return CommandOutput(reply, page)
 
@@ -200,8 +200,8 @@ def why(session: CommandSession) -> CommandOutput:
 
 
 def _fetch_why(session: CommandSession, name: str) -> Reply:
-    at = session.call.given.get("--at")
-    return session.get(f"/why/{quote(name)}" + query(at=at, services=_services_flag(session)))
+    at_time = session.call.options.get("--at")
+    return session.get(f"/why/{quote(name)}" + query(at=at_time, services=_services_flag(session)))
 
 
 def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
@@ -209,12 +209,12 @@ def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this command
 
     in_past = session.call.has("--at")
-    has_held = not session.json and any(one["state"] == "held" for one in reply.value["changes"])
-    rejected = rejected_change_ids(session.get("/status").value) if has_held else ()
+    has_held = not session.json and any(c["state"] == "held" for c in reply.value["changes"])
+    rejected_ids = rejected_change_ids(session.get("/status").value) if has_held else ()
     return CommandOutput(
         reply,
         lambda: why_page(
-            reply.value, reply.at, session.terminal, in_past=in_past, rejected=rejected
+            reply.value, reply.at, session.terminal, in_past=in_past, rejected=rejected_ids
         ),
     )
 
@@ -224,8 +224,8 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
     from dnslbctl.state.endpoint_filters import sort_endpoints  # noqa: PLC0415 - few calls need it
     from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - only this command
 
-    text, lb = session.call.arguments[0], session.call.given.get("--lb")
-    reply = _fetch_endpoints(session, lb=lb, called=text)
+    text, lb = session.call.arguments[0], session.call.options.get("--lb")
+    reply = _fetch_endpoints(session, lb=lb, name=text)
     names = sorted({endpoint["lb"] for endpoint in reply.value})
     if not names:
         host = text.partition("://")[2].partition("/")[0].partition(":")[0]
@@ -236,9 +236,9 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
         raise Refused(f"no endpoint matches {text}; dnslbctl endpoints lists them")
     if len(names) == 1 and not session.json:
         why_reply = _fetch_why(session, names[0])
-        called = {endpoint["endpoint"] for endpoint in reply.value}
+        endpoint_ids = {endpoint["endpoint"] for endpoint in reply.value}
         why_reply.value["endpoints"] = [
-            e for e in why_reply.value["endpoints"] if e["endpoint"] in called
+            e for e in why_reply.value["endpoints"] if e["endpoint"] in endpoint_ids
         ]
         return _why_page(session, why_reply)
     if session.call.has("--at"):
@@ -247,9 +247,9 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
             f"one by name, such as {names[0]}"
         )
     reply.value = sort_endpoints(reply.value, ["state"])
-    may_be_standby = any(one["priority"] and not one["published"] for one in reply.value)
-    unfiltered = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
-    return _endpoints_view(session, reply, unfiltered, mixed=True)
+    may_be_standby = any(e["priority"] and not e["published"] for e in reply.value)
+    lb_endpoints = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
+    return _endpoints_view(session, reply, lb_endpoints, mixed=True)
 
 
 def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply]) -> Reply:
@@ -263,7 +263,7 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
         return fetch(text)
     except (Denied, Elsewhere):
         raise
-    except Refused as refused:
+    except Refused as refusal:
         from dnslbctl.state import name_matching  # noqa: PLC0415
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
@@ -273,7 +273,7 @@ def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply
             hint = cli.suggest_closest(text, name_matching.similar_names(text, names))
             if hint and text.casefold().rstrip(".") in session.get("/status").value["released"]:
                 raise  # the name is spelled correctly, but is no longer configured
-            raise Refused(f"{refused}{hint}") from refused
+            raise Refused(f"{refusal}{hint}") from refusal
     session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
     reply = fetch(name)
     session.note(f"showing {name}, a partial match for {text}")
@@ -284,7 +284,7 @@ def availability(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.availability import availability_page  # noqa: PLC0415 - only this command
 
     def fetch(name: str | None) -> Reply:
-        since = session.call.given.get("--since")
+        since = session.call.options.get("--since")
         return session.get("/availability" + query(since=since, lb=name))
 
     reply = _query_by_partial_name(session, fetch) if session.call.arguments else fetch(None)

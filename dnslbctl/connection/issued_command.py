@@ -15,14 +15,14 @@ class IssuedCommand:
 
     def __init__(self, age_s: float = 0.0) -> None:
         self._id = os.urandom(8).hex()
-        self._issued = Deadline(-age_s)
+        self._age_timer = Deadline(-age_s)
         self.stamp: str | None = None
         """The leader's stamp. Without one, the daemon may not recognize a retry."""
 
     def post(self, client: Client, request: object, wait_s: float) -> Reply:
         """Send the command, or send it again; see `Client.post`."""
         self.stamp = self.stamp or _fetch_stamp(client)
-        age_ms = int(-self._issued.left_s * 1000)
+        age_ms = int(-self._age_timer.left_s * 1000)
         parameters = query(id=self._id, stamp=self.stamp, age_ms=str(age_ms))
         return client.post(f"/commands{parameters}", request, wait_s)
 

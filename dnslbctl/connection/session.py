@@ -22,7 +22,7 @@ from dnslbctl.client import (
 )
 from dnslbctl.text import output, streams
 from dnslbctl.text.output import Terminal
-from dnslbctl.usage.raft_usage import MULTI
+from dnslbctl.usage.raft_usage import MULTI_PREFIX
 
 if TYPE_CHECKING:
     from dnslbctl.tls import Credentials
@@ -34,16 +34,16 @@ COMMAND_TIMEOUT_S = 30.0
 class CommandSession:
     """The context of one command: its arguments, its client for the daemon, and its output.
 
-    With `warns`, a world-readable private key causes a warning.
+    With `should_warn`, a world-readable private key causes a warning.
     """
 
-    def __init__(self, call: cli.Invocation, *, warns: bool = True) -> None:
+    def __init__(self, call: cli.Invocation, *, should_warn: bool = True) -> None:
         self.call = call
-        self._warns = warns
+        self._should_warn = should_warn
         self.json = call.has("--json")
-        self.stale = ""
+        self.stale_note = ""
         """Why the last response may be out of date, or ""."""
-        self.missing = ""
+        self.missing_note = ""
         """What may be missing from the last response and why, or ""."""
         self._client: Client | None = None
         self._began_at = time.monotonic()
@@ -58,9 +58,9 @@ class CommandSession:
         """Count --timeout from now, so that time spent at a prompt is not included."""
         self._began_at = time.monotonic()
 
-    def renewed(self) -> CommandSession:
+    def new_session(self) -> CommandSession:
         """Return a new session for the same command line, which locates the daemon again."""
-        return CommandSession(self.call, warns=False)
+        return CommandSession(self.call, should_warn=False)
 
     @property
     def terminal(self) -> Terminal:
@@ -77,7 +77,7 @@ class CommandSession:
         Raises `Failed` or `UsageError`.
         """
         if self._client is None:
-            self._client = self._find()
+            self._client = self._find_daemon()
         return self._client
 
     def command_client(self) -> Client:
@@ -104,15 +104,15 @@ class CommandSession:
         return [client]
 
     def _is_remote(self) -> bool:
-        return any(option in self.call.given for option in cli.REMOTE_OPTIONS)
+        return any(option in self.call.options for option in cli.REMOTE_OPTIONS)
 
-    def _find(self) -> Client:
+    def _find_daemon(self) -> Client:
         if self._is_remote():
             members, timeout_s, credentials = self._members()
-            if "--address" in self.call.given:
+            if "--address" in self.call.options:
                 return RemoteClient(members[0], timeout_s, credentials)
             return find_leader(members, timeout_s, credentials)
-        if path := self.call.given.get("--socket") or os.environ.get("DNSLB_SOCKET"):
+        if path := self.call.options.get("--socket") or os.environ.get("DNSLB_SOCKET"):
             return Client(path, self._timeout_s)
         from dnslbctl.connection import socket_discovery as sockets  # noqa: PLC0415
 
@@ -128,19 +128,19 @@ class CommandSession:
 
         Raises `Failed` or `UsageError`.
         """
-        given = self.call.given
-        option = "--address" if "--address" in given else "--leader"
+        options = self.call.options
+        option = "--address" if "--address" in options else "--leader"
         try:
-            members = [given[option]] if option == "--address" else split_members(given[option])
+            members = [options[option]] if option == "--address" else split_members(options[option])
             split_address(members[0])
         except ValueError as error:
             raise cli.UsageError(f"{option}: {error}", self.call.command) from error
         credentials = None
-        if "--ca" in given:
+        if "--ca" in options:
             from dnslbctl.tls import Credentials  # noqa: PLC0415 - ssl is slow to import
 
-            credentials = Credentials(given["--ca"], given["--crt"], key := given["--key"])
-            if self._warns and os.stat(key).st_mode & stat.S_IROTH:
+            credentials = Credentials(options["--ca"], options["--crt"], key := options["--key"])
+            if self._should_warn and os.stat(key).st_mode & stat.S_IROTH:
                 warning = f"{key} is world-readable; fix it with chmod o-r"
                 sys.stderr.write(f"dnslbctl: --key: {output.sanitize(warning)}\n")
         return members, self._timeout_s, credentials
@@ -148,9 +148,9 @@ class CommandSession:
     def get(self, target: str) -> Reply:
         """Send a GET request, and warn on standard error if the response is stale or partial."""
         reply = self.client().get(target)
-        self.stale = reply.stale and f"this data may be out of date: {reply.stale}"
-        self.missing = reply.missing
-        for sentence in (self.stale, self.missing):
+        self.stale_note = reply.stale and f"this data may be out of date: {reply.stale}"
+        self.missing_note = reply.missing
+        for sentence in (self.stale_note, self.missing_note):
             if sentence and not self.call.has("--watch"):
                 sys.stderr.write(f"{output.sanitize(sentence)}\n")
         return reply
@@ -170,10 +170,10 @@ class CommandSession:
 
 def split_members(text: str) -> list[str]:
     """Return the unique addresses in `multi:///A,B,C`, raising ValueError if it is malformed."""
-    members = [part.strip() for part in text.removeprefix(MULTI).split(",")]
-    if not text.startswith(MULTI) or not all(members) or len(members) > MEMBERS_MAX:
+    members = [part.strip() for part in text.removeprefix(MULTI_PREFIX).split(",")]
+    if not text.startswith(MULTI_PREFIX) or not all(members) or len(members) > MEMBERS_MAX:
         raise ValueError(
-            f"invalid value {text[:80]!r}; expected {MULTI}A,B,C with one address per member"
+            f"invalid value {text[:80]!r}; expected {MULTI_PREFIX}A,B,C with one address per member"
         )
     for member in members:
         split_address(member)

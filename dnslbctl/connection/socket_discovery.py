@@ -37,17 +37,17 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     """
     uid = os.geteuid()
     directories = search_directories(environ, uid)
-    found = find_sockets(directories, uid)
-    if not found:
+    socket_paths = find_sockets(directories, uid)
+    if not socket_paths:
         raise _no_socket_error(directories)
-    serving = {path: pid for path in found if (pid := listener_pid(path))}
-    main_sockets = [path for path, pid in serving.items() if str(pid) == environ.get("MAINPID")]
+    pid_by_path = {path: pid for path in socket_paths if (pid := listener_pid(path))}
+    main_sockets = [path for path, pid in pid_by_path.items() if str(pid) == environ.get("MAINPID")]
     # If no socket has a listener, use the first so that its connection error is reported.
-    paths = main_sockets or [*serving] or found[:1]
+    paths = main_sockets or [*pid_by_path] or socket_paths[:1]
     if len(paths) > 1:
-        listed = "".join(f"\n  {path}" for path in paths)
+        path_list = "".join(f"\n  {path}" for path in paths)
         raise Ambiguous(
-            f"several instances are running on this host; select one with --socket PATH:{listed}"
+            f"several instances are running on this host; select one with --socket PATH:{path_list}"
         )
     return Client(paths[0], timeout_s)
 
@@ -58,10 +58,10 @@ def listener_pid(path: str) -> int:
         sock.settimeout(PROBE_S)
         try:
             sock.connect(path)
-            found = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
+            peercred = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
         except OSError:
             return 0
-    pid: int = struct.unpack("3i", found)[0]
+    pid: int = struct.unpack("3i", peercred)[0]
     return pid
 
 
@@ -74,11 +74,11 @@ def _no_socket_error(directories: list[str]) -> Unreached:
 
 def search_directories(environ: Mapping[str, str], uid: int) -> list[str]:
     """Return the default directories of control sockets, in order of preference."""
-    runtime = environ.get("XDG_RUNTIME_DIR", "")
-    temporary = environ.get("TMPDIR") or "/tmp"
+    runtime_dir = environ.get("XDG_RUNTIME_DIR", "")
+    temp_dir = environ.get("TMPDIR") or "/tmp"
     # The XDG Base Directory Specification requires a relative path to be ignored.
-    below_runtime = [f"{runtime}/dnslb"] if runtime.startswith("/") else []
-    return ["/run/dnslb", *below_runtime, f"{temporary}/dnslb-{uid}"]
+    runtime_dirs = [f"{runtime_dir}/dnslb"] if runtime_dir.startswith("/") else []
+    return ["/run/dnslb", *runtime_dirs, f"{temp_dir}/dnslb-{uid}"]
 
 
 def find_sockets(directories: list[str], uid: int) -> list[str]:
@@ -90,8 +90,8 @@ def find_sockets(directories: list[str], uid: int) -> list[str]:
     paths = []
     for directory in directories:
         try:
-            trusted = directory == "/run/dnslb" or os.stat(directory).st_uid in (0, uid)
-            names = sorted(os.listdir(directory)) if trusted else []
+            is_trusted = directory == "/run/dnslb" or os.stat(directory).st_uid in (0, uid)
+            names = sorted(os.listdir(directory)) if is_trusted else []
         except OSError:
             continue  # Skip a directory that is missing or unreadable.
         for name in names:
@@ -113,26 +113,26 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
     """
     if len(paths) == 1:
         return Client(paths[0], timeout_s)
-    found: list[tuple[str, dict[str, Any]]] = []
+    instances: list[tuple[str, dict[str, Any]]] = []
     failure = None
     for path in paths:
         try:
-            found.append((path, Client(path, min(timeout_s, PROBE_S)).get("/status").value))
+            instances.append((path, Client(path, min(timeout_s, PROBE_S)).get("/status").value))
         except Unreached as error:
             failure = error
             if isinstance(error, Broken) or isinstance(error.__cause__, TimeoutError):
-                found.append((path, _NOT_RESPONDING_INFO))
-    serving = [one for one in found if one[1].get("role") != "waiting"] or found
-    if not serving:
+                instances.append((path, _NOT_RESPONDING_INFO))
+    candidates = [one for one in instances if one[1].get("role") != "waiting"] or instances
+    if not candidates:
         raise failure or Unreached("cannot reach the daemon")
-    clusters = {status.get("cluster_id") for _, status in serving}
-    if len(serving) > 1 and (len(clusters) > 1 or None in clusters):
-        listed = "\n".join(
+    clusters = {status.get("cluster_id") for _, status in candidates}
+    if len(candidates) > 1 and (len(clusters) > 1 or None in clusters):
+        listing = "\n".join(
             f"  {path}  {status.get('instance_id')} ({status.get('election')})"
-            for path, status in serving
+            for path, status in candidates
         )
         raise Ambiguous(
-            f"several instances are running on this host; select one with --socket PATH:\n{listed}"
+            f"several instances are running on this host; select one with --socket PATH:\n{listing}"
         )
-    serving.sort(key=lambda one: one[1].get("role") != "leader")
-    return Client(serving[0][0], timeout_s)
+    candidates.sort(key=lambda instance: instance[1].get("role") != "leader")
+    return Client(candidates[0][0], timeout_s)

@@ -21,12 +21,12 @@ from dnslbctl.console import background
 from dnslbctl.console.feed import Feed
 from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
 from dnslbctl.console.forms.base import Form, FormEvaluation
-from dnslbctl.console.forms.preview import UNKNOWN, commands_per_choice, preview_cache_key
+from dnslbctl.console.forms.preview import UNKNOWN_PREVIEW, commands_per_choice, preview_cache_key
 from dnslbctl.console.panes.multiselect import MARKED_MAX
 from dnslbctl.console.panes.pane_lists import PaneLists
 from dnslbctl.console.panes.selection import Selection
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
-from dnslbctl.console.rows import CLEAR, PROLONG, RELEASE, REPAIR, RESUME, SYNC, RowFormatter
+from dnslbctl.console.rows import CLEAR, EXTEND_LABEL, RELEASE, REPAIR, RESUME, SYNC, RowFormatter
 from dnslbctl.console.screens.form import FetchDefault, FormScreen
 from dnslbctl.console.screens.page import Fetch, Page
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
@@ -67,7 +67,7 @@ PREVIEW_TIMEOUT_S = 1.0
 
 After that, the command's form opens without the preview.
 """
-READ_ONLY = "this console is read-only; restart it without --read-only to run commands"
+READ_ONLY_MESSAGE = "this console is read-only; restart it without --read-only to run commands"
 
 
 class CommandActions:
@@ -78,7 +78,7 @@ class CommandActions:
         app: App[None],
         feed: Feed,
         lists: PaneLists,
-        rows: RowFormatter,
+        formatter: RowFormatter,
         styler: TextStyler,
         repaint: Callable[[], None],
         notify: Callable[[str], None],
@@ -87,8 +87,8 @@ class CommandActions:
     ) -> None:
         self._app = app
         self._feed, self._model = feed, feed.model
-        self._lists, self._selection = lists, Selection(lists, rows)
-        self._rows, self._styler = rows, styler
+        self._lists, self._selection = lists, Selection(lists, formatter)
+        self._rows, self._styler = formatter, styler
         self._repaint, self._notify = repaint, notify
         self._read_only = read_only
         self._is_fetching_preview = self._is_preview_outdated = False
@@ -96,7 +96,7 @@ class CommandActions:
     def _check_can_send_commands(self) -> bool:
         """Return whether commands can be sent now; if not, show the reason."""
         if self._read_only:
-            self._notify(READ_ONLY)
+            self._notify(READ_ONLY_MESSAGE)
         elif self._feed.offline:
             self._notify(
                 f"commands are disabled: no connection to the daemon ({self._feed.offline})"
@@ -111,28 +111,28 @@ class CommandActions:
         """Evaluate a form, and block it if the console is disconnected or there is no leader."""
         result, status = form.evaluate(values, self._model), self._model.status
         if self._feed.offline:
-            why = f"commands are disabled: no connection to the daemon ({self._feed.offline})"
+            reason = f"commands are disabled: no connection to the daemon ({self._feed.offline})"
         elif form.needs_leader and status["leader"] is None and not status["dry_run"]:
-            why = membership.explain_no_leader(self._model)
+            reason = membership.explain_no_leader(self._model)
         else:
             return result
-        return replace(result, blocker=f"{why}. Your input is kept, so you can submit it later")
+        return replace(result, blocker=f"{reason}. Your input is kept, so you can submit it later")
 
     async def send(self, evaluation: FormEvaluation) -> Sequence[submit.Outcome]:
         """Send a form's command once, unmark the rows for which it succeeded, and return the
         outcomes.
         """
         outcomes = await submit.send(self._feed.client, evaluation)
-        done = [one.row_key for one in outcomes if one.is_good]
+        succeeded_keys = [outcome.row_key for outcome in outcomes if outcome.is_success]
         for marks in self._lists.marks.values():
-            marks.unmark(done)
+            marks.unmark(succeeded_keys)
         self._repaint()
         return outcomes
 
     async def open_form(self, form: Form, fetch_default: FetchDefault | None = None) -> None:
         """Open a form, and return only once it is mounted, so that the next keys go to it."""
         if self._read_only:
-            self._notify(READ_ONLY)
+            self._notify(READ_ONLY_MESSAGE)
             return
         self._model.previews.clear()
         # A timeout is harmless, because the form requests the preview again once it is open.
@@ -152,7 +152,7 @@ class CommandActions:
         except Unreached:
             return  # Show no error, because the banner already reports the lost connection.
         except Failed:
-            previews = [UNKNOWN] * len(commands)
+            previews = [UNKNOWN_PREVIEW] * len(commands)
         self._model.previews.update(zip(map(preview_cache_key, commands), previews, strict=True))
 
     def refresh_preview(self, screen: FormScreen) -> None:
@@ -252,18 +252,18 @@ class CommandActions:
             await self.action_repair()
             return
         alert = self._selection.alert()
-        others = {
+        actions = {
             RELEASE: self.action_release,
             RESUME: self.action_resume,
             CLEAR: self.action_clear,
-            PROLONG: self.action_drain,
+            EXTEND_LABEL: self.action_drain,
             SYNC: self.action_sync,
             REPAIR: self.action_repair,
         }
-        if alert is not None and (other := others.get(self._rows.action_label(alert))) is not None:
+        if alert is not None and (other := actions.get(self._rows.action_label(alert))) is not None:
             await other()
             return
-        if alert is not None and alert["kind"] == approvals.RETURN:
+        if alert is not None and alert["kind"] == approvals.HELD_RETURN:
             await self.open_form(approvals.republish_form(alert))
             return
         if alert is not None:
@@ -312,11 +312,11 @@ class CommandActions:
         if not self._check_can_send_commands():
             return
         alert = self._selection.alert()
-        released = self._model.status["released"]
-        if alert is not None and alert["subject"] in released:
+        released_names = self._model.status["released"]
+        if alert is not None and alert["subject"] in released_names:
             await self.open_form(approvals.release_form(alert["subject"]))
-        elif released:
-            await self.open_form(approvals.release_form(released[0]))
+        elif released_names:
+            await self.open_form(approvals.release_form(released_names[0]))
         else:
             self._notify("nothing to release: no name is left over from an earlier configuration")
 
@@ -331,7 +331,7 @@ class CommandActions:
         if not self._check_can_send_commands():
             return False
         if (election := self._model.status["election"]) != "raft":
-            self._notify(membership.NOT_RAFT.format(election=election))
+            self._notify(membership.NOT_RAFT_MESSAGE.format(election=election))
             return False
         return True
 
@@ -347,7 +347,7 @@ class CommandActions:
             # The index could not be fetched, so the form keeps its default of 0, which makes the
             # command unconditional.
             return None
-        return membership.PREVIOUS, str(reply.value["values"]["index"])
+        return membership.PREVIOUS_INDEX, str(reply.value["values"]["index"])
 
     async def action_add_voter(self) -> None:
         await self._open_add_form("add_voter")

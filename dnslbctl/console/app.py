@@ -33,7 +33,7 @@ from textual.widgets import Input
 from textual.worker import WorkerFailed
 
 from dnslbctl.console import background
-from dnslbctl.console.actions import PALETTE, READ_ONLY, CommandActions
+from dnslbctl.console.actions import PALETTE, READ_ONLY_MESSAGE, CommandActions
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.feed import Feed
 from dnslbctl.console.help import help_text
@@ -53,9 +53,9 @@ from dnslbctl.console.terminal.toast_race_workaround import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.text.output import Terminal, sanitize
 
-PAINT_S = 0.2
+REPAINT_INTERVAL_S = 0.2
 """The minimum number of seconds between repaints caused by events."""
-AGES_S = 1.0
+AGE_REFRESH_S = 1.0
 """Seconds between repaints that keep the displayed ages current."""
 VOTES_AFTER_S, VOTES_EVERY_S = 0.15, 2.0
 
@@ -145,17 +145,17 @@ class Console(App[None]):
         self.crash: BaseException | None = None
         """The exception that ended the console, or None after a normal exit."""
         self._clock = clock
-        self._changed: set[str] = set()
+        self._changed_parts: set[str] = set()
         """The parts of the view model that have changed since the last repaint."""
-        self._painted_at = -PAINT_S
+        self._painted_at = -REPAINT_INTERVAL_S
         self._paint_due = False
         self._votes_timer: Timer | None = None
         self._last_notification = ("", 0.0)
         """The last notification shown, and when."""
 
     def get_driver_class(self) -> type[Driver]:
-        found = super().get_driver_class()
-        return DiffingDriver if found is LinuxDriver else found
+        driver_class = super().get_driver_class()
+        return DiffingDriver if driver_class is LinuxDriver else driver_class
 
     def get_default_screen(self) -> BaseScreen:
         return self.pane_layout.screen
@@ -174,18 +174,18 @@ class Console(App[None]):
             self.pane_layout.lay_out()
 
     def on_mount(self) -> None:
-        for one in theme.themes():
-            self.register_theme(one)
+        for app_theme in theme.themes():
+            self.register_theme(app_theme)
         self.theme = theme.name_of(self.styler.palette)
         self.set_class(not self.styler.unicode, "ascii")
         self.pane_layout.action_pane(self.lists.active)
         if not self.is_headless:
-            for number in (signal.SIGTERM, signal.SIGHUP):
-                asyncio.get_running_loop().add_signal_handler(number, self.exit)
+            for signum in (signal.SIGTERM, signal.SIGHUP):
+                asyncio.get_running_loop().add_signal_handler(signum, self.exit)
         # After ctrl+z and fg the terminal is blank, but Textual only redraws what changed.
         self.app_resume_signal.subscribe(self, lambda _: self.refresh())
         background.start(self, partial(self.feed.follow, self._apply_event, self.paint), "follow")
-        self.set_interval(AGES_S, self.paint)
+        self.set_interval(AGE_REFRESH_S, self.paint)
         self.set_interval(VOTES_EVERY_S, self.pane_layout.refresh_votes)
 
     def on_resize(self) -> None:
@@ -194,8 +194,8 @@ class Console(App[None]):
     def _fatal_error(self) -> None:
         # Bypass Textual's error handler, which prints the local variables of every frame; they may
         # contain secrets.
-        failed = self._exception
-        self.crash = failed.error if isinstance(failed, WorkerFailed) else failed
+        error = self._exception
+        self.crash = error.error if isinstance(error, WorkerFailed) else error
         self._close_messages_no_wait()
 
     def notify(
@@ -217,8 +217,8 @@ class Console(App[None]):
         Otherwise holding a key down would fill the screen with copies.
         """
         now = self._clock()
-        last, at = self._last_notification
-        if last == sentence and now - at < self.NOTIFICATION_TIMEOUT:
+        last_sentence, notified_at = self._last_notification
+        if last_sentence == sentence and now - notified_at < self.NOTIFICATION_TIMEOUT:
             return
         self._last_notification = (sentence, now)
         self.notify(self.styler.displayable(sentence), severity="warning", markup=False)
@@ -253,25 +253,25 @@ class Console(App[None]):
         """Run an action in the part of the console that implements it."""
         name, parts = f"action_{action}", (self.commands, self.pane_layout, self.lists)
         owner = next((part for part in parts if hasattr(part, name)), self)
-        if isawaitable(done := getattr(owner, name)(*parameters)):
-            await done
+        if isawaitable(result := getattr(owner, name)(*parameters)):
+            await result
 
     # -------------------------------------------------------------------------------------- updates
 
     def _apply_event(self, event: dict[str, Any]) -> None:
         """Apply one event to the view model, and schedule a repaint."""
-        is_first = bool(self.feed.offline) or not self.model.known
-        changed = self.feed.apply(event)
+        is_first = bool(self.feed.offline) or not self.model.has_data
+        changed_parts = self.feed.apply(event)
         if "row" in event:
             self.rows.forget_events()
-        self._changed |= changed
-        if is_first or "names" in changed or "agents" in changed:
+        self._changed_parts |= changed_parts
+        if is_first or "names" in changed_parts or "agents" in changed_parts:
             self.pane_layout.lay_out()
-        elif self._clock() - self._painted_at >= PAINT_S:
+        elif self._clock() - self._painted_at >= REPAINT_INTERVAL_S:
             self.paint()
         elif not self._paint_due:
             self._paint_due = True
-            self.set_timer(PAINT_S, self.paint)
+            self.set_timer(REPAINT_INTERVAL_S, self.paint)
 
     def paint(self) -> None:
         """Repaint everything visible that has changed."""
@@ -279,17 +279,17 @@ class Console(App[None]):
             return  # A timer or an event can arrive while the widgets are being removed.
         self._paint_due = False
         self._painted_at = self._clock()
-        changed, self._changed = self._changed, set()
-        self.pane_layout.paint(changed, is_covered=len(self.screen_stack) > 1)
+        changed_parts, self._changed_parts = self._changed_parts, set()
+        self.pane_layout.paint(changed_parts, is_covered=len(self.screen_stack) > 1)
         if isinstance(screen := self.screen, FormScreen):
             screen.reevaluate()
-            if changed or not self.model.previews:
+            if changed_parts or not self.model.previews:
                 self.commands.refresh_preview(screen)
 
     # ----------------------------------------------------------------------------------- navigation
 
-    def action_next_pane(self, by: int) -> None:
-        index = row_filter_sort.PANES.index(self.lists.active) + by
+    def action_next_pane(self, step: int) -> None:
+        index = row_filter_sort.PANES.index(self.lists.active) + step
         self.pane_layout.action_pane(row_filter_sort.PANES[index % len(row_filter_sort.PANES)])
 
     @on(DescendantFocus)
@@ -310,11 +310,11 @@ class Console(App[None]):
         if marks is None or self.read_only:
             rows.action_page(1)
         elif self.lists.active == "endpoints" and isinstance(key, str):
-            if key in self.rows.folded:
+            if key in self.rows.folded_lbs:
                 # Expand the load balancer, so that its marked endpoints are visible.
                 self.lists.action_fold(False)
-            marks.toggle([one for one in self.lists.endpoints_of(key) if marks.can(one)])
-        elif key is not None and marks.can(key):
+            marks.toggle([k for k in self.lists.endpoints_of(key) if marks.can_mark(k)])
+        elif key is not None and marks.can_mark(key):
             marks.toggle([key])
             rows.action_move(1)
         elif key is not None:
@@ -344,9 +344,9 @@ class Console(App[None]):
 
     def action_save(self) -> None:
         """Save the screen to a text file, so that it can be shared."""
-        if self.read_only or not self.model.known:
+        if self.read_only or not self.model.has_data:
             self._notify_once(
-                READ_ONLY if self.read_only else "nothing to save: no data received yet"
+                READ_ONLY_MESSAGE if self.read_only else "nothing to save: no data received yet"
             )
             return
         try:
@@ -360,7 +360,7 @@ class Console(App[None]):
 
     @on(CursorMoved)
     def _on_cursor_moved(self, event: CursorMoved) -> None:
-        if not self.model.known:
+        if not self.model.has_data:
             return
         self.pane_layout.paint_details()
         self.pane_layout.paint_keys()
@@ -376,7 +376,7 @@ class Console(App[None]):
             case "now":
                 await self._jump_to_alert_subject(key)
             case "endpoints" if isinstance(key, str):
-                self.lists.action_fold(key not in self.rows.folded)
+                self.lists.action_fold(key not in self.rows.folded_lbs)
             case "endpoints":
                 await self._open_endpoint(key)
             case pane:
@@ -392,19 +392,19 @@ class Console(App[None]):
             self._jump_to_row("changes", subject, key)
         elif key[0] == "outage":
             # An outage's subject starts with the address that failed first.
-            self._jump_to_row("endpoints", self.model.at_address(subject.split()[0]), key)
+            self._jump_to_row("endpoints", self.model.find_by_address(subject.split()[0]), key)
         elif self.selection.balancer_name() is not None:
             await self.commands.action_why()
-        elif (found := self.selection.endpoint()) is not None:
-            self._jump_to_row("endpoints", found[0], key)
+        elif (endpoint := self.selection.endpoint()) is not None:
+            self._jump_to_row("endpoints", endpoint[0], key)
         elif (member := self.selection.member()) is not None:
             self._jump_to_row("members", member["id"], key)
         else:
             await self._open_text("Alert", self.styler.text(details.alert_details(self.rows, key)))
 
-    def _jump_to_row(self, pane: str, row: Hashable, alert_key: tuple[str, str]) -> None:
+    def _jump_to_row(self, pane: str, row_key: Hashable, alert_key: tuple[str, str]) -> None:
         self.pane_layout.action_pane(pane)
-        self.lists.select_for_alert(pane, row, alert_key)
+        self.lists.select_for_alert(pane, row_key, alert_key)
 
     async def _open_text(self, title: str, text: Text) -> None:
         async def fetch(_: int) -> Text:

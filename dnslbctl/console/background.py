@@ -14,5 +14,5 @@ def start(node: DOMNode, work: Callable[[], Awaitable[None]], group: str = "") -
     `work` is a callable rather than a coroutine, because a coroutine that is cancelled before it
     starts causes a "never awaited" warning.
     """
-    begin: Any = work
-    node.run_worker(begin, group=group or "default", exclusive=bool(group))
+    untyped_work: Any = work
+    node.run_worker(untyped_work, group=group or "default", exclusive=bool(group))

@@ -26,20 +26,20 @@ class Column:
     title: str
     width: int = 0
     """The fixed width in cells, or 0 for a flexible column."""
-    drop: int = 0
+    drop_rank: int = 0
     """When space is short, the column with the highest value is hidden first; 0 is never hidden."""
-    right: bool = False
+    align_right: bool = False
     """Whether the text is right-aligned."""
     weight: int = 1
     """A flexible column's relative share of the spare width."""
-    least: int = 12
+    min_width: int = 12
     """A flexible column's minimum width."""
-    prose: bool = False
+    is_prose: bool = False
     """Whether the cells are sentences, which are wrapped or else abbreviated.
     """
 
 
-def columns(pane: str, rows: RowFormatter, width: int) -> Sequence[Column]:
+def columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Column]:
     """Return the columns of a pane that is `width` cells wide.
 
     For the endpoints pane, this also sets `rows.minutes` and `rows.per_agent`.
@@ -48,18 +48,18 @@ def columns(pane: str, rows: RowFormatter, width: int) -> Sequence[Column]:
         case "now":
             return (
                 Column("severity", 10),
-                Column("alert", 0, prose=True),
+                Column("alert", 0, is_prose=True),
                 Column("age", 4, 1, True),
             )
         case "endpoints":
-            return _endpoint_columns(rows, width)
+            return _endpoint_columns(formatter, width)
         case "members":
             return _MEMBERS
         case "changes":
             wide = Column("record", 0, weight=2) if width >= 100 else Column("record", 20)
             return (Column("state", 12), wide, Column("change", 0, weight=3), Column("when", 16, 1))
         case _:
-            return (Column("time UTC", 8), Column("kind", 11, 1), Column("event", 0, prose=True))
+            return (Column("time UTC", 8), Column("kind", 11, 1), Column("event", 0, is_prose=True))
 
 
 _MEMBERS = (
@@ -79,16 +79,16 @@ def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     agents = [agent["name"] for agent in rows.model.agents]
     rows.minutes = next(count for count, least in _HISTORY_MINUTES_BY_WIDTH if width >= least)
     heads = [_agent_heading(name, agents, "…" if rows.terminal.unicode else "~") for name in agents]
-    votes = [Column(head, max(len(head), 6)) for head in heads]
-    room = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in votes])
-    rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and room >= 0
+    votes = [Column(heading, max(len(heading), 6)) for heading in heads]
+    spare_width = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in votes])
+    rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0
     if not rows.per_agent:
         title = "vote" if len(agents) == 1 else "votes"
         votes = [Column(title, max(len(agents), len(title)), 3)]
     title = f"down, {rows.minutes}m" if rows.minutes > 8 else f"{rows.minutes} min"
     history = [Column(title, rows.minutes, 2)] * rows.model.has_history
     return (
-        Column("endpoint", 0, least=_ENDPOINT_WIDTH_MIN),
+        Column("endpoint", 0, min_width=_ENDPOINT_WIDTH_MIN),
         Column("state", 13),
         *votes,
         *history,
@@ -97,9 +97,9 @@ def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     )
 
 
-def _agent_heading(name: str, agents: Sequence[str], mark: str) -> str:
+def _agent_heading(name: str, agents: Sequence[str], ellipsis_mark: str) -> str:
     """Shorten an agent's name to nine characters, using its end if the start is ambiguous."""
     if len(name) <= 9:
         return name
-    is_ambiguous = sum(other[:8] == name[:8] for other in agents) > 1
-    return mark + name[-8:] if is_ambiguous else name[:8] + mark
+    is_ambiguous = sum(agent[:8] == name[:8] for agent in agents) > 1
+    return ellipsis_mark + name[-8:] if is_ambiguous else name[:8] + ellipsis_mark

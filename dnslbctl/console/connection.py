@@ -56,8 +56,8 @@ class DaemonConnection:
             raise Refused("this console is read-only")
         client = self._client
         if target == "/commands":
-            issued = IssuedCommand()
-            return await _in_thread(lambda: issued.post(client, value, wait_s))
+            command = IssuedCommand()
+            return await _in_thread(lambda: command.post(client, value, wait_s))
         return await _in_thread(lambda: client.post(target, value, wait_s))
 
     async def watch(self) -> AsyncGenerator[dict[str, Any], None]:

@@ -35,7 +35,7 @@ class Feed:
         """The details of the lost connection, or None while connected."""
         if not self.offline:
             return None
-        age_s = self._clock() - self._last_event_at if self.model.known else None
+        age_s = self._clock() - self._last_event_at if self.model.has_data else None
         return header_content.Disconnection(self.offline, age_s)
 
     async def follow(
@@ -59,11 +59,11 @@ class Feed:
     def apply(self, event: dict[str, Any]) -> frozenset[str]:
         """Apply one event to the view model, and return the names of the parts that changed."""
         try:
-            changed = self.model.apply(event)
+            changed_parts = self.model.apply(event)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
             raise Broken(self.client.path, "sent a malformed event") from error
         self._last_event_at, self.offline = self._clock(), ""
-        return changed
+        return changed_parts
 
     async def fetch_votes(self, key: Key) -> details.Votes | None:
         try:
@@ -72,7 +72,7 @@ class Feed:
             # Ignore the error: the pane still shows the votes, only without the agents' messages.
             return None
         row = self.model.find(key)
-        for one in reply.value:
-            if row is not None and one["address"] == row.address:
-                return one["votes"]  # type: ignore[no-any-return]
+        for endpoint in reply.value:
+            if row is not None and endpoint["address"] == row.address:
+                return endpoint["votes"]  # type: ignore[no-any-return]
         return None

@@ -59,9 +59,9 @@ def help_text(styler: TextStyler) -> Text:
         sign = _SYMBOLS[name][0 if styler.unicode else 1]
         text.append(f"  {sign}           ", styler.style(tone))
         text.append(f"{meaning}\n")
-    strip = sparkline.health((1, 0.5, 0), styler.unicode)
+    sample_sparkline = sparkline.health((1, 0.5, 0), styler.unicode)
     no_data = sparkline.health((None,), styler.unicode)
-    text.append(f"  {strip:12}", styler.style("warn"))
+    text.append(f"  {sample_sparkline:12}", styler.style("warn"))
     text.append(f"share of down votes per minute; {no_data} means no data")
     return text
 

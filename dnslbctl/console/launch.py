@@ -20,7 +20,7 @@ from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.text.output import Terminal
 
 GARBAGE_CHECK_OBJECTS = 100_000
-HUNG_UP = 128 + signal.SIGHUP
+EXIT_HANGUP = 128 + signal.SIGHUP
 
 
 def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = False) -> int:
@@ -55,6 +55,6 @@ def _exit_on_hangup() -> None:
 
     def wait() -> None:
         poll.poll()
-        os._exit(HUNG_UP)
+        os._exit(EXIT_HANGUP)
 
     threading.Thread(target=wait, name="hang-up", daemon=True).start()

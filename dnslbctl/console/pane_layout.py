@@ -33,9 +33,10 @@ from dnslbctl.pages.overview import client_impact_lines, overview
 from dnslbctl.state.viewmodel import Key
 from dnslbctl.text.output import Line, sanitize
 
-WIDE, TALL, ROOMY = 130, 36, 30
-"""Terminal size thresholds: the columns (`WIDE`) and lines (`TALL`) needed to show all panes, and
-the lines (`ROOMY`) needed to show endpoint details.
+WIDE_COLUMNS, TALL_LINES, ROOMY_LINES = 130, 36, 30
+"""Terminal size thresholds.
+
+Showing all panes needs `WIDE_COLUMNS` and `TALL_LINES`; endpoint details need `ROOMY_LINES`.
 """
 CONTAINERS = {
     "left": ("now", "endpoints"),
@@ -52,7 +53,7 @@ class PaneLayout:
         self,
         feed: Feed,
         lists: PaneLists,
-        rows: RowFormatter,
+        formatter: RowFormatter,
         styler: TextStyler,
         repaint: Callable[[], None],
         *,
@@ -60,12 +61,12 @@ class PaneLayout:
     ) -> None:
         self.screen = BaseScreen(id="_default")
         self._feed, self._model = feed, feed.model
-        self._lists, self._selection = lists, Selection(lists, rows)
-        self._rows = rows
+        self._lists, self._selection = lists, Selection(lists, formatter)
+        self._rows = formatter
         self._repaint = repaint
         self._read_only = read_only
-        self._bar_renderer = BarRenderer(rows, styler, read_only=read_only)
-        self._zoomed = self._wide = False
+        self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
+        self._is_zoomed = self._is_wide = False
         self._arrangement: tuple[bool, str, bool] | None = None
         self._votes: dict[Key, details.Votes] = {}
         """The detailed votes on the endpoint for which they were last fetched."""
@@ -102,24 +103,24 @@ class PaneLayout:
     def arrange(self) -> None:
         """Show either all panes or only the active one, depending on terminal size and zoom."""
         size = self.screen.size
-        wide = size.width >= WIDE and size.height >= TALL and not self._zoomed
-        self._wide = wide
+        is_wide = size.width >= WIDE_COLUMNS and size.height >= TALL_LINES and not self._is_zoomed
+        self._is_wide = is_wide
         # Restyling the whole screen is slow, so do it only when the arrangement changes.
-        arrangement = (wide, "" if wide else self._lists.active, size.height >= ROOMY)
+        arrangement = (is_wide, "" if is_wide else self._lists.active, size.height >= ROOMY_LINES)
         if arrangement == self._arrangement:
             self._repaint()
             return
         self._arrangement = arrangement
-        self.screen.set_class(wide, "wide")
+        self.screen.set_class(is_wide, "wide")
         for name, pane in self._lists.panes.items():
             pane.set_class(name == self._lists.active, "active")
             pane.detail.display = self._has_detail(name)
         for side, panes in CONTAINERS.items():
             self.screen.query_one(f"#{side}").set_class(self._lists.active in panes, "active")
-        self._lists.panes["now"].rows.wraps = wide
+        self._lists.panes["now"].rows.wraps = is_wide
         self._lists.panes["events"].rows.wraps = True
         self._size_panes()
-        if self._model.known:
+        if self._model.has_data:
             # Repaint now, or a pane that becomes visible would briefly show outdated details.
             self.paint_details()
         self.screen.app.call_after_refresh(self._repaint)
@@ -128,9 +129,9 @@ class PaneLayout:
         """Set each pane's height from its content when all panes are shown."""
         panes = self._lists.panes
         panes["now"].reserved_lines = (
-            panes["now"].detail.line_count + 1 if self._wide else DETAIL_LINES
+            panes["now"].detail.line_count + 1 if self._is_wide else DETAIL_LINES
         )
-        if not self._wide:
+        if not self._is_wide:
             for pane in panes.values():
                 pane.styles.height = "1fr"
             return
@@ -148,24 +149,24 @@ class PaneLayout:
             HeightDemand(8, panes["changes"].full_height(lines, 6)),
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
-        needed = max(sum(demand.full for demand in side) for side in (left_demands, right))
-        events = max(lines // 5, lines - needed)
+        needed_lines = max(sum(demand.full for demand in side) for side in (left_demands, right))
+        events = max(lines // 5, lines - needed_lines)
         heights = [
             *allocate(lines - events, left_demands),
             *allocate(lines - events, right),
             events,
         ]
-        now, endpoints, *others = panes.values()
-        for box, height in zip((now, endpoints, self._summary, *others), heights, strict=True):
+        now, endpoints, *other_panes = panes.values()
+        for box, height in zip((now, endpoints, self._summary, *other_panes), heights, strict=True):
             box.styles.height = height
 
     def _has_detail(self, pane: str) -> bool:
         if pane == "events":
             return False
-        return pane != "endpoints" or self._wide or self.screen.size.height >= ROOMY
+        return pane != "endpoints" or self._is_wide or self.screen.size.height >= ROOMY_LINES
 
     def _is_visible(self, pane: str) -> bool:
-        return self._wide or pane == self._lists.active
+        return self._is_wide or pane == self._lists.active
 
     def lay_out(self) -> None:
         """Recompute the columns of all panes and repaint, for example after the agents changed."""
@@ -181,16 +182,16 @@ class PaneLayout:
         self.screen.set_focus(self._lists.panes[name].rows)
 
     def action_zoom(self) -> None:
-        self._zoomed = not self._zoomed
+        self._is_zoomed = not self._is_zoomed
         self.arrange()
 
     # --------------------------------------------------------------------------------------- filter
 
     def action_filter(self) -> None:
         self._show_filter(True)
-        words = self.screen.query_one("#words", Input)
-        words.value = self._lists.filters.get(self._lists.active, "")
-        self.screen.set_focus(words)
+        filter_input = self.screen.query_one("#words", Input)
+        filter_input.value = self._lists.filters.get(self._lists.active, "")
+        self.screen.set_focus(filter_input)
 
     def _show_filter(self, is_shown: bool) -> None:
         """Show or hide the filter input. It replaces the key bar, so no pane changes size."""
@@ -199,11 +200,11 @@ class PaneLayout:
 
     async def action_keep_filter(self) -> None:
         """Apply the filter and close its input, after waiting for keys that are still queued."""
-        words = self.screen.query_one("#words", Input)
-        are_read = asyncio.Event()
-        words.call_later(are_read.set)
-        await are_read.wait()
-        self._lists.set_filter(words.value)
+        filter_input = self.screen.query_one("#words", Input)
+        input_processed = asyncio.Event()
+        filter_input.call_later(input_processed.set)
+        await input_processed.wait()
+        self._lists.set_filter(filter_input.value)
         self._show_filter(False)
         self.screen.set_focus(self._lists.active_rows)
 
@@ -219,15 +220,15 @@ class PaneLayout:
 
     # ------------------------------------------------------------------------------------- painting
 
-    def paint(self, changed: set[str], *, is_covered: bool) -> None:
-        """Repaint what depends on the `changed` parts of the view model, or on the time."""
+    def paint(self, changed_parts: set[str], *, is_covered: bool) -> None:
+        """Repaint what depends on the `changed_parts` of the view model, or on the time."""
         disconnection = self._feed.disconnection
         self.screen.set_class(disconnection is not None, "stale")
-        if self._model.known and disconnection is None:
+        if self._model.has_data and disconnection is None:
             self._rows.now_s = self._feed.now_s()
         self._paint_bars(disconnection)
-        if self._model.known:
-            self._lists.update(changed, all_visible=self._wide, is_covered=is_covered)
+        if self._model.has_data:
+            self._lists.update(changed_parts, all_visible=self._is_wide, is_covered=is_covered)
             self.paint_details()
 
     def show_marks(self) -> None:
@@ -242,7 +243,7 @@ class PaneLayout:
         self.paint_keys()
         bar = self._bars["banner"]
         banner = None
-        if self._model.known or disconnection is not None:
+        if self._model.has_data or disconnection is not None:
             banner = header_content.banner(self._rows, disconnection)
         bar.set_class(banner is not None, "shown")
         for tone in ("bad", "held", "warn"):
@@ -252,15 +253,20 @@ class PaneLayout:
 
     def paint_keys(self) -> None:
         width = self.screen.size.width
-        raft = self._model.known and self._model.status["election"] == "raft"
-        about = self._selection.alert()
-        step = REPAIR if self._feed.offline else self._rows.action_label(about) if about else ""
+        uses_raft = self._model.has_data and self._model.status["election"] == "raft"
+        alert = self._selection.alert()
+        step = REPAIR if self._feed.offline else self._rows.action_label(alert) if alert else ""
         if self._read_only and step != REPAIR:
             step = ""
         pane = self._lists.active
         marked = len(self._lists.marks.get(pane, ()))
         keys = self._bar_renderer.key_bar(
-            width, pane, on=not self._feed.offline, raft=raft, step=step, marked=marked
+            width,
+            pane,
+            is_online=not self._feed.offline,
+            uses_raft=uses_raft,
+            step=step,
+            marked=marked,
         )
         self._bars["keys"].show_text(keys)
 
@@ -268,7 +274,7 @@ class PaneLayout:
         for name, pane in self._lists.panes.items():
             if pane.detail.display and self._is_visible(name):
                 pane.detail.show(self._detail_of(name, pane.rows.key))
-        if self._wide:
+        if self._is_wide:
             self._summary.show_table(self._summary_lines())
         self._size_panes()
         self._lists.panes["now"].fit()
@@ -277,8 +283,8 @@ class PaneLayout:
         """Fetch the agents' detailed votes on the selected endpoint, if its details are visible."""
         pane = self._lists.panes["endpoints"]
         key = pane.rows.key
-        shown = pane.detail.display and self._is_visible("endpoints")
-        if shown and isinstance(key, tuple) and not self._feed.offline:
+        is_visible = pane.detail.display and self._is_visible("endpoints")
+        if is_visible and isinstance(key, tuple) and not self._feed.offline:
             background.start(self.screen.app, partial(self._show_votes, key), "votes")
 
     async def _show_votes(self, key: Key) -> None:
@@ -313,12 +319,12 @@ class PaneLayout:
         match pane:
             case "members":
                 return details.cluster_summary(self._rows)
-            case "now" if self._wide:
+            case "now" if self._is_wide:
                 return details.alert_details(self._rows, key, with_message=False) if key else []
             case "now":
                 alert_lines = details.alert_details(self._rows, key) if key else []
-                between: list[Line] = [[]] if alert_lines else []
-                return [*self._impact_lines(), *alert_lines, *between, *self._overview_lines()]
+                separator: list[Line] = [[]] if alert_lines else []
+                return [*self._impact_lines(), *alert_lines, *separator, *self._overview_lines()]
             case _ if key is None:
                 return []
             case "endpoints":

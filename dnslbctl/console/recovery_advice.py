@@ -29,9 +29,9 @@ class RecoveryStep(NamedTuple):
     command: str
 
 
-def _step(purpose: str, *words: str) -> RecoveryStep:
+def _step(purpose: str, *argv: str) -> RecoveryStep:
     """Build a step with shell-quoted arguments, since names and URLs are untrusted input."""
-    return RecoveryStep(sanitize(purpose), shlex.join(map(sanitize, words)))
+    return RecoveryStep(sanitize(purpose), shlex.join(map(sanitize, argv)))
 
 
 @dataclass(frozen=True)
@@ -42,28 +42,28 @@ class RecoveryAdvisor:
     in_pods: bool = False
     """Whether dnslb runs in Kubernetes; otherwise systemd is assumed."""
 
-    def steps_for(self, row: messages.Attention) -> Sequence[RecoveryStep]:
+    def steps_for(self, alert: messages.Attention) -> Sequence[RecoveryStep]:
         """Return the troubleshooting steps for an alert, the most promising first."""
-        return self._specific_steps(row) or self._diagnostic_steps(row)
+        return self._specific_steps(alert) or self._diagnostic_steps(alert)
 
-    def _specific_steps(self, row: messages.Attention) -> Sequence[RecoveryStep]:
-        match entry_of(row["kind"]).steps:
-            case _ if row["kind"] == Kind.RAFT_REFUSED and row["severity"] != "info":
+    def _specific_steps(self, alert: messages.Attention) -> Sequence[RecoveryStep]:
+        match entry_of(alert["kind"]).steps:
+            case _ if alert["kind"] == Kind.RAFT_REFUSED and alert["severity"] != "info":
                 # Suggest no restart: the member is running, and the alert already says what to fix.
                 return ()
             case "restart-member":
-                return self._member_restart_steps(row["subject"])
-            case "restart-agent" if entry_of(row["kind"]).scope == "host":
-                return self._agent_restart_steps([row["subject"]])
+                return self._member_restart_steps(alert["subject"])
+            case "restart-agent" if entry_of(alert["kind"]).scope == "host":
+                return self._agent_restart_steps([alert["subject"]])
             case "restart-agent":
                 stale_agents = [agent["name"] for agent in self.model.agents if not agent["fresh"]]
                 return self._agent_restart_steps(stale_agents[:_AGENTS_MAX])
             case "diagnose-agent":
-                return self._diagnose_agent(row["subject"])
+                return self._diagnose_agent(alert["subject"])
             case "start-dns-server":
-                return self._start_server(row["about"].get("server"))
+                return self._start_server(alert["about"].get("server"))
             case "renew-certificate":
-                member = row["subject"]
+                member = alert["subject"]
                 in_ca_directory = "in the directory where the cluster's certificates were created"
                 on_member = (
                     f"on {self._name_with_host(member)}, with the file from the previous step"
@@ -73,27 +73,27 @@ class RecoveryAdvisor:
                     _step(on_member, "dnslb", "cluster", "join", f"{member}.dnslb"),
                 ]
             case "compare-configuration" if not self.in_pods:
-                return self._config_comparison_steps(row["subject"])
+                return self._config_comparison_steps(alert["subject"])
             case "diagnose-name-server":
-                return self._diagnose_name_server(*row["subject"].partition(" at ")[::2])
-            case _ if command := row["about"].get("command"):
-                where = row["next"].removesuffix(command).rstrip(" :")
-                return [RecoveryStep(sanitize(where) or "here", sanitize(command))]
+                return self._diagnose_name_server(*alert["subject"].partition(" at ")[::2])
+            case _ if command := alert["about"].get("command"):
+                purpose = alert["next"].removesuffix(command).rstrip(" :")
+                return [RecoveryStep(sanitize(purpose) or "here", sanitize(command))]
             case _:
                 return ()
 
-    def _diagnostic_steps(self, row: messages.Attention) -> list[RecoveryStep]:
+    def _diagnostic_steps(self, alert: messages.Attention) -> list[RecoveryStep]:
         """Return general diagnostic steps for an alert that has no specific remedy."""
-        subject, status = row["subject"], self.model.status
+        subject, status = alert["subject"], self.model.status
         endpoints = [
-            (name, one)
+            (name, endpoint)
             for name, balancer in self.model.lbs.items()
-            for one in balancer.rows
-            if subject in (name, one.site) or subject.partition(" ")[0] == one.address
+            for endpoint in balancer.rows
+            if subject in (name, endpoint.site) or subject.partition(" ")[0] == endpoint.address
         ]
         instance = status["leader"]["id"] if status["leader"] else status["instance_id"]
         checks = dict.fromkeys(
-            _manual_check_command(one) for _, one in endpoints if one.state == "down"
+            _manual_check_command(endpoint) for _, endpoint in endpoints if endpoint.state == "down"
         )
         test_purpose = f"on {self._name_with_host(instance)}: test a failed endpoint"
         steps = [_step(test_purpose, *check) for check in islice(checks, _ENDPOINTS_MAX)]
@@ -106,7 +106,7 @@ class RecoveryAdvisor:
 
         `host` is where it runs, or "" for this machine.
         """
-        name = self.model.status["instance_id"] if self.model.known else "dnslb"
+        name = self.model.status["instance_id"] if self.model.has_data else "dnslb"
         where = f"on {host}" if host else "here"
         if self._is_pod(name):
             steps = [self._start(name), self._logs_step(name, "check the logs for why it stopped")]
@@ -123,37 +123,37 @@ class RecoveryAdvisor:
     def _member_restart_steps(self, subject: str) -> list[RecoveryStep]:
         leader = self.model.status["leader"]
         if leader is not None and self._address(subject) is not None:
-            absent = [subject]
+            down_ids = [subject]
         else:
-            absent = [
+            down_ids = [
                 m["id"]
                 for m in self.model.members
                 if is_unreachable(m) or is_reachability_unknown(m)
             ]
-        if not absent:
+        if not down_ids:
             own_id = self.model.status["instance_id"]
             return [self._logs_step(own_id, "check the logs for connection errors between members")]
         steps = [
-            *(self._start(one) for one in absent),
-            self._logs_step(absent[0], "check the logs for a crash or connection errors"),
+            *(self._start(member_id) for member_id in down_ids),
+            self._logs_step(down_ids[0], "check the logs for a crash or connection errors"),
         ]
         if leader is not None:
             removal = (
-                f"only if {absent[0]} is permanently lost: remove it from the cluster (press 3, "
+                f"only if {down_ids[0]} is permanently lost: remove it from the cluster (press 3, "
                 "then r)"
             )
-            steps.append(_step(removal, "dnslbctl", "raft", "remove-server", absent[0]))
+            steps.append(_step(removal, "dnslbctl", "raft", "remove-server", down_ids[0]))
         elif not self.in_pods:
-            steps += self._quorum_recovery_steps(absent)
+            steps += self._quorum_recovery_steps(down_ids)
         return steps
 
-    def _quorum_recovery_steps(self, absent: Sequence[str]) -> list[RecoveryStep]:
+    def _quorum_recovery_steps(self, down_ids: Sequence[str]) -> list[RecoveryStep]:
         """Return the step that recovers from a lost quorum, or nothing if a quorum remains."""
         voters = [m["id"] for m in self.model.voters()]
-        if self.model.failure_tolerance(sum(one not in absent for one in voters)) >= 0:
+        if self.model.failure_tolerance(sum(voter not in down_ids for voter in voters)) >= 0:
             return []
         own_id = self.model.status["instance_id"]
-        dead_flags = [word for one in voters if one != own_id for word in ("--dead", one)]
+        dead_flags = [arg for voter in voters if voter != own_id for arg in ("--dead", voter)]
         purpose = (
             "only if the other members are permanently lost: recover the cluster from this "
             "member (see docs/operations/disaster-recovery.md)"
@@ -184,10 +184,10 @@ class RecoveryAdvisor:
         network.
         """
         row = self._disputed_endpoint(name)
-        where = f"on {self._name_with_host(name)}"
-        steps = [_step(f"{where}: check its routes", "ip", "route")]
+        location = f"on {self._name_with_host(name)}"
+        steps = [_step(f"{location}: check its routes", "ip", "route")]
         if row:
-            purpose = f"{where}: test an endpoint that other agents report as up"
+            purpose = f"{location}: test an endpoint that other agents report as up"
             steps.insert(0, _step(purpose, *_manual_check_command(row)))
         return [*steps, self._logs_step(name, "check the agent's logs")]
 
@@ -209,11 +209,11 @@ class RecoveryAdvisor:
         respond.
         """
         zones = self.model.status["zones"]
-        lags = (lag for one in zones if one["name"] == zone for lag in one["lagging"])
+        lags = (lag for entry in zones if entry["name"] == zone for lag in entry["lagging"])
         lag = next((lag for lag in lags if lag["server"] == server), None)
         host, port = _address_of(server)
-        missing = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
-        steps = self._dig_step(host, port, *missing)
+        missing_record = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
+        steps = self._dig_step(host, port, *missing_record)
         if lag is None or lag["silent"]:
             return [*_bind_steps(host, "start the name server (for BIND)"), *steps]
         purpose = f"on {host}: check the logs for zone transfer errors"
@@ -225,14 +225,14 @@ class RecoveryAdvisor:
         """
         if (leader := self.model.status["leader"]) is None:
             return []
-        words = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
-        return [self._step_on(leader["id"], "query the name server", *words)]
+        argv = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
+        return [self._step_on(leader["id"], "query the name server", *argv)]
 
     # ------------------------------------------------------------------------- members and agents
 
-    def _step_on(self, name: str, purpose: str, *words: str) -> RecoveryStep:
+    def _step_on(self, name: str, purpose: str, *argv: str) -> RecoveryStep:
         """Build a step to run on the host of a member or agent."""
-        return _step(f"on {self._name_with_host(name)}: {purpose}", *words)
+        return _step(f"on {self._name_with_host(name)}: {purpose}", *argv)
 
     def _start(self, name: str) -> RecoveryStep:
         if self._is_pod(name):
@@ -265,11 +265,11 @@ def _address_of(server: str) -> tuple[str, str]:
 
     Examples are `ns1.example.org (192.0.2.53)`, `192.0.2.53:5353` and `[2001:db8::1]:5353`.
     """
-    where = server.rpartition("(")[2].rstrip(")")
-    if where.startswith("[") or where.count(":") == 1:
-        host, _, port = where.rpartition(":")
+    address = server.rpartition("(")[2].rstrip(")")
+    if address.startswith("[") or address.count(":") == 1:
+        host, _, port = address.rpartition(":")
         return host.strip("[]"), port
-    return where, "53"
+    return address, "53"
 
 
 def _bind_steps(host: str, purpose: str = "start BIND") -> list[RecoveryStep]:
@@ -285,10 +285,10 @@ def _journalctl_command(unit: str) -> tuple[str, ...]:
 
 def _manual_check_command(row: EndpointRow) -> tuple[str, ...]:
     """Return a shell command that checks an endpoint manually."""
-    protocol, _, rest = row.endpoint.partition("://")
+    protocol, _, target = row.endpoint.partition("://")
     if protocol in ("http", "https"):
         # For a URL without a path, the health check requests /healthz, whereas curl requests /.
-        url = row.endpoint if "/" in rest else f"{row.endpoint}/healthz"
+        url = row.endpoint if "/" in target else f"{row.endpoint}/healthz"
         return "curl", "-vk", "-m", "5", "-o", "/dev/null", url
-    host, _, port = rest.partition("/")[0].rpartition(":")
+    host, _, port = target.partition("/")[0].rpartition(":")
     return ("nc", "-vz", "-w", "5", host.strip("[]"), port) if host else ("ping", row.address)

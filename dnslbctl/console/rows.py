@@ -23,13 +23,13 @@ from dnslbctl.text import display_terms as words, sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
 from dnslbctl.text.output import Span, Terminal, sanitize, short_duration, time_left
 
-BEHIND_ENTRIES = 100
+LAG_WARNING_ENTRIES = 100
 """The replication lag, in log entries, at which a member is shown as catching up."""
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
 CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")}
 """The symbol and tone of each change state; the console highlights changes in progress."""
-DECIDE, CLEAR, RELEASE = "Review", "Clear", "Release"
-RESUME, SYNC, PROLONG = "Resume", "Sync", "Extend"
+REVIEW_LABEL, CLEAR, RELEASE = "Review", "Clear", "Release"
+RESUME, SYNC, EXTEND_LABEL = "Resume", "Sync", "Extend"
 """The labels for what the `x` key does on an alert.
 
 Compare with these constants, not with string literals.
@@ -37,9 +37,9 @@ Compare with these constants, not with string literals.
 REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 _LABEL_OF_COMMAND = {
-    "approve": DECIDE,
+    "approve": REVIEW_LABEL,
     "clear": CLEAR,
-    "drain": PROLONG,
+    "drain": EXTEND_LABEL,
     "release": RELEASE,
     "resume": RESUME,
     "sync": SYNC,
@@ -56,7 +56,7 @@ class RowFormatter(RenderContext):
         self.model = model
         # Whether each agent's vote has its own column.
         self.per_agent = False
-        self.folded: set[str] = set()
+        self.folded_lbs: set[str] = set()
         """The load balancers that are collapsed, hiding their endpoints."""
         self._events: dict[int, dict[str, Any]] = {}
 
@@ -68,48 +68,50 @@ class RowFormatter(RenderContext):
 
     def find_alert(self, key: tuple[str, str]) -> messages.Attention | None:
         """Return the alert with this (kind, subject), or None if it has resolved."""
-        rows = (*root_cause_alerts(self.model.status), *self.model.status["attention"])
-        return next((row for row in rows if (row["kind"], row["subject"]) == key), None)
+        alerts = (*root_cause_alerts(self.model.status), *self.model.status["attention"])
+        return next((alert for alert in alerts if (alert["kind"], alert["subject"]) == key), None)
 
     def alert_cells(self, key: tuple[str, str]) -> Sequence[Span]:
-        row = self.find_alert(key)
-        if row is None:  # the alert resolved since the list was built
+        alert = self.find_alert(key)
+        if alert is None:  # the alert resolved since the list was built
             return ()
-        mark, word, tone = SEVERITIES[row["severity"]]
+        mark, label, tone = SEVERITIES[alert["severity"]]
         return (
-            (f"{self.mark(mark)} {word}", tone),
-            (sanitize(self._alert_text(row)), "bold" if row["severity"] == "critical" else ""),
-            (self.since(row["since"]), "dim"),
+            (f"{self.mark(mark)} {label}", tone),
+            (sanitize(self._alert_text(alert)), "bold" if alert["severity"] == "critical" else ""),
+            (self.since(alert["since"]), "dim"),
         )
 
-    def _alert_text(self, row: messages.Attention) -> str:
+    def _alert_text(self, alert: messages.Attention) -> str:
         """Return an alert's title, subject and message, so that a cut row says what is wrong."""
-        subject, sentence = self.subject_of(row), row["sentence"]
-        is_named = row["kind"] == Kind.SERVER_SILENT or subject in sentence.partition(": ")[0]
+        subject, sentence = self.subject_of(alert), alert["sentence"]
+        is_named = alert["kind"] == Kind.SERVER_SILENT or subject in sentence.partition(": ")[0]
         text = sentence if is_named else f"{subject}: {sentence}"
-        title = alert_title(row["kind"], row["severity"])
+        title = alert_title(alert["kind"], alert["severity"])
         return text if text.startswith((f"{title}:", f"{title},")) else f"{title}: {text}"
 
-    def subject_of(self, row: messages.Attention) -> str:
+    def subject_of(self, alert: messages.Attention) -> str:
         """Return an alert's subject for display, with a held change's record instead of its id."""
-        held = None if "count" in row.get("group", {}) else self.model.held_change(row["subject"])
-        return shown_subject(row) if held is None else f"{held['name']} {held['type']}"
+        change = (
+            None if "count" in alert.get("group", {}) else self.model.held_change(alert["subject"])
+        )
+        return shown_subject(alert) if change is None else f"{change['name']} {change['type']}"
 
-    def action_label(self, row: messages.Attention) -> str:
+    def action_label(self, alert: messages.Attention) -> str:
         """Return the label of what `x` does for an alert, or "" if it does nothing."""
-        kind = row["kind"]
-        if self.model.held_changes_of_alert(row):
-            return DECIDE
+        kind = alert["kind"]
+        if self.model.held_changes_of_alert(alert):
+            return REVIEW_LABEL
         command = entry_of(kind).command
-        if command == "sync" and "server" in row["about"]:
+        if command == "sync" and "server" in alert["about"]:
             # Offer troubleshooting instead of a sync, which would fail while the DNS server does
             # not respond.
             return REPAIR
         if command:
             return _LABEL_OF_COMMAND[command]
-        if row["severity"] != "info" or "command" in row["about"]:
+        if alert["severity"] != "info" or "command" in alert["about"]:
             return REPAIR
-        return REPAIR if kind == Kind.RAFT_REFUSED and self.model.member(row["subject"]) else ""
+        return REPAIR if kind == Kind.RAFT_REFUSED and self.model.member(alert["subject"]) else ""
 
     # --------------------------------------------------------------------------------- endpoints
 
@@ -124,39 +126,39 @@ class RowFormatter(RenderContext):
     def _heading(self, balancer: BalancerModel) -> Sequence[Span]:
         head = balancer.head
         mark, tone = STATES[head["state"]]
-        word = f"{balancer.up_count}/{len(balancer.rows)} up"
+        label = f"{balancer.up_count}/{len(balancer.rows)} up"
         if head["state"] == "unknown" and not balancer.up_count:
-            word = "unknown"
+            label = "unknown"
         if head["frozen"]:
-            mark, tone, word = "bad", "bad", "frozen"
+            mark, tone, label = "bad", "bad", "frozen"
         votes = len(self.model.agents) if self.per_agent else 1
-        published = head["published"]
-        fold = "folded" if balancer.name in self.folded else "open"
-        in_dns = "in DNS ?" if published is None else f"{len(published)} in DNS"
+        published_values = head["published"]
+        fold_state = "folded" if balancer.name in self.folded_lbs else "open"
+        dns_text = "in DNS ?" if published_values is None else f"{len(published_values)} in DNS"
         health = balancer.health(int(self.now_s // 60), self.minutes)
         return (
-            (f"{self.mark(fold)} {sanitize(balancer.name)}", "bold"),
-            (f"{self.mark(mark)} {word}", tone),
+            (f"{self.mark(fold_state)} {sanitize(balancer.name)}", "bold"),
+            (f"{self.mark(mark)} {label}", tone),
             *((("", ""),) * votes),
             *self._history_cell(health),
-            (in_dns, "dim"),
+            (dns_text, "dim"),
             ("", ""),
         )
 
     def _endpoint(self, lb: str, row: EndpointRow) -> Sequence[Span]:
         mark, tone = STATES[row.state]
-        word: str = row.state
+        label: str = row.state
         if row.override is not None:
-            mark, tone, word = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
+            mark, tone, label = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
         elif row.settles_at is not None and row.state != "unknown":
-            word = f"{word} in {time_left(from_time(row.settles_at) - self.now_s)}"
+            label = f"{label} in {time_left(from_time(row.settles_at) - self.now_s)}"
         levels = row.recent_history(int(self.now_s // 60), self.minutes)
         return (
             (f"  {sanitize(self.model.display_name((lb, row.id)))}", ""),
-            (f"{self.mark(mark)} {word}", tone),
+            (f"{self.mark(mark)} {label}", tone),
             *self._votes(row),
             *self._history_cell(sparkline.parse_history(levels)),
-            self.in_dns(lb, row),
+            self.dns_cell(lb, row),
             # Hide the age if the endpoint has an override. It is the age of the health state, and
             # would be mistaken for the age of the override.
             (self.since(None if row.override else row.since), "dim"),
@@ -166,9 +168,9 @@ class RowFormatter(RenderContext):
         if not self.per_agent:
             tone = "bad" if "d" in row.votes else "dim"
             return (("".join(self.mark(VOTES[vote][0]) for vote in row.votes), tone),)
-        words = {"u": "up", "d": "down", "?": "?"}
+        labels = {"u": "up", "d": "down", "?": "?"}
         return [
-            (f"{self.mark(VOTES[v][0])} {words[v]}" if v != "?" else "?", VOTES[v][1])
+            (f"{self.mark(VOTES[v][0])} {labels[v]}" if v != "?" else "?", VOTES[v][1])
             for v in row.votes
         ]
 
@@ -178,13 +180,13 @@ class RowFormatter(RenderContext):
             return ()
         return (health_sparkline(health, self.terminal),)
 
-    def in_dns(self, lb: str, row: EndpointRow) -> Span:
+    def dns_cell(self, lb: str, row: EndpointRow) -> Span:
         """Return the cell that shows whether an endpoint is in DNS, and any unfinished change to
         that.
         """
         if self.model.lbs[lb].head["published"] is None:
             return "?", "warn"
-        word = "in" if row.published else "out"
+        label = "in" if row.published else "out"
         for change in self.model.open_changes(lb):
             is_removed = row.address in change["before"] and row.address not in change["after"]
             is_added = row.address in change["after"] and row.address not in change["before"]
@@ -192,13 +194,13 @@ class RowFormatter(RenderContext):
                 continue  # `published` already reflects an applied change
             if (is_removed and row.published) or (is_added and not row.published):
                 if change["error"] or change["state"] == "failed":
-                    return f"still {word}", "bad"
+                    return f"still {label}", "bad"
                 if self.state_of(change) == "rejected":
-                    return f"still {word}", "warn"
+                    return f"still {label}", "warn"
                 next_state = "held" if change["state"] == "held" else "out" if is_removed else "in"
-                return f"{word} {self.mark('to')} {next_state}", CHANGES[change["state"]][1]
-        differs = dns_differs_from_health(row.counts_as, published=row.published)
-        return word, "warn" if differs else "dim"
+                return f"{label} {self.mark('to')} {next_state}", CHANGES[change["state"]][1]
+        dns_differs = dns_differs_from_health(row.counts_as, published=row.published)
+        return label, "warn" if dns_differs else "dim"
 
     # ----------------------------------------------------------------------------------- members
 
@@ -209,16 +211,16 @@ class RowFormatter(RenderContext):
         own = next((m for m in self.model.members if m["self"]), member)
         is_leader = role_of(member) == "leader"
         age_s = member["last_contact_seconds"]
-        mark, word, tone = member_state(member)
-        behind = member["lag"]
+        mark, label, tone = member_state(member)
+        lag = member["lag"]
         return (
             (sanitize(member["id"]), "bold" if is_leader else ""),
             (role_of(member, self.model.status["election"]), "key" if is_leader else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
-            (f"{self.mark(mark)} {word}", tone),
+            (f"{self.mark(mark)} {label}", tone),
             (
-                "-" if behind is None else f"{behind:,}",
-                "warn" if (behind or 0) >= BEHIND_ENTRIES else "dim",
+                "-" if lag is None else f"{lag:,}",
+                "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim",
             ),
             ("-" if age_s is None else "now" if age_s < 1 else short_duration(age_s), "dim"),
             (sanitize(member["version"]), "dim" if member["version"] == own["version"] else "warn"),
@@ -234,8 +236,8 @@ class RowFormatter(RenderContext):
     def state_of(self, change: messages.Change) -> str:
         """Return a change's state for display, which is "rejected" if an operator rejected it."""
         is_held = change["state"] == "held"
-        rejected = is_held and change["id"] in rejected_change_ids(self.model.status)
-        return "rejected" if rejected else change["state"]
+        is_rejected = is_held and change["id"] in rejected_change_ids(self.model.status)
+        return "rejected" if is_rejected else change["state"]
 
     def change(self, key: str) -> Sequence[Span]:
         change = self.model.newest_changes.get(key)
@@ -259,8 +261,8 @@ class RowFormatter(RenderContext):
             case "pending" if change["not_before"]:
                 return f"in {time_left(from_time(change['not_before']) - self.now_s)}", ""
             case "published" if change["published_at"]:
-                took = from_time(change["published_at"]) - from_time(change["created_at"])
-                return f"{self.since(change['published_at'])} ago, in {took:.1f}s", "dim"
+                duration_s = from_time(change["published_at"]) - from_time(change["created_at"])
+                return f"{self.since(change['published_at'])} ago, in {duration_s:.1f}s", "dim"
             case "applied" if change["applied_at"]:
                 return f"{self.since(change['applied_at'])} ago", "dim"
             case _:
@@ -293,17 +295,17 @@ class RowFormatter(RenderContext):
 def is_lagging(member: messages.Member) -> bool:
     """Return whether another member is reachable, but far behind the leader's log."""
     is_reached = not member["self"] and bool(member.get("reached"))
-    return is_reached and (member["lag"] or 0) >= BEHIND_ENTRIES
+    return is_reached and (member["lag"] or 0) >= LAG_WARNING_ENTRIES
 
 
 def member_state(member: messages.Member) -> tuple[str, str, str]:
     """Return the symbol, label and tone of a member's connection state."""
     if member["self"]:
         return "good", "this member", "ok"
-    reached = member.get("reached")  # Older daemons omit the `reached` field.
-    if reached is None:
+    is_reachable = member.get("reached")  # Older daemons omit the `reached` field.
+    if is_reachable is None:
         return "unknown", "unknown", "dim"
-    if not reached:
+    if not is_reachable:
         return "bad", "unreachable", "bad"
     if is_lagging(member):
         return "warn", "catching up", "warn"

@@ -29,27 +29,27 @@ def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
     Alike alerts are grouped into one.
     A notice does not hide a warning or a critical alert, because the headline counts those.
     """
-    roots = [row for row in status["attention"] if not row.get("part_of")]
-    notices = {row["subject"] for row in roots if row["severity"] == "info"}
-    notices -= {row["subject"] for row in roots if row["severity"] != "info"}
+    roots = [alert for alert in status["attention"] if not alert.get("part_of")]
+    notices = {alert["subject"] for alert in roots if alert["severity"] == "info"}
+    notices -= {alert["subject"] for alert in roots if alert["severity"] != "info"}
     return grouped(
-        row
-        for row in status["attention"]
-        if not (cause := row.get("part_of")) or (cause in notices and row["severity"] != "info")
+        alert
+        for alert in status["attention"]
+        if not (cause := alert.get("part_of")) or (cause in notices and alert["severity"] != "info")
     )
 
 
 def rejected_change_ids(status: messages.Status) -> frozenset[str]:
     """Return the ids of the held changes that an operator has rejected."""
-    return frozenset(row["subject"] for row in status["attention"] if row["kind"] == Kind.DROPPED)
+    return frozenset(a["subject"] for a in status["attention"] if a["kind"] == Kind.DROPPED)
 
 
-def describe_held(status: messages.Status, held: Sequence[messages.Change]) -> str:
-    """Return a phrase that fits each of the `held` changes, such as "a rejected change"."""
-    ids, rejected = {change["id"] for change in held}, rejected_change_ids(status)
-    if ids <= rejected:
+def describe_held(status: messages.Status, held_changes: Sequence[messages.Change]) -> str:
+    """Return a phrase that fits each of `held_changes`, such as "a rejected change"."""
+    ids, rejected_ids = {change["id"] for change in held_changes}, rejected_change_ids(status)
+    if ids <= rejected_ids:
         return "a rejected change"
-    if ids & rejected or MORE in rejected:
+    if ids & rejected_ids or MORE in rejected_ids:
         return "a held or rejected change"
     return "a change awaiting approval"
 
@@ -62,36 +62,36 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     """
     total, rejected_ids = status["held_changes"], rejected_change_ids(status)
     if MORE not in rejected_ids:
-        rejected = min(len(rejected_ids), total)
-        return total - rejected, rejected
-    waiting = [row for row in status["attention"] if entry_of(row["kind"]).needs_approval]
+        rejected_count = min(len(rejected_ids), total)
+        return total - rejected_count, rejected_count
+    approvals = [alert for alert in status["attention"] if entry_of(alert["kind"]).needs_approval]
     # Each of these alerts may stand for several changes.
-    if any(row["subject"] == MORE or row["kind"] == Kind.HELD_RETURN for row in waiting):
+    if any(alert["subject"] == MORE or alert["kind"] == Kind.HELD_RETURN for alert in approvals):
         return total, 0
-    held = min(len(waiting), total)
-    return held, total - held
+    held_count = min(len(approvals), total)
+    return held_count, total - held_count
 
 
-def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
+def alerts_page(alerts: Sequence[messages.Attention], now: str, terminal: Terminal) -> list[str]:
     """Render each alert as a heading with its age, its description, and the next step."""
     lines: list[str] = []
-    for row in rows:
-        mark, word, tone = SEVERITIES[row["severity"]]
-        head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
-        heading = terminal.paint(_heading(row, shown_subject(row)), "bold")
-        age = since(row["since"], at)
+    for alert in alerts:
+        mark, label, tone = SEVERITIES[alert["severity"]]
+        head = terminal.paint(f"{terminal.mark(mark)} {label.upper()}", tone)
+        heading = terminal.paint(_heading(alert, shown_subject(alert)), "bold")
+        age = since(alert["since"], now)
         # A name may have gone down long after the first of an outage's endpoints failed.
-        is_outage = row["kind"] == OUTAGE and row["severity"] != "info"
-        when = f"alert raised {age} ago" if is_outage else f"for {age}"
-        lines.append(f"{head}  {heading}, {when}{_kind_suffix(row)}")
-        lines += paragraph(row["sentence"], terminal, 4)
-        if row["next"]:
-            lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
+        is_outage = alert["kind"] == OUTAGE and alert["severity"] != "info"
+        age_text = f"alert raised {age} ago" if is_outage else f"for {age}"
+        lines.append(f"{head}  {heading}, {age_text}{_kind_suffix(alert)}")
+        lines += paragraph(alert["sentence"], terminal, 4)
+        if alert["next"]:
+            lines += paragraph(alert["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
     return lines
 
 
 def alert_lines(
-    row: messages.Attention,
+    alert: messages.Attention,
     subject: str,
     context: RenderContext,
     step: tuple[str, str] | None = None,
@@ -102,30 +102,30 @@ def alert_lines(
     `subject` is the alert's display name. `step` is the key to press to act on the alert, with a
     description of what that key does. `body` is shown between the heading and the next step.
     """
-    mark, word, tone = SEVERITIES[row["severity"]]
+    mark, label, tone = SEVERITIES[alert["severity"]]
     lines: list[Line] = [
         [
-            (f"{context.mark(mark)} {word}  ", tone),
-            (_heading(row, subject), "bold"),
-            (f", for {context.since(row['since'])}{_kind_suffix(row)}", "dim"),
+            (f"{context.mark(mark)} {label}  ", tone),
+            (_heading(alert, subject), "bold"),
+            (f", for {context.since(alert['since'])}{_kind_suffix(alert)}", "dim"),
         ],
         *body,
     ]
-    if row["next"]:
-        lines.append([("next  ", "dim"), (sanitize(row["next"]), "" if step else "key")])
+    if alert["next"]:
+        lines.append([("next  ", "dim"), (sanitize(alert["next"]), "" if step else "key")])
     if step is not None:
         key, purpose = step
         lines.append([("press ", "dim"), (key, "key"), (f" {purpose}", "")])
     return lines
 
 
-def _heading(row: messages.Attention, subject: str) -> str:
-    title = alert_title(row["kind"], row["severity"])
+def _heading(alert: messages.Attention, subject: str) -> str:
+    title = alert_title(alert["kind"], alert["severity"])
     return sanitize(f"{title}: {subject}" if subject else title)
 
 
-def _kind_suffix(row: messages.Attention) -> str:
+def _kind_suffix(alert: messages.Attention) -> str:
     """Return the kind in brackets, because the troubleshooting guide lists alerts by kind."""
-    kind = row["kind"]
-    is_omitted = kind in (*_KINDS_NOT_SHOWN, *alert_title(kind, row["severity"]).split())
+    kind = alert["kind"]
+    is_omitted = kind in (*_KINDS_NOT_SHOWN, *alert_title(kind, alert["severity"]).split())
     return "" if is_omitted else f" [{sanitize(kind)}]"

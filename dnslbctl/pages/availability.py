@@ -27,8 +27,8 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
     rows = [
         r for r in rows if r["available"] is not None or (r["lb"], r["address"]) not in measured
     ]
-    shared = shared_addresses(rows)
-    cells = (_row(row, is_shared=(row["lb"], row["address"]) in shared) for row in rows)
+    shared_keys = shared_addresses(rows)
+    cells = (_row(row, is_shared=(row["lb"], row["address"]) in shared_keys) for row in rows)
     return table(_HEADER, cells, terminal, right=range(1, len(_HEADER) - 1))
 
 
@@ -53,11 +53,11 @@ def _seconds(seconds: float) -> str:
     return duration(seconds) if seconds else "-"
 
 
-def format_percentage(available: float | None) -> str:
+def format_percentage(availability: float | None) -> str:
     """Format an availability such as `99.953 %`, rounded down so that 100 % means no downtime."""
-    if available is None:
+    if availability is None:
         return "unknown"
-    return "100 %" if available == 1 else f"{int(available * 100_000) / 1000:.3f} %"
+    return "100 %" if availability == 1 else f"{int(availability * 100_000) / 1000:.3f} %"
 
 
 def to_csv(rows: Sequence[messages.Availability]) -> str:

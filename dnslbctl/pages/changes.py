@@ -32,22 +32,22 @@ SHOWN_MAX = 6
 
 def diff_addresses(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
     """Return the addresses that a change removes, adds and keeps."""
-    before, after = set(change["before"]), set(change["after"])
+    old_values, new_values = set(change["before"]), set(change["after"])
     return (
-        [value for value in change["before"] if value not in after],
-        [value for value in change["after"] if value not in before],
-        [value for value in change["before"] if value in after],
+        [value for value in change["before"] if value not in new_values],
+        [value for value in change["after"] if value not in old_values],
+        [value for value in change["before"] if value in new_values],
     )
 
 
 def summarize_address_diff(change: messages.Change, shown_max: int | None = 4) -> str:
     """Summarize a change as `-192.0.2.2 +192.0.2.3`, or as counts above `shown_max` addresses."""
-    removed, added, _ = diff_addresses(change)
-    if not removed and not added:
+    removals, additions, _ = diff_addresses(change)
+    if not removals and not additions:
         return "zone serial only" if change.get("serial_only") else f"ttl {change['ttl']}"
-    parts = [f"-{record_value(v)}" for v in removed] + [f"+{record_value(v)}" for v in added]
+    parts = [f"-{record_value(v)}" for v in removals] + [f"+{record_value(v)}" for v in additions]
     if shown_max is not None and len(parts) > shown_max:
-        parts = [f"-{len(removed)}"] * bool(removed) + [f"+{len(added)}"] * bool(added)
+        parts = [f"-{len(removals)}"] * bool(removals) + [f"+{len(additions)}"] * bool(additions)
         parts.append("addresses")
     return " ".join(parts)
 
@@ -60,33 +60,33 @@ def addresses_per_cell(terminal: Terminal) -> int:
     return 2 if terminal.width and terminal.width < 120 else 4
 
 
-def is_rejected(change: messages.Change, rejected: Container[str]) -> bool:
-    """Return whether a change is among the `rejected` ids; the API still lists it as held."""
-    return change["state"] == "held" and change["id"] in rejected
+def is_rejected(change: messages.Change, rejected_ids: Container[str]) -> bool:
+    """Return whether a change is in `rejected_ids`; the API still lists it as held."""
+    return change["state"] == "held" and change["id"] in rejected_ids
 
 
 def changes_page(
     changes: Sequence[messages.Change],
-    at: str,
+    now: str,
     terminal: Terminal,
-    known: Sequence[str] = (),
+    known_errors: Sequence[str] = (),
     *,
     rejected: Container[str] = (),
 ) -> list[str]:
-    """Render the table of changes, followed by each write error that is not in `known`.
+    """Render the table of changes, followed by each write error that is not in `known_errors`.
 
     `rejected` has the ids of the held changes that an operator rejected.
     """
     if not changes:
         return ["no pending or recent changes"]
     # The daemon lists a refused change twice: as the failed attempt, and as the pending retry.
-    retried = {change["id"] for change in changes if change["state"] in ("pending", "applying")}
+    retried_ids = {change["id"] for change in changes if change["state"] in ("pending", "applying")}
     shown_max, rows = addresses_per_cell(terminal), []
     errors: dict[str, list[str]] = {}
     for change in changes:
-        if change["state"] == "failed" and change["id"] in retried:
+        if change["state"] == "failed" and change["id"] in retried_ids:
             continue
-        if change["error"] and change["error"] not in known:
+        if change["error"] and change["error"] not in known_errors:
             errors.setdefault(change["error"], []).append(change["id"])
         mark, tone = CHANGES[change["state"]]
         state = "rejected" if is_rejected(change, rejected) else change["state"]
@@ -94,10 +94,10 @@ def changes_page(
             (
                 change["id"],
                 (f"{terminal.mark(mark)} {state}", tone),
-                since(change["created_at"], at),
+                since(change["created_at"], now),
                 f"{change['name']} {change['type']}",
                 summarize_address_diff(change, shown_max),
-                _note(change, state, at, shown_max),
+                _note(change, state, now, shown_max),
             )
         )
     lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
@@ -107,11 +107,11 @@ def changes_page(
     return lines
 
 
-def _note(change: messages.Change, state: str, at: str, shown_max: int) -> str:
-    removed, added, _ = diff_addresses(change)
+def _note(change: messages.Change, state: str, now: str, shown_max: int) -> str:
+    removals, additions, _ = diff_addresses(change)
     listed, cause = split_change_reason(change["reason"])
     # Repeat the addresses only if the CHANGE column has no room for them.
-    notes = [listed, cause] if listed and len(removed) + len(added) > shown_max else [cause]
+    notes = [listed, cause] if listed and len(removals) + len(additions) > shown_max else [cause]
     if change["error"]:
         notes.append(_failed_writes(change))
     if state == "rejected":
@@ -122,9 +122,9 @@ def _note(change: messages.Change, state: str, at: str, shown_max: int) -> str:
             f"or dnslbctl drop {change['id']} to reject it"
         )
     elif change["not_before"] and change["state"] == "pending":
-        notes.append(f"not before {clock(change['not_before'], at)}")
+        notes.append(f"not before {clock(change['not_before'], now)}")
     if done_at := change["published_at"] or change["applied_at"]:
-        notes.append(f"{change['state']} at {clock(done_at, at)}")
+        notes.append(f"{change['state']} at {clock(done_at, now)}")
     return "; ".join(notes)
 
 
@@ -138,50 +138,50 @@ def _failed_writes(change: messages.Change) -> str:
 def no_changes_in_period(status: messages.Status) -> str:
     """Describe an empty result of `changes --since`, which may hide older unfinished changes."""
     text = "no changes in that period"
-    if older := status["pending_changes"] + status["held_changes"]:
-        verb = "is" if older == 1 else "are"
-        text += f"; {count(older, 'older change')} {verb} still pending or held (omit --since)"
+    if open_count := status["pending_changes"] + status["held_changes"]:
+        verb = "is" if open_count == 1 else "are"
+        text += f"; {count(open_count, 'older change')} {verb} still pending or held (omit --since)"
     return text
 
 
 def propagation_lines(
     changes: Sequence[messages.Change],
     zones: Sequence[messages.Zone],
-    at: str,
+    now: str,
     terminal: Terminal,
 ) -> list[str]:
     """Explain why applied changes are not published yet, in lines for below the table.
 
     There is one sentence for each lagging name server, or for each zone that cannot be verified.
     """
-    applied = {change["zone"] for change in changes if change["state"] == "applied"}
+    applied_zones = {change["zone"] for change in changes if change["state"] == "applied"}
     sentences = [
         sentence
         for zone in zones
-        if zone["name"] in applied
-        for sentence in _zone_propagation(zone, at)
+        if zone["name"] in applied_zones
+        for sentence in _zone_propagation(zone, now)
     ]
     lines = [line for sentence in sentences for line in paragraph(sentence, terminal)]
     return ["", *lines] if lines else []
 
 
-def _zone_propagation(zone: messages.Zone, at: str) -> list[str]:
+def _zone_propagation(zone: messages.Zone, now: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
         return [f"{name}: applied but not verified ({zone['unverified']})"]
-    return [f"{name}: {_describe_lagging_server(lag, at)}" for lag in zone["lagging"]] + [
+    return [f"{name}: {_describe_lagging_server(lag, now)}" for lag in zone["lagging"]] + [
         f"{name}: a name server was not queried ({server})"
         for server in zone["unasked"]
         if zone["lagging"]
     ]
 
 
-def _describe_lagging_server(lag: messages.LaggingServer, at: str) -> str:
+def _describe_lagging_server(lag: messages.LaggingServer, now: str) -> str:
     names = ", ".join(lag["names"])
-    if (more := lag["count"] - len(lag["names"])) > 0:
-        names += f" and {count(more, 'other record')}"
+    if (extra_count := lag["count"] - len(lag["names"])) > 0:
+        names += f" and {count(extra_count, 'other record')}"
     state = "unverified" if lag["silent"] else "out of date"
-    age = since(lag["since"], at)
+    age = since(lag["since"], now)
     verb = "has" if lag["count"] == 1 else "have"
     return f"{lag['server']} {lag['sentence']}; {names} {verb} been {state} there for {age}"
 
@@ -189,24 +189,24 @@ def _describe_lagging_server(lag: messages.LaggingServer, at: str) -> str:
 # --------------------------------------------------------------------------------- for both
 
 
-def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], str]) -> Line:
+def last_write(changes: Iterable[messages.Change], format_age: Callable[[str | None], str]) -> Line:
     """Describe the most recently applied change, or return an empty line if there is none.
 
-    `age` formats how long ago a timestamp was.
+    `format_age` formats how long ago a timestamp was.
     """
-    written = [one for one in changes if one["applied_at"] and not one.get("serial_only")]
-    if not written:
+    writes = [c for c in changes if c["applied_at"] and not c.get("serial_only")]
+    if not writes:
         return []
-    newest = max(written, key=lambda change: change["applied_at"] or "")
-    published = ""
-    if published_at := newest["published_at"]:
+    newest_write = max(writes, key=lambda change: change["applied_at"] or "")
+    publish_note = ""
+    if published_at := newest_write["published_at"]:
         # Count from the write, not from the decision: a pause or retries may lie in between.
-        took_s = max(from_time(published_at) - from_time(newest["applied_at"] or ""), 0.0)
-        published = f", published {took_s:.2f} s later"
+        delay_s = max(from_time(published_at) - from_time(newest_write["applied_at"] or ""), 0.0)
+        publish_note = f", published {delay_s:.2f} s later"
     return [
-        (f"{age(newest['applied_at'])} ago: ", ""),
-        (f"{sanitize(newest['name'])} {newest['type']}", "bold"),
-        (published, ""),
+        (f"{format_age(newest_write['applied_at'])} ago: ", ""),
+        (f"{sanitize(newest_write['name'])} {newest_write['type']}", "bold"),
+        (publish_note, ""),
     ]
 
 
@@ -243,10 +243,10 @@ def change_lines(
             ]
             lines.append([("when  ", "dim"), *approval])
         case "pending" if change["not_before"]:
-            left = time_left(from_time(change["not_before"]) - context.now_s)
-            lines.append([("when  ", "dim"), (f"in {left}, if nothing changes", "")])
+            wait_text = time_left(from_time(change["not_before"]) - context.now_s)
+            lines.append([("when  ", "dim"), (f"in {wait_text}, if nothing changes", "")])
         case "published" | "applied":
-            lines.append([("when  ", "dim"), (_times(change, context.at), "")])
+            lines.append([("when  ", "dim"), (_timeline_text(change, context.at), "")])
         case _:
             pass
     return lines
@@ -263,25 +263,25 @@ def record_heading(change: messages.Change) -> Line:
 
 def difference_lines(change: messages.Change) -> list[Line]:
     """Render a change as a diff: a line per removed or added address, then the unchanged ones."""
-    removed, added, kept = diff_addresses(change)
-    lines: list[Line] = [[(f"  - {record_value(v)}", "bad")] for v in removed[:SHOWN_MAX]]
-    lines += [[(f"  + {record_value(v)}", "ok")] for v in added[:SHOWN_MAX]]
-    if more := and_more(len(removed[SHOWN_MAX:]) + len(added[SHOWN_MAX:]), "    "):
-        lines.append([(more, "")])
-    if kept:
-        verb = "stays" if len(kept) == 1 else "stay"
-        lines.append([(f"    {addresses(kept, SHOWN_MAX)} {verb}", "dim")])
-    elif not added:
+    removals, additions, kept_values = diff_addresses(change)
+    lines: list[Line] = [[(f"  - {record_value(v)}", "bad")] for v in removals[:SHOWN_MAX]]
+    lines += [[(f"  + {record_value(v)}", "ok")] for v in additions[:SHOWN_MAX]]
+    if overflow_note := and_more(len(removals[SHOWN_MAX:]) + len(additions[SHOWN_MAX:]), "    "):
+        lines.append([(overflow_note, "")])
+    if kept_values:
+        verb = "stays" if len(kept_values) == 1 else "stay"
+        lines.append([(f"    {addresses(kept_values, SHOWN_MAX)} {verb}", "dim")])
+    elif not additions:
         lines.append([("    no addresses remain", "bad")])
     return lines
 
 
-def _times(change: messages.Change, at: str) -> str:
-    decided = from_time(change["created_at"])
-    text = f"decided {clock(change['created_at'], at)}"
+def _timeline_text(change: messages.Change, now: str) -> str:
+    decided_s = from_time(change["created_at"])
+    text = f"decided {clock(change['created_at'], now)}"
     if change["applied_at"]:
-        text += f", applied after {duration(from_time(change['applied_at']) - decided)}"
+        text += f", applied after {duration(from_time(change['applied_at']) - decided_s)}"
     if change["published_at"]:
-        took = duration(from_time(change["published_at"]) - decided)
-        text += f", published after {took}"
+        delay = duration(from_time(change["published_at"]) - decided_s)
+        text += f", published after {delay}"
     return text

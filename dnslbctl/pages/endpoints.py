@@ -39,73 +39,73 @@ _VOTES = {"u": "up", "d": "down", "?": "unknown"}
 
 def endpoints_page(
     endpoints: Sequence[messages.Endpoint],
-    at: str,
+    now: str,
     terminal: Terminal,
     *,
-    mixed: bool = False,
-    unfiltered: Sequence[messages.Endpoint] = (),
-    why_unread: str = "",
+    show_name_column: bool = False,
+    all_endpoints: Sequence[messages.Endpoint] = (),
+    unread_reason: str = "",
     changes: Sequence[messages.Change] = (),
 ) -> list[str]:
     """Render the endpoint table, with a heading line for each load balancer.
 
-    With `mixed`, the endpoints are not grouped, and each row names its load balancer instead. If
-    `endpoints` has been filtered, pass the full list as `unfiltered`; it is needed to tell which
-    priority is active. `why_unread` explains unknown DNS records, if the cause is known.
-    `changes` shows which endpoints are about to be published.
+    With `show_name_column`, the endpoints are not grouped, and each row names its load balancer
+    instead. If `endpoints` has been filtered, pass the full list as `all_endpoints`; it is needed
+    to tell which priority is active. `unread_reason` explains unknown DNS records, if the cause
+    is known. `changes` shows which endpoints are about to be published.
     """
     if not endpoints:
         return ["no endpoints are configured"]
-    minutes, active = _minutes(endpoints, terminal), _active_priorities(unfiltered or endpoints)
-    name = namer(unfiltered or endpoints)
-    pending = {
+    minutes, active = _minutes(endpoints, terminal), _active_priorities(all_endpoints or endpoints)
+    name = namer(all_endpoints or endpoints)
+    pending_keys = {
         (change["name"], address)
         for change in changes
         if change["state"] in ("pending", "applying")
         for address in change["after"]
     }
-    down = (f"DOWN ({minutes}m)",) if minutes else ()
-    header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "RTT", "SINCE", *down, "REASON")
-    if mixed:
+    history_header = (f"DOWN ({minutes}m)",) if minutes else ()
+    header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "RTT", "SINCE", *history_header, "REASON")
+    if show_name_column:
         named_rows = [
             (
-                one["lb"],
-                name(one),
-                *_row(one, at, terminal, minutes),
-                _reason(one, active, why_unread, pending),
+                endpoint["lb"],
+                name(endpoint),
+                *_row(endpoint, now, terminal, minutes),
+                _reason(endpoint, active, unread_reason, pending_keys),
             )
-            for one in endpoints
+            for endpoint in endpoints
         ]
-        return table(("NAME", *header), named_rows, terminal, right=(5,), optional=5)
+        return table(("NAME", *header), named_rows, terminal, right=(5,), optional_column=5)
     rows: list[Sequence[Cell]] = []
     # Use a single table, so that columns align across load balancers.
-    last = ""
+    previous_lb = ""
     for endpoint in endpoints:
-        if endpoint["lb"] != last:
-            last = endpoint["lb"]
-            rows.append(((last, "bold"), *("",) * (len(header) - 1)))
-        reason = _reason(endpoint, active, why_unread, pending)
-        rows.append((f"  {name(endpoint)}", *_row(endpoint, at, terminal, minutes), reason))
-    return table(header, rows, terminal, right=(4,), optional=4)
+        if endpoint["lb"] != previous_lb:
+            previous_lb = endpoint["lb"]
+            rows.append(((previous_lb, "bold"), *("",) * (len(header) - 1)))
+        reason = _reason(endpoint, active, unread_reason, pending_keys)
+        rows.append((f"  {name(endpoint)}", *_row(endpoint, now, terminal, minutes), reason))
+    return table(header, rows, terminal, right=(4,), optional_column=4)
 
 
 def _minutes(endpoints: Sequence[messages.Endpoint], terminal: Terminal) -> int:
     """Return how many minutes the history column shows, or 0 if there is no history."""
-    if not any(one.get("history", "").strip("?") for one in endpoints):
+    if not any(endpoint.get("history", "").strip("?") for endpoint in endpoints):
         return 0
     return 15 if terminal.width is None or terminal.width >= 100 else 8
 
 
-def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int) -> Sequence[Cell]:
+def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int) -> Sequence[Cell]:
     mark, tone = STATES[endpoint["state"]]
-    word: str = endpoint["state"]
+    label: str = endpoint["state"]
     if endpoint["override"]:
-        word = OVERRIDE_LABELS[endpoint["override"]["kind"]]
+        label = OVERRIDE_LABELS[endpoint["override"]["kind"]]
         mark, tone = "info", "held"
     dns_differs = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     rtts = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     return (
-        (f"{terminal.mark(mark)} {word}", tone),
+        (f"{terminal.mark(mark)} {label}", tone),
         (
             "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
             "warn" if dns_differs else "",
@@ -114,7 +114,7 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         "".join(rtts),  # only the local agent has a round-trip time
         # Under an override, omit the age of the health state, which would be mistaken for the age
         # of the override.
-        "-" if endpoint["override"] else since(endpoint["since"], at),
+        "-" if endpoint["override"] else since(endpoint["since"], now),
         *((_down_cell(endpoint["history"][-minutes:], terminal),) if minutes else ()),
     )
 
@@ -134,18 +134,18 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     """Return the priority in use for each load balancer: the lowest number among its endpoints that
     are in DNS and not down.
     """
-    active: dict[str, int] = {}
-    for one in endpoints:
-        if one["published"] and one["counts_as"] in ("living", "unknown"):
-            active[one["lb"]] = min(one["priority"], active.get(one["lb"], one["priority"]))
-    return active
+    by_lb: dict[str, int] = {}
+    for e in endpoints:
+        if e["published"] and e["counts_as"] in ("living", "unknown"):
+            by_lb[e["lb"]] = min(e["priority"], by_lb.get(e["lb"], e["priority"]))
+    return by_lb
 
 
 def _reason(
     endpoint: messages.Endpoint,
-    active: Mapping[str, int],
-    why_unread: str,
-    pending: Collection[tuple[str, str]],
+    active_priorities: Mapping[str, int],
+    unread_reason: str,
+    pending_keys: Collection[tuple[str, str]],
 ) -> str:
     """Explain an endpoint's state, or return "" if it is healthy and published."""
     is_healthy = (endpoint["state"], endpoint["counts_as"]) == ("up", "living")
@@ -154,12 +154,12 @@ def _reason(
     if endpoint["published"]:
         return ""
     if endpoint.get("unread"):
-        return why_unread or "DNS records not read yet"
+        return unread_reason or "DNS records not read yet"
     lb, priority = endpoint["lb"], endpoint["priority"]
-    if (lb, endpoint["address"]) in pending:
+    if (lb, endpoint["address"]) in pending_keys:
         return "up; the DNS update that adds it is pending"
-    if (omission := endpoint.get("omission")) and active.get(lb, priority) < priority:
-        return f"{omission}; priority {active[lb]} is active"
+    if (omission := endpoint.get("omission")) and active_priorities.get(lb, priority) < priority:
+        return f"{omission}; priority {active_priorities[lb]} is active"
     return omission or f"up but not published; see dnslbctl why {lb}"
 
 
@@ -194,11 +194,11 @@ def check_url(endpoint: messages.Endpoint) -> str:
 
 def namer(endpoints: Iterable[messages.Endpoint]) -> Callable[[messages.Endpoint], str]:
     """Return a function that names each of these endpoints, with its check if that is needed."""
-    shared = shared_addresses(endpoints)
+    shared_keys = shared_addresses(endpoints)
 
-    def name(one: messages.Endpoint) -> str:
-        check = check_url(one) if (one["lb"], one["address"]) in shared else ""
-        return endpoint_name(one["address"], check, one.get("site"))
+    def name(endpoint: messages.Endpoint) -> str:
+        check = check_url(endpoint) if (endpoint["lb"], endpoint["address"]) in shared_keys else ""
+        return endpoint_name(endpoint["address"], check, endpoint.get("site"))
 
     return name
 
@@ -224,22 +224,22 @@ def endpoint_lines(
     agents: Sequence[messages.Agent],
     votes: Votes,
     context: RenderContext,
-    where: str,
+    dns_state: str,
 ) -> list[Line]:
     """Render one endpoint for the console's details pane.
 
-    `where` states whether it is in DNS. `votes` has each agent's vote and message, and is empty
+    `dns_state` states whether it is in DNS. `votes` has each agent's vote and message, and is empty
     until they have been fetched from the daemon.
     """
     mark, tone = STATES[row.state]
-    treated = treatment_suffix(row.state, row.counts_as)
+    treatment_note = treatment_suffix(row.state, row.counts_as)
     lines: list[Line] = [
         [
             (sanitize(name), "bold"),
             (f" of {sanitize(lb)}  ", ""),
             (f"{context.mark(mark)} {row.state}", tone),
             (
-                f" for {context.since(row.since)}{treated}, {where}",
+                f" for {context.since(row.since)}{treatment_note}, {dns_state}",
                 "",
             ),
         ],
@@ -251,11 +251,11 @@ def endpoint_lines(
             [(sanitize(describe_override(row.override, context.at)), "held"), (reason, "")]
         )
     width = max((len(sanitize(agent["name"])) for agent in agents), default=0)
-    timed = any("round_trip_seconds" in report for report in votes.values())
+    has_rtt = any("round_trip_seconds" in report for report in votes.values())
     for agent, letter in zip(agents, row.votes, strict=False):
         report = votes.get(agent["name"])
         rtt = ""
-        if timed:
+        if has_rtt:
             rtt = f"{milliseconds(report.get('round_trip_seconds')) if report else '':>7}  "
         name = f"  {sanitize(agent['name']):{width}}  "
         lines.append(
@@ -265,9 +265,9 @@ def endpoint_lines(
 
 
 def _vote(letter: str, context: RenderContext) -> Line:
-    word = _VOTES[letter]
-    mark, _ = STATES[word]
-    return [(f"{context.mark(mark)} {word:8}", "bad" if word == "down" else "dim")]
+    label = _VOTES[letter]
+    mark, _ = STATES[label]
+    return [(f"{context.mark(mark)} {label:8}", "bad" if label == "down" else "dim")]
 
 
 def _agent_report(

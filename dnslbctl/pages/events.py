@@ -18,12 +18,12 @@ def event_message(event: Mapping[str, object]) -> str:
     return change_in_past_tense(message) if is_change else message
 
 
-def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
+def event_line(event: Mapping[str, object], now: str, terminal: Terminal) -> str:
     """Format an event as one line: time, kind and message.
 
     An event from another member has that member's id before the message.
     """
-    when = terminal.paint(clock(str(event.get("at", "")), at), "dim")
+    timestamp = terminal.paint(clock(str(event.get("at", "")), now), "dim")
     message = event_message(event)
     # Names can share an endpoint, and each has its own event about it.
     if event.get("kind") == "verdict" and (name := event.get("lb")):
@@ -32,7 +32,7 @@ def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
         message = f"{message} (change {id_})"
     if member := event.get("member"):
         message = f"{sanitize(member)}: {message}"
-    return f"{when}  {sanitize(event_label(event)):<12}  {message}"
+    return f"{timestamp}  {sanitize(event_label(event)):<12}  {message}"
 
 
 def event_lines(event: Mapping[str, object]) -> list[Line]:
@@ -41,7 +41,7 @@ def event_lines(event: Mapping[str, object]) -> list[Line]:
         [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],
         [(event_message(event), "")],
     ]
-    more = "  ".join(
+    extra_fields = "  ".join(
         f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN_FIELDS
     )
-    return [*lines, [(more, "dim")]] if more else lines
+    return [*lines, [(extra_fields, "dim")]] if extra_fields else lines

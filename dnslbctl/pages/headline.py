@@ -27,7 +27,7 @@ Compare with these constants, not with string literals.
 class Headline(NamedTuple):
     """The overall state: a label, the tone to show it in, and a sentence that explains it."""
 
-    word: str
+    label: str
     tone: str
     detail: str
 
@@ -37,27 +37,27 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
 
     HEALTHY means that clients get correct answers and that the next failover will work.
     """
-    found = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
+    result = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
     # Check the voters directly, because the alert about an unreachable voter fires only after some
     # seconds.
-    down = [member["id"] for member in voters_of(members) if is_unreachable(member)]
-    if found.word == HEALTHY and down:
-        return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(down)}.")
+    down_ids = [member["id"] for member in voters_of(members) if is_unreachable(member)]
+    if result.label == HEALTHY and down_ids:
+        return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(down_ids)}.")
     # Older daemons omit the `reached` field.
-    unseen = [
+    unseen_ids = [
         m["id"] for m in voters_of(members) if not m["self"] and m.get("reached", True) is None
     ]
-    if found.word == HEALTHY and unseen and status["election"] == "raft":
-        detail = f"Voters that have not responded since the last election: {', '.join(unseen)}."
+    if result.label == HEALTHY and unseen_ids and status["election"] == "raft":
+        detail = f"Voters that have not responded since the last election: {', '.join(unseen_ids)}."
         return Headline("DEGRADED", "warn", detail)
     kinds = {alert["kind"] for alert in status["attention"]}
-    if found.word == HEALTHY and _REJECTED in kinds:
+    if result.label == HEALTHY and _REJECTED in kinds:
         detail = "A change was rejected, so DNS differs from the desired records."
         return Headline("DEGRADED", "warn", detail)
-    if found.word == HEALTHY and _RELOAD_UNTESTED in kinds:
+    if result.label == HEALTHY and _RELOAD_UNTESTED in kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
-    return found
+    return result
 
 
 def is_health_unknown(status: messages.Status) -> bool:
@@ -113,32 +113,32 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
     """Return the headline for unhealthy, unknown or missing load balancers; None if all are
     healthy.
     """
-    names, failed = status["loadbalancers"], status.get("dead_in_dns")
+    names, down_in_dns = status["loadbalancers"], status.get("dead_in_dns")
     if names["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
     if names["unknown"]:
-        return Headline("UNVERIFIED", "warn", _why_unknown(status))
+        return Headline("UNVERIFIED", "warn", _unknown_reason(status))
     if names["healthy"] < names["total"]:
-        affected = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
+        affected_text = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
         return Headline(
-            "DEGRADED", "warn", f"Some endpoints are not healthy; this affects {affected}."
+            "DEGRADED", "warn", f"Some endpoints are not healthy; this affects {affected_text}."
         )
     # A failing address can be in DNS while all names count as healthy, for example if it was forced
     # up.
-    if failed and failed["addresses"]:
+    if down_in_dns and down_in_dns["addresses"]:
         return Headline("DEGRADED", "warn", "An address in DNS is failing its health check.")
     if not names["total"]:
         return Headline("IDLE", "aside", "There are no load balancers.")
     return None
 
 
-def _why_unknown(status: messages.Status) -> str:
+def _unknown_reason(status: messages.Status) -> str:
     """Explain why names are in the unknown state, which is also normal while up-after runs."""
     total = status["loadbalancers"]["unknown"]
-    listed = [lb for lb in status["troubled"] if lb["state"] == "unknown" and not lb["frozen"]]
-    if len(listed) == total and len({lb["sentence"] for lb in listed}) == 1:
-        subject = listed[0]["name"] if total == 1 else f"For {total} names"
-        return f"{subject}: {listed[0]['sentence']}."
+    unknown_lbs = [lb for lb in status["troubled"] if lb["state"] == "unknown" and not lb["frozen"]]
+    if len(unknown_lbs) == total and len({lb["sentence"] for lb in unknown_lbs}) == 1:
+        subject = unknown_lbs[0]["name"] if total == 1 else f"For {total} names"
+        return f"{subject}: {unknown_lbs[0]['sentence']}."
     verb = "is" if total == 1 else "are"
     return f"{count(total, 'name')} {verb} not known to be healthy; see below."
 

@@ -25,11 +25,11 @@ def quorum_summary(members: Sequence[messages.Member], status: messages.Status) 
     voters = voters_of(members)
     if not voters:
         return [("no known voters", "warn")]
-    down, unseen = sum(map(is_unreachable, voters)), sum(map(is_reachability_unknown, voters))
-    margin = failure_tolerance(len(voters), len(voters) - down - unseen, status)
+    down_count, unseen = sum(map(is_unreachable, voters)), sum(map(is_reachability_unknown, voters))
+    margin = failure_tolerance(len(voters), len(voters) - down_count - unseen, status)
     # Without a quorum, this member may be the one that is cut off.
     state = "reachable from here" if margin + unseen < 0 else "up"
-    text = f"{len(voters) - down - unseen} of {count(len(voters), 'voter')} {state}"
+    text = f"{len(voters) - down_count - unseen} of {count(len(voters), 'voter')} {state}"
     text += f", {unseen} unknown" if unseen else ""
     tolerance, tone = f"failure tolerance {margin}", "" if margin else "warn"
     if margin < 0 <= margin + unseen:
@@ -66,11 +66,11 @@ def role_of(member: messages.Member, election: str = "raft") -> str:
 
 
 def _last_seen(member: messages.Member) -> Cell:
-    reached = member.get("reached", True)  # Older daemons omit the `reached` field.
+    is_reachable = member.get("reached", True)  # Older daemons omit the `reached` field.
     # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
-    last_seen = "unknown" if reached is None else "" if age_s is None else duration(age_s)
-    if reached is False:
+    last_seen = "unknown" if is_reachable is None else "" if age_s is None else duration(age_s)
+    if is_reachable is False:
         return (f"{last_seen}, unreachable" if last_seen else "unreachable", "bad")
     return last_seen or "-"
 
@@ -88,7 +88,7 @@ def cluster_line(members: Sequence[messages.Member], status: messages.Status) ->
 
 def member_lines(member: messages.Member, election: str) -> list[Line]:
     """Render a member's address, version and configuration digest for the details pane."""
-    shown = (
+    fields = (
         ("address", member["address"]),
         ("version", member["version"]),
         ("config", member["config_digest"]),
@@ -97,5 +97,5 @@ def member_lines(member: messages.Member, election: str) -> list[Line]:
     lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {role}", "dim")]]
     return [
         *lines,
-        *([(f"{label}  ", "dim"), (sanitize(value) or "unknown", "")] for label, value in shown),
+        *([(f"{label}  ", "dim"), (sanitize(value) or "unknown", "")] for label, value in fields),
     ]

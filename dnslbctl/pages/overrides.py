@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def overrides_page(
-    overrides: Sequence[messages.StandingOrder], at: str, terminal: Terminal
+    overrides: Sequence[messages.StandingOrder], now: str, terminal: Terminal
 ) -> list[str]:
     if not overrides:
         return ["no active overrides, pauses or approvals"]
@@ -23,7 +23,7 @@ def overrides_page(
             override_target(override) + match_note(override),
             override["lb"] or "",
             override["by"],
-            format_expiry(override["expires_at"], at),
+            format_expiry(override["expires_at"], now),
             override["reason"],
         )
         for override in overrides

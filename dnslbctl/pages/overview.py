@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from dnslbctl.text.display_terms import RenderContext
     from dnslbctl.text.output import Line
 
-SHOWN_MAX = 3
+ITEMS_SHOWN_MAX = 3
 FAILED_S_MIN = 3.0
 """Seconds for which a failed address may stay in DNS before the banner reports it.
 
@@ -35,15 +35,15 @@ def overview(model: ViewModel, context: RenderContext, *, is_stale: bool = False
 
     `is_stale` is true if the console has lost its connection to the daemon.
     """
-    nothing: Line = [("none recorded", "dim")]
-    flapping = describe_flapping(model.status)
+    empty_line: Line = [("none recorded", "dim")]
+    flap_text = describe_flapping(model.status)
     sections: tuple[tuple[str, Line], ...] = (
         ("names", _names(model)),
         ("endpoints", _endpoints(model, is_stale=is_stale)),
-        ("flapping", [(flapping, "warn")] if flapping else []),
+        ("flapping", [(flap_text, "warn")] if flap_text else []),
         ("agents", _agents(model.agents)),
         ("members", cluster_line(model.members, model.status)),
-        ("last write", last_write(model.changes, context.since) or nothing),
+        ("last write", last_write(model.changes, context.since) or empty_line),
         ("withdrawal", _failover_times(model, context)),
         ("last read", _last_zone_read(model.status, context)),
         ("overrides", _overrides(model.overrides, context)),
@@ -64,12 +64,12 @@ def client_impact_banner(status: messages.Status, context: RenderContext) -> str
             if age_s >= FAILED_S_MIN
             else ""
         )
-    if number := status["loadbalancers"]["down"]:
-        down = [sanitize(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
-        more = f" and {count(number - 1, 'more name')}" if number > 1 else ""
+    if down_count := status["loadbalancers"]["down"]:
+        down_names = [sanitize(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
+        suffix = f" and {count(down_count - 1, 'more name')}" if down_count > 1 else ""
         text += (
             f"{' ' if text else ''}All endpoints are down for "
-            f"{down[0] if down else 'a name'}{more}."
+            f"{down_names[0] if down_names else 'a name'}{suffix}."
         )
     return text
 
@@ -92,9 +92,9 @@ def client_impact_lines(
     text, tone = sanitize(impact["sentence"]), "warn"
     if impact["level"] == "none":
         is_seen = status.get("dns", "unknown") not in ("unasked", "unknown")
-        if cached := still_cached(model.changes, context.now_s):
-            text = cached
-        elif all(row["severity"] == "info" for row in status["attention"]):
+        if cache_note := still_cached(model.changes, context.now_s):
+            text = cache_note
+        elif all(alert["severity"] == "info" for alert in status["attention"]):
             text += "" if is_seen else " (not confirmed by the name servers)"
             tone = "ok" if is_seen else ""
     return [[(f"{'impact':12}", "dim"), (text, tone)]]
@@ -103,17 +103,17 @@ def client_impact_lines(
 def _names(model: ViewModel) -> Line:
     counts = model.status["loadbalancers"]
     problems = [
-        (f", {number:,} {state}", STATES[state][1])
-        for state, number in (
+        (f", {name_count:,} {state}", STATES[state][1])
+        for state, name_count in (
             ("down", counts["down"]),
             ("unknown", counts["unknown"]),
             ("degraded", counts["degraded"]),
         )
-        if number
+        if name_count
     ]
-    if not problems and (held := [one for one in model.changes if one["state"] == "held"]):
-        names = {one["name"] for one in held}
-        problems = [(f", {len(names):,} with {describe_held(model.status, held)}", "warn")]
+    if not problems and (held_changes := [c for c in model.changes if c["state"] == "held"]):
+        names = {change["name"] for change in held_changes}
+        problems = [(f", {len(names):,} with {describe_held(model.status, held_changes)}", "warn")]
     return [
         (f"{counts['total']:,} total" if problems else f"{counts['total']:,}", "bold"),
         *(problems or [(", all healthy", "")]),
@@ -121,27 +121,27 @@ def _names(model: ViewModel) -> Line:
 
 
 def _endpoints(model: ViewModel, *, is_stale: bool) -> Line:
-    up, total = (model.status["endpoints"][key] for key in ("living", "total"))
+    up_count, total = (model.status["endpoints"][key] for key in ("living", "total"))
     counts = model.counts()
-    words = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
-    parts = [f", {counts[kind]:,} {word}" for kind, word in words.items() if counts[kind]]
-    suffix = ", all up" if up == total else "".join(parts)
+    labels = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
+    parts = [f", {counts[kind]:,} {label}" for kind, label in labels.items() if counts[kind]]
+    suffix = ", all up" if up_count == total else "".join(parts)
     return [
-        (f"{total:,}" if up == total else f"{total:,} total", "bold"),
-        (suffix if total else "", "" if up + counts["drained"] == total else "warn"),
+        (f"{total:,}" if up_count == total else f"{total:,} total", "bold"),
+        (suffix if total else "", "" if up_count + counts["drained"] == total else "warn"),
         (f"; {addresses_in_dns(model.status, is_stale=is_stale)}", ""),
     ]
 
 
 def _agents(agents: Sequence[messages.Agent]) -> Line:
-    stale = [sanitize(agent["name"]) for agent in agents if not agent["fresh"]]
-    if stale:
+    stale_names = [sanitize(agent["name"]) for agent in agents if not agent["fresh"]]
+    if stale_names:
         return [
-            (f"{len(agents) - len(stale)} of {len(agents)}", "bold"),
+            (f"{len(agents) - len(stale_names)} of {len(agents)}", "bold"),
             (" reporting; missing: ", ""),
-            (", ".join(stale[:SHOWN_MAX]), "warn"),
+            (", ".join(stale_names[:ITEMS_SHOWN_MAX]), "warn"),
         ]
-    names = addresses([agent["name"] for agent in agents], SHOWN_MAX)
+    names = addresses([agent["name"] for agent in agents], ITEMS_SHOWN_MAX)
     return [(str(len(agents)), "bold"), (f" reporting: {names}" if agents else "", "")]
 
 
@@ -158,12 +158,12 @@ def _last_zone_read(status: messages.Status, context: RenderContext) -> Line:
     zones, leader = status["zones"], status["leader"]
     if leader is not None and status["role"] != "leader":
         return [("known only to the leader ", ""), (sanitize(leader["id"]), "bold")]
-    read = [zone["last_read_at"] for zone in zones if zone["last_read_at"]]
-    if not read:
+    read_times = [zone["last_read_at"] for zone in zones if zone["last_read_at"]]
+    if not read_times:
         return [("no zone has been read yet", "warn")] if zones else []
-    more = len(zones) - len(read)
-    spans = [(f"{context.since(max(read))} ago, {count(len(read), 'zone')}", "")]
-    return [*spans, (f"; {more} not read yet", "warn")] if more else spans
+    unread_count = len(zones) - len(read_times)
+    spans = [(f"{context.since(max(read_times))} ago, {count(len(read_times), 'zone')}", "")]
+    return [*spans, (f"; {unread_count} not read yet", "warn")] if unread_count else spans
 
 
 def _overrides(overrides: Sequence[messages.StandingOrder], context: RenderContext) -> Line:
@@ -171,22 +171,22 @@ def _overrides(overrides: Sequence[messages.StandingOrder], context: RenderConte
     if not overrides:
         return [("none", "dim")]
     spans = [(str(len(overrides)), "bold")]
-    if unmatched := sum(entry.get("unmatched", False) for entry in overrides):
-        spans.append((f" ({unmatched} matching nothing)", ""))
-    ending = [entry for entry in overrides if entry["expires_at"]]
+    if unmatched_count := sum(entry.get("unmatched", False) for entry in overrides):
+        spans.append((f" ({unmatched_count} matching nothing)", ""))
+    timed_overrides = [entry for entry in overrides if entry["expires_at"]]
     if endless := [entry["created_at"] for entry in overrides if not entry["expires_at"]]:
-        some = f"{len(endless)} " if ending else ""
-        spans.append((f", {some}with no expiry (set {context.since(min(endless))} ago)", ""))
-    if not ending:
+        count_text = f"{len(endless)} " if timed_overrides else ""
+        spans.append((f", {count_text}with no expiry (set {context.since(min(endless))} ago)", ""))
+    if not timed_overrides:
         return spans
-    first = min(ending, key=lambda entry: entry["expires_at"] or "")
-    target = sanitize(override_target(first).partition(" (")[0]) or "all updates"
-    left = time_left(from_time(first["expires_at"] or "") - context.now_s)
+    next_to_expire = min(timed_overrides, key=lambda entry: entry["expires_at"] or "")
+    target = sanitize(override_target(next_to_expire).partition(" (")[0]) or "all updates"
+    expires_in = time_left(from_time(next_to_expire["expires_at"] or "") - context.now_s)
     return [
         *spans,
         (
-            f"; {first['kind']} of {target} expires",
+            f"; {next_to_expire['kind']} of {target} expires",
             "",
         ),
-        (f" in {left}", "bold"),
+        (f" in {expires_in}", "bold"),
     ]

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
 _BANNER_LENGTH_MAX = 77
 """What fits in the banner of an 80-column console, besides its padding and a full stop."""
-_SILENT_S_MIN = 5.0
+_UNREACHABLE_S_MIN = 5.0
 """An agent that reported more recently is not silent but ignored, e.g. for reaching no anchor."""
 NAMES_SHOWN_MAX = 3
 
@@ -64,25 +64,25 @@ def status_page(
 
     `members` and `changes` add detail, and may be empty if they could not be fetched.
     """
-    at = status["at"]
+    now = status["at"]
     lines = [*_status_head(status, members, terminal), ""]
     root_causes = root_cause_alerts(status)
     urgent = [
-        row
-        for row in root_causes
-        if row["severity"] != "info" or entry_of(row["kind"]).notice == "full"
+        alert
+        for alert in root_causes
+        if alert["severity"] != "info" or entry_of(alert["kind"]).notice == "full"
     ]
     if urgent:
-        lines += [*alerts_page(urgent, at, terminal), ""]
-    held = _held_for_healthy_names(status, changes)
-    rows: list[Sequence[Cell]] = [_loadbalancer_counts(status, held)]
-    if (impact := status.get("impact")) and any(row["severity"] != "info" for row in urgent):
+        lines += [*alerts_page(urgent, now, terminal), ""]
+    held_changes = _held_for_healthy_names(status, changes)
+    rows: list[Sequence[Cell]] = [_loadbalancer_counts(status, held_changes)]
+    if (impact := status.get("impact")) and any(alert["severity"] != "info" for alert in urgent):
         rows.insert(
             0, ("impact", (impact["sentence"], "" if impact["level"] == "none" else "warn"))
         )
-    rows += _endpoint_rows(status, held, urgent)
-    if flapping := describe_flapping(status):
-        rows.append(("flapping", (flapping, "warn")))
+    rows += _endpoint_rows(status, held_changes, urgent)
+    if flap_text := describe_flapping(status):
+        rows.append(("flapping", (flap_text, "warn")))
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     rows += _cluster_rows(status, members)
@@ -112,34 +112,34 @@ def _cluster_rows(
 def _change_rows(
     status: messages.Status, changes: Sequence[messages.Change]
 ) -> Iterator[Sequence[Cell]]:
-    at = status["at"]
+    now = status["at"]
     yield "changes", _changes_summary(status)
-    if newest := last_write(changes, lambda then: since(then, at)):
-        yield "last write", text_of(newest)
+    if write_line := last_write(changes, lambda timestamp: since(timestamp, now)):
+        yield "last write", text_of(write_line)
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
         yield "time to withdraw", f"{summary} (including delays and retries)"
-    if cached := still_cached(changes, from_time(at)):
-        yield "caches", (cached, "warn")
+    if cache_note := still_cached(changes, from_time(now)):
+        yield "caches", (cache_note, "warn")
 
 
 def _held_for_healthy_names(
     status: messages.Status, changes: Sequence[messages.Change]
 ) -> list[messages.Change]:
     """Return the held and rejected changes that the counts of healthy names would conceal."""
-    unhealthy = {lb["name"] for lb in status["troubled"]}
-    if len(unhealthy) < status["loadbalancers"]["total"] - status["loadbalancers"]["healthy"]:
+    unhealthy_names = {lb["name"] for lb in status["troubled"]}
+    if len(unhealthy_names) < status["loadbalancers"]["total"] - status["loadbalancers"]["healthy"]:
         return []  # The list is truncated, so it does not show which names are healthy.
-    return [one for one in changes if one["state"] == "held" and one["name"] not in unhealthy]
+    return [c for c in changes if c["state"] == "held" and c["name"] not in unhealthy_names]
 
 
-def _effect_of_approval(held: Sequence[messages.Change]) -> str:
+def _effect_of_approval(changes: Sequence[messages.Change]) -> str:
     """Return a clause on what approving the changes would do, or "" if no address would change."""
-    added = {value: None for one in held for value in one["after"] if value not in one["before"]}
-    removed = {value: None for one in held for value in one["before"] if value not in one["after"]}
+    additions = {value: None for c in changes for value in c["after"] if value not in c["before"]}
+    removals = {value: None for c in changes for value in c["before"] if value not in c["after"]}
     steps = [
-        f"{verb} {addresses([*values], NAMES_SHOWN_MAX)}"
-        for verb, values in (("add", added), ("withdraw", removed))
+        f"{action} {addresses([*values], NAMES_SHOWN_MAX)}"
+        for action, values in (("add", additions), ("withdraw", removals))
         if values
     ]
     return f"; approval would {' and '.join(steps)}" if steps else ""
@@ -156,8 +156,8 @@ def _endpoint_rows(
         return []
     health, records = _endpoint_counts(status), addresses_in_dns(status)
     if held or status["loadbalancers"]["unknown"] or status["unread_names"]:
-        described = [row.get("about", {}).get("held") for row in alerts]
-        if any([one["id"]] not in described for one in held):
+        described_ids = [alert.get("about", {}).get("held") for alert in alerts]
+        if any([change["id"]] not in described_ids for change in held):
             records += _effect_of_approval(held)
         return [("endpoints", health), ("records", records)]
     return [("endpoints", f"{health}; {records}")]
@@ -176,45 +176,45 @@ def _endpoint_counts(status: messages.Status) -> str:
 
 def describe_flapping(status: messages.Status) -> str:
     """Name the address that flaps most often and count the others, or return "" if none does."""
-    if not (found := status.get("flapping")):
+    if not (summary := status.get("flapping")):
         return ""
-    several = f"{found['addresses']:,} addresses, including " if found["addresses"] > 1 else ""
-    return sanitize(f"{several}{record_value(found['address'])} in {found['name']}")
+    prefix = f"{summary['addresses']:,} addresses, including " if summary["addresses"] > 1 else ""
+    return sanitize(f"{prefix}{record_value(summary['address'])} in {summary['name']}")
 
 
 def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
     """Return the summary rows for active drains and forces, so that none is forgotten."""
-    overrides, at = status.get("overrides", []), status["at"]
+    overrides, now = status.get("overrides", []), status["at"]
     rows: list[Sequence[Cell]] = []
     for entry in overrides:
-        where = f" in {entry['lb']}" if entry["lb"] else ""
-        ends = format_expiry(entry["expires_at"], at)
-        age = since(entry["created_at"], at)
+        scope = f" in {entry['lb']}" if entry["lb"] else ""
+        ends = format_expiry(entry["expires_at"], now)
+        age = since(entry["created_at"], now)
         text = (
-            f"{override_target(entry)}{where}{match_note(entry)}, {attribution(entry, age)}, {ends}"
+            f"{override_target(entry)}{scope}{match_note(entry)}, {attribution(entry, age)}, {ends}"
         )
         rows.append((OVERRIDE_LABELS[entry["kind"]], (text, "" if entry["expires_at"] else "warn")))
-    if (more := status.get("overrides_total", 0) - len(overrides)) > 0:
-        rows.append(("", f"and {count(more, 'more override')}; see dnslbctl overrides"))
+    if (extra_count := status.get("overrides_total", 0) - len(overrides)) > 0:
+        rows.append(("", f"and {count(extra_count, 'more override')}; see dnslbctl overrides"))
     return rows
 
 
-def describe_failed_addresses(failed: messages.DeadInDns, age: str, *, brief: bool = False) -> str:
+def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: bool = False) -> str:
     """Describe how many failed addresses DNS returns, and for which names.
 
     `age` is the formatted time since the first of them failed. `brief` is for the console's
     banner, which omits the age of several addresses rather than take a second line.
     """
-    named = [one["name"] for one in failed["of"][:NAMES_SHOWN_MAX]]
-    if more := failed["names"] - len(named):
-        named.append(count(more, "more name"))
-    where = f"{'in DNS for' if failed['observed'] else 'still published for'} {join_words(named)}"
-    if failed["addresses"] == 1:
-        address = record_value(failed["of"][0]["addresses"][0])
+    names = [entry["name"] for entry in summary["of"][:NAMES_SHOWN_MAX]]
+    if extra_count := summary["names"] - len(names):
+        names.append(count(extra_count, "more name"))
+    where = f"{'in DNS for' if summary['observed'] else 'still published for'} {join_words(names)}"
+    if summary["addresses"] == 1:
+        address = record_value(summary["of"][0]["addresses"][0])
         return f"{address} has been down for {age} but is {where}"
-    text = f"{failed['addresses']:,} failed addresses are {where}"
-    dated = f"{text}; the first failed {age} ago"
-    return text if brief and len(dated) > _BANNER_LENGTH_MAX else dated
+    text = f"{summary['addresses']:,} failed addresses are {where}"
+    text_with_age = f"{text}; the first failed {age} ago"
+    return text if brief and len(text_with_age) > _BANNER_LENGTH_MAX else text_with_age
 
 
 def _site(site: messages.Site, status: messages.Status) -> Cell:
@@ -233,22 +233,22 @@ def addresses_in_dns(status: messages.Status, *, is_stale: bool = False) -> str:
 
     `is_stale` is true if the console has lost its connection to the daemon.
     """
-    unread, names = status["unread_names"], status["loadbalancers"]["total"]
+    unread_count, names = status["unread_names"], status["loadbalancers"]["total"]
     if status["provider"] is None:
         return "nothing is published (no provider)"
-    if unread == names:
-        return why_unread(status)
+    if unread_count == names:
+        return unread_reason(status)
     text = format_published_count(status)
     if is_stale or any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
     elif _in_dns_or_zone(status) != "in DNS":
         text += " (not confirmed by the name servers)"
-    if unread:
-        text += f"; records not read for {count(unread, 'name')}"
+    if unread_count:
+        text += f"; records not read for {count(unread_count, 'name')}"
     return text
 
 
-def why_unread(status: messages.Status) -> str:
+def unread_reason(status: messages.Status) -> str:
     """Explain why this instance does not know the DNS records."""
     if status["provider"] is None:
         return "no provider is configured"
@@ -272,37 +272,37 @@ def _in_dns_or_zone(status: messages.Status) -> str:
     return "in DNS" if is_seen and not any(z["error"] for z in status["zones"]) else "in the zone"
 
 
-def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
+def _other_notices(alerts: Sequence[messages.Attention]) -> list[str]:
     """Return the informational alerts that are not shown elsewhere on the page."""
-    brief = (row for row in rows if entry_of(row["kind"]).notice == "brief")
-    return [row["sentence"] for row in brief if row["severity"] == "info"]
+    brief_alerts = (alert for alert in alerts if entry_of(alert["kind"]).notice == "brief")
+    return [alert["sentence"] for alert in brief_alerts if alert["severity"] == "info"]
 
 
 def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
     """Render `status --check`, which lists only the warnings and critical alerts."""
-    rows = [row for row in root_cause_alerts(status) if row["severity"] != "info"]
-    if not rows and status["leader"] is None:
-        why = "this is a dry run" if status["dry_run"] else "there is no leader"
-        return [f"{terminal.mark('warn')} DNS is not being updated: {why}"]
-    if not rows:
+    alerts = [alert for alert in root_cause_alerts(status) if alert["severity"] != "info"]
+    if not alerts and status["leader"] is None:
+        reason = "this is a dry run" if status["dry_run"] else "there is no leader"
+        return [f"{terminal.mark('warn')} DNS is not being updated: {reason}"]
+    if not alerts:
         return [f"{terminal.mark('good')} no action required"]
-    return alerts_page(rows, status["at"], terminal)
+    return alerts_page(alerts, status["at"], terminal)
 
 
 def _status_head(
     status: messages.Status, members: Sequence[messages.Member], terminal: Terminal
 ) -> list[str]:
-    word, tone, detail = headline(status, members)
+    label, tone, detail = headline(status, members)
     name = f"dnslb {sanitize(status['instance_id'])}"
-    first = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{word}]', tone)}"
+    title_line = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{label}]', tone)}"
     parts = [f"{status['election']} {status['role']}"]
     if status["election"] == "singleton":
         role = "not writing to DNS" if status["role"] == "standby" else status["role"]
         parts = ["single instance" if role == "leader" else f"single instance ({role})"]
     leader = status["leader"]
     if leader and leader["id"] != status["instance_id"]:
-        where = f" at {leader['address']}" if leader["address"] else ""
-        parts.append(f"leader {leader['id']}{where}")
+        address_note = f" at {leader['address']}" if leader["address"] else ""
+        parts.append(f"leader {leader['id']}{address_note}")
     if status["term"] is not None and status["election"] != "singleton":
         parts.append(f"term {status['term']}")
     provider, fencing = status["provider"], "with" if status["fenced"] else "without"
@@ -315,7 +315,7 @@ def _status_head(
         f"version {status['version']}",
         clock(status["at"], status["at"]),
     ]
-    lines = [first, *paragraph(detail, terminal), *_join_fields(parts, terminal)]
+    lines = [title_line, *paragraph(detail, terminal), *_join_fields(parts, terminal)]
     if (failed := status.get("dead_in_dns")) and failed["since"] is not None:
         text = sanitize(describe_failed_addresses(failed, since(failed["since"], status["at"])))
         if not failed["observed"] and any(zone["error"] for zone in status["zones"]):
@@ -323,10 +323,10 @@ def _status_head(
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     for pause in status["pauses"]:
         scope = sanitize(pause["scope"]) or "all DNS updates"
-        ends = format_expiry(pause["expires_at"], status["at"])
+        expiry = format_expiry(pause["expires_at"], status["at"])
         age = since(pause["created_at"], status["at"])
         lines += paragraph(
-            f"PAUSED: {scope}, {sanitize(attribution(pause, age))}, {ends}", terminal
+            f"PAUSED: {scope}, {sanitize(attribution(pause, age))}, {expiry}", terminal
         )
     return lines
 
@@ -335,16 +335,16 @@ def _join_fields(fields: Sequence[str], terminal: Terminal) -> list[str]:
     """Join the fields with dots, starting a new line rather than splitting a field."""
     lines = [fields[0]]
     for field in fields[1:]:
-        joined = f"{lines[-1]} {terminal.mark('dot')} {field}"
-        if terminal.width and len(joined) > terminal.width:
+        joined_line = f"{lines[-1]} {terminal.mark('dot')} {field}"
+        if terminal.width and len(joined_line) > terminal.width:
             lines.append(field)
         else:
-            lines[-1] = joined
+            lines[-1] = joined_line
     return [line for text in lines for line in paragraph(text, terminal)]
 
 
 def _loadbalancer_counts(
-    status: messages.Status, held: Sequence[messages.Change]
+    status: messages.Status, held_changes: Sequence[messages.Change]
 ) -> tuple[Cell, Cell]:
     lbs = status["loadbalancers"]
     if not lbs["total"]:
@@ -355,60 +355,60 @@ def _loadbalancer_counts(
     if lbs["healthy"] and names_may_not_resolve(status):
         parts[0] = f"{lbs['healthy']:,} with healthy endpoints"
         text = f"{', '.join(parts)}, but no name server gives dnslb a usable response"
-    names = sorted({change["name"] for change in held})
+    names = sorted({change["name"] for change in held_changes})
     if len(names) == 1:
-        text += f"; {names[0]} has {describe_held(status, held)}"
+        text += f"; {names[0]} has {describe_held(status, held_changes)}"
     elif names:
-        text += f"; {len(names):,} healthy names have {describe_held(status, held)}"
+        text += f"; {len(names):,} healthy names have {describe_held(status, held_changes)}"
     return "names", text
 
 
 def _agents(agents: Sequence[messages.Agent]) -> Cell:
     if not agents:
         return "no health agents are configured", "warn"
-    stale = [agent for agent in agents if not agent["fresh"]]
-    suspect = [agent for agent in agents if agent["suspect"]]
-    text = f"{len(agents) - len(stale)} of {len(agents)} reporting"
-    if never_seen := [agent["name"] for agent in stale if agent["age_seconds"] is None]:
+    stale_agents = [agent for agent in agents if not agent["fresh"]]
+    suspect_agents = [agent for agent in agents if agent["suspect"]]
+    text = f"{len(agents) - len(stale_agents)} of {len(agents)} reporting"
+    if never_seen := [agent["name"] for agent in stale_agents if agent["age_seconds"] is None]:
         text += f"; no report from {', '.join(never_seen)} since this instance started"
-    for agent in stale:
+    for agent in stale_agents:
         if (age_s := agent["age_seconds"]) is not None:
             last_seen = f"last reported {duration(age_s)} ago"
-            text += f"; {agent['name']} {'is ignored' if age_s < _SILENT_S_MIN else last_seen}"
-    for agent in suspect:
+            text += f"; {agent['name']} {'is ignored' if age_s < _UNREACHABLE_S_MIN else last_seen}"
+    for agent in suspect_agents:
         text += f"; {agent['name']} sees failures that the other agents do not"
-    return text, "warn" if stale or suspect else ""
+    return text, "warn" if stale_agents or suspect_agents else ""
 
 
 def _changes_summary(status: messages.Status) -> Cell:
-    pending = status["pending_changes"]
-    held, rejected = held_and_rejected_counts(status)
-    counts = ((pending, "pending"), (held, "held for approval"), (rejected, "rejected"))
-    text = ", ".join(f"{number:,} {state}" for number, state in counts if number)
-    if not pending and (blocked := _names_blocked_by_zone_errors(status)):
-        more = f" and {count(len(blocked) - 1, 'more name')}" if len(blocked) > 1 else ""
-        cause = _blocking_cause({lb["zone"] for lb in blocked}, status)
+    pending_count = status["pending_changes"]
+    held_count, rejected = held_and_rejected_counts(status)
+    counts = ((pending_count, "pending"), (held_count, "held for approval"), (rejected, "rejected"))
+    text = ", ".join(f"{total:,} {state}" for total, state in counts if total)
+    if not pending_count and (blocked_lbs := _names_blocked_by_zone_errors(status)):
+        more = f" and {count(len(blocked_lbs) - 1, 'more name')}" if len(blocked_lbs) > 1 else ""
+        cause = _blocking_cause({lb["zone"] for lb in blocked_lbs}, status)
         suffix = f"; {text}" if text else ""
-        return f"blocked for {blocked[0]['name']}{more} {cause}{suffix}", "warn"
+        return f"blocked for {blocked_lbs[0]['name']}{more} {cause}{suffix}", "warn"
     if not text:
         # dnslb plans no withdrawal for an address that it keeps by mistake, or cannot judge.
-        kept = sum(row["kind"] == Kind.FAILOVER_BLOCKED for row in status["attention"])
-        if names := max(kept, status.get("withdrawing", 0)):
+        blocked_count = sum(alert["kind"] == Kind.FAILOVER_BLOCKED for alert in status["attention"])
+        if names := max(blocked_count, status.get("withdrawing", 0)):
             return f"failover is blocked for {count(names, 'name')}", "warn"
         return "none pending"
-    return f"{text}; see dnslbctl changes", "warn" if held else ""
+    return f"{text}; see dnslbctl changes", "warn" if held_count else ""
 
 
 def _blocking_cause(zones: set[str | None], status: messages.Status) -> str:
     """Return why the failing `zones` cannot be updated, as a phrase that follows "blocked"."""
     alerts = status["attention"]
-    unreachable = {row["subject"] for row in alerts if row["kind"] == Kind.SERVER_SILENT}
-    affected = {
-        row["subject"]
-        for row in alerts
-        if row["kind"] == Kind.ZONE_ERROR and row.get("part_of") in unreachable
+    down_servers = {alert["subject"] for alert in alerts if alert["kind"] == Kind.SERVER_SILENT}
+    down_zones = {
+        alert["subject"]
+        for alert in alerts
+        if alert["kind"] == Kind.ZONE_ERROR and alert.get("part_of") in down_servers
     }
-    return "because the DNS server is unreachable" if zones <= affected else "by a provider error"
+    return "because the DNS server is unreachable" if zones <= down_zones else "by a provider error"
 
 
 def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.LoadBalancerSummary]:
@@ -416,11 +416,11 @@ def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.Load
 
     The daemon plans no changes for a zone that it cannot read, so these do not count as pending.
     """
-    failing = {zone["name"] for zone in status["zones"] if zone["error"]}
+    failing_zones = {zone["name"] for zone in status["zones"] if zone["error"]}
     return [
         lb
         for lb in status["troubled"]
-        if lb["zone"] in failing
+        if lb["zone"] in failing_zones
         and lb["state"] != "unknown"
         and lb["published"] is not None
         and set(lb["published"]) != set(lb["desired"])
@@ -428,7 +428,7 @@ def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.Load
 
 
 def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
-    at = status["at"]
+    now = status["at"]
     writer = None if status["role"] == "leader" else status["leader"]
     # Say why the zone's writes are blocked only if changes are pending or the zone has an error.
     has_pending = status["pending_changes"] > 0
@@ -436,11 +436,11 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if writer is not None:
         text += f", managed by the leader {writer['id']}"
     elif zone["last_read_at"]:
-        text += f", read {since(zone['last_read_at'], at)} ago"
+        text += f", read {since(zone['last_read_at'], now)} ago"
     else:
         text += ", not read yet"
     if zone["last_success_at"] and writer is None:
-        text += f", last written {since(zone['last_success_at'], at)} ago"
+        text += f", last written {since(zone['last_success_at'], now)} ago"
     if zone["unverified"]:
         text += f", not verified on its name servers ({zone['unverified']})"
     if zone["in_flight"]:
@@ -449,7 +449,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
         text += f"; writes blocked ({zone['blocked']})"
     for lag in zone["lagging"]:
         condition = "without a usable response" if lag["silent"] else "lagging"
-        text += f"; {lag['server']} {condition} for {since(lag['since'], at)}"
+        text += f"; {lag['server']} {condition} for {since(lag['since'], now)}"
     lame_servers = zone.get("not_serving")
     # Older daemons do not send the `not_serving` field, so extract it from the message in their
     # `unasked` field.
@@ -459,24 +459,24 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if zone["error"]:
         attempts = f"{zone['failures']:,} attempts" if zone["failures"] > 1 else "attempt"
         text += f"; the last {attempts} failed"
-        is_above = _is_zone_error_shown(zone, status)
-        text += " (see the alert above)" if is_above else f": {zone['error'].rstrip('.')}"
-    overdue = any(lag["overdue"] for lag in zone["lagging"])
-    return text, "warn" if zone["error"] or overdue else ""
+        is_error_shown = _is_zone_error_shown(zone, status)
+        text += " (see the alert above)" if is_error_shown else f": {zone['error'].rstrip('.')}"
+    is_overdue = any(lag["overdue"] for lag in zone["lagging"])
+    return text, "warn" if zone["error"] or is_overdue else ""
 
 
 def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
     """Return whether the page shows the zone's error in an alert, its own or its root cause's."""
     # The alert for several failing zones quotes only the first error.
     shown = {
-        (row["kind"], row["subject"])
-        for row in root_cause_alerts(status)
-        if row["severity"] != "info" and row["kind"] != Kind.ZONE_ERRORS
+        (alert["kind"], alert["subject"])
+        for alert in root_cause_alerts(status)
+        if alert["severity"] != "info" and alert["kind"] != Kind.ZONE_ERRORS
     }
     causes = {
-        row.get("part_of")
-        for row in status["attention"]
-        if (row["kind"], row["subject"]) == (Kind.ZONE_ERROR, zone["name"])
+        alert.get("part_of")
+        for alert in status["attention"]
+        if (alert["kind"], alert["subject"]) == (Kind.ZONE_ERROR, zone["name"])
     }
     return ("zone-error", zone["name"]) in shown or any(subject in causes for _, subject in shown)
 
@@ -486,13 +486,13 @@ def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[
     for lb in status["troubled"]:
         mark, tone = STATES[lb["state"]]
         endpoints = lb["endpoints"]
-        known = lb["published"] is not None
+        is_known = lb["published"] is not None
         rows.append(
             (
                 lb["name"],
                 (f"{terminal.mark(mark)} {lb['state']}", tone),
                 f"{up_count(lb['state'], endpoints['living'])} of {endpoints['total']}",
-                str(len(lb["published"] or ())) if known else "?",
+                str(len(lb["published"] or ())) if is_known else "?",
                 lb["frozen"] or lb["sentence"],
             )
         )

@@ -63,30 +63,30 @@ def why_page(
     the held changes that an operator rejected.
     """
     past = not (why["endpoints"] or why.get("sources") or (why["frozen"] and not in_past))
-    lines = [_title(why, now, terminal, past=past), *_explanation(why, terminal), ""]
+    lines = [_title(why, now, terminal, is_history_only=past), *_explanation(why, terminal), ""]
     lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
-    in_progress = [
+    open_changes = [
         change
         for change in why["changes"]
         if change["state"] in _OPEN_STATES and not (in_past or is_rejected(change, rejected))
     ]
-    if in_progress:
+    if open_changes:
         lines += ["", terminal.paint("changes in progress", "bold")]
-        lines += changes_page(in_progress, now, terminal, why.get("blockers", ()))
-    healthy, name_of = [], namer(why["endpoints"])
+        lines += changes_page(open_changes, now, terminal, why.get("blockers", ()))
+    up_endpoints, name_of = [], namer(why["endpoints"])
     for endpoint in sort_endpoints(why["endpoints"], ["state"]):
         if urgency(endpoint) == RANK_HEALTHY and not in_past:
-            healthy.append(endpoint)
+            up_endpoints.append(endpoint)
         else:
             lines += ["", *_endpoint(endpoint, name_of(endpoint), why, terminal, in_past=in_past)]
-    if healthy:
-        lines += ["", *table(("",) * 6, _healthy_rows(healthy, why, terminal), terminal)]
+    if up_endpoints:
+        lines += ["", *table(("",) * 6, _healthy_rows(up_endpoints, why, terminal), terminal)]
     if past:
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
-    if done := [change for change in why["changes"] if change not in in_progress]:
+    if done := [change for change in why["changes"] if change not in open_changes]:
         newest = done[:_EARLIER_MAX]
-        more = f" (latest {len(newest)} of {len(done)})" if len(newest) < len(done) else ""
-        lines += ["", terminal.paint(f"earlier changes{more}", "bold")]
+        count_note = f" (latest {len(newest)} of {len(done)})" if len(newest) < len(done) else ""
+        lines += ["", terminal.paint(f"earlier changes{count_note}", "bold")]
         lines += changes_page(newest, now, terminal, rejected=rejected)
     if why["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
@@ -94,27 +94,27 @@ def why_page(
     return lines
 
 
-def _title(why: messages.Why, now: str, terminal: Terminal, *, past: bool) -> str:
-    name = terminal.paint(sanitize(why["name"]), "bold")
-    if past:
-        return f"{name}  as of {clock(why['at'], now)}"
-    mark, tone = STATES[why["state"]]
-    state = terminal.paint(f"[{terminal.mark(mark)} {why['state']}]", tone)
-    if why["published"] is not None and set(why["published"]) != set(why["desired"]):
+def _title(report: messages.Why, now: str, terminal: Terminal, *, is_history_only: bool) -> str:
+    name = terminal.paint(sanitize(report["name"]), "bold")
+    if is_history_only:
+        return f"{name}  as of {clock(report['at'], now)}"
+    mark, tone = STATES[report["state"]]
+    state = terminal.paint(f"[{terminal.mark(mark)} {report['state']}]", tone)
+    if report["published"] is not None and set(report["published"]) != set(report["desired"]):
         state += f"  {terminal.paint('[DNS out of sync]', 'warn')}"
-    return f"{name}  {state}  at {clock(why['at'], now)}"
+    return f"{name}  {state}  at {clock(report['at'], now)}"
 
 
-def _explanation(why: messages.Why, terminal: Terminal) -> Iterator[str]:
+def _explanation(report: messages.Why, terminal: Terminal) -> Iterator[str]:
     """Yield the lines that explain the decision, and whatever keeps it from reaching DNS."""
-    if why["sentence"] != why["frozen"]:
-        yield from paragraph(_capital(why["sentence"]), terminal)
-    problems = [f"CANNOT FAIL OVER: {blocker}" for blocker in why.get("blockers", ())]
-    if why["frozen"]:
-        problems.insert(0, f"This name is NOT UPDATED, because {why['frozen']}")
+    if report["sentence"] != report["frozen"]:
+        yield from paragraph(_capitalize(report["sentence"]), terminal)
+    problems = [f"CANNOT FAIL OVER: {blocker}" for blocker in report.get("blockers", ())]
+    if report["frozen"]:
+        problems.insert(0, f"This name is NOT UPDATED, because {report['frozen']}")
     for problem in problems:
         yield from (terminal.paint(line, "bad") for line in paragraph(sanitize(problem), terminal))
-    for note in why.get("notes", ()):
+    for note in report.get("notes", ()):
         yield from paragraph(f"Note: {sanitize(note)}", terminal)
 
 
@@ -122,80 +122,80 @@ def _decisions_table(
     history: Sequence[messages.PastDecision], now: str, terminal: Terminal
 ) -> list[str]:
     rows = []
-    for one in reversed(history):
-        desired = one["desired"]
-        fits = len(desired) <= addresses_per_cell(terminal)
-        cell = addresses(desired) if fits else f"{len(desired):,} addresses"
-        if not desired and one["rule"] in ("unknown", "frozen"):
+    for decision in reversed(history):
+        desired_values = decision["desired"]
+        fits_cell = len(desired_values) <= addresses_per_cell(terminal)
+        cell = addresses(desired_values) if fits_cell else f"{len(desired_values):,} addresses"
+        if not desired_values and decision["rule"] in ("unknown", "frozen"):
             cell = "no change"  # "none" would read as a decision to delete the records
-        rows.append((clock(one["at"], now), cell, one["sentence"]))
+        rows.append((clock(decision["at"], now), cell, decision["sentence"]))
     return table(("TIME", "DESIRED", "REASON"), rows, terminal)
 
 
-def _wants_cname(why: messages.Why) -> bool:
+def _wants_cname(report: messages.Why) -> bool:
     # Of all record values, only a CNAME target ends with a dot.
-    values = [*why["desired"], *(endpoint["address"] for endpoint in why["endpoints"])]
+    values = [*report["desired"], *(endpoint["address"] for endpoint in report["endpoints"])]
     return any(value.endswith(".") for value in values)
 
 
-def _no_records_label(why: messages.Why) -> str:
+def _no_records_label(report: messages.Why) -> str:
     """Name the record type that is absent, because the name may have records of another type."""
-    if _wants_cname(why):
+    if _wants_cname(report):
         return "no CNAME record"
-    return "no address records" if why["desired"] or why["endpoints"] else "no records"
+    return "no address records" if report["desired"] or report["endpoints"] else "no records"
 
 
-def _rule_label(why: messages.Why) -> str:
-    if why["rule"] == "verdict" and _wants_cname(why):
+def _rule_label(report: messages.Why) -> str:
+    if report["rule"] == "verdict" and _wants_cname(report):
         return "publishes one healthy target"
-    if why["rule"] == "keep" and not why["desired"]:
+    if report["rule"] == "keep" and not report["desired"]:
         return "creates no record when all endpoints are down"
-    return RULE_LABELS.get(why["rule"], why["rule"])
+    return RULE_LABELS.get(report["rule"], report["rule"])
 
 
 def _origins(declared_by: Sequence[messages.DeclaredBy]) -> list[str]:
-    parts = (filter(None, (one["object"], one["source"])) for one in declared_by)
-    return [sanitize(" in ".join(one)) for one in parts]
+    parts = (filter(None, (entry["object"], entry["source"])) for entry in declared_by)
+    return [sanitize(" in ".join(fields)) for fields in parts]
 
 
-def _source_rows(why: messages.Why) -> list[Sequence[Cell]]:
-    if origins := _origins(why.get("declared_by", ())):
-        return [("" if i else "declared by", one) for i, one in enumerate(origins)]
-    sources = why.get("sources")
+def _source_rows(report: messages.Why) -> list[Sequence[Cell]]:
+    if origins := _origins(report.get("declared_by", ())):
+        return [("" if i else "declared by", origin) for i, origin in enumerate(origins)]
+    sources = report.get("sources")
     return [("discovery", ", ".join(map(sanitize, sources)))] if sources else []
 
 
-def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
+def _summary_rows(report: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
     """Return the table rows for the current and desired records, and what blocks a write."""
-    published, desired = why["published"], why["desired"]
+    published, desired = report["published"], report["desired"]
     if published is not None:  # use the same order as `desired`, so that differences stand out
         published = sorted(published, key=lambda a: desired.index(a) if a in desired else -1)
-    served = why.get("answered")
+    served = report.get("answered")
     rows: list[Sequence[Cell]] = [
         (
             "in DNS" if served is None else "in the zone",
-            _no_records_label(why) if published == [] else addresses(published),
+            _no_records_label(report) if published == [] else addresses(published),
         ),
         ("desired", _desired_cell(published, desired)),
-        ("rule", _rule_label(why)),
-        ("zone", zone_label(why["zone"], why) if why["zone"] else ("unknown", "warn")),
+        ("rule", _rule_label(report)),
+        ("zone", zone_label(report["zone"], report) if report["zone"] else ("unknown", "warn")),
     ]
     if served is not None:
         rows.insert(1, ("returned", (f"{addresses(served)} (across all name servers)", "warn")))
-    rows += _source_rows(why)
-    if checks := [*dict.fromkeys(map(_check_pattern, why["endpoints"]))]:
+    rows += _source_rows(report)
+    if checks := [*dict.fromkeys(map(_check_pattern, report["endpoints"]))]:
         rows.append(("check", addresses(checks, _CHECKS_MAX)))
-    if written := [change for change in why["changes"] if change["applied_at"]]:
-        newest = max(written, key=lambda change: change["applied_at"] or "")
-        rows.append(("log", f"search for id={newest['id']}"))
-    if in_past and why["term"]:
-        rows.append(("term", str(why["term"])))
-    if why["gate"]:
-        rows.append(("startup", (why["gate"], "warn")))
-    for pause in why["pauses"]:
+    if writes := [change for change in report["changes"] if change["applied_at"]]:
+        newest_write = max(writes, key=lambda change: change["applied_at"] or "")
+        rows.append(("log", f"search for id={newest_write['id']}"))
+    if in_past and report["term"]:
+        rows.append(("term", str(report["term"])))
+    if report["gate"]:
+        rows.append(("startup", (report["gate"], "warn")))
+    for pause in report["pauses"]:
         scope = pause["scope"] or "all DNS updates"
-        ends = format_expiry(pause["expires_at"], now)
-        rows.append(("paused", (f"{scope}, {attribution(pause)}, {ends}", "warn")))
+        expiry = format_expiry(pause["expires_at"], now)
+        rows.append(("paused", (f"{scope}, {attribution(pause)}, {expiry}", "warn")))
     return rows
 
 
@@ -206,15 +206,15 @@ def _check_pattern(endpoint: messages.Endpoint) -> str:
     return check_url(endpoint).replace(f"://{host}:", "://ADDRESS:")
 
 
-def _desired_cell(published: list[str] | None, desired: list[str]) -> Cell:
-    text = addresses(desired)
-    if published is None:
+def _desired_cell(published_values: list[str] | None, desired_values: list[str]) -> Cell:
+    text = addresses(desired_values)
+    if published_values is None:
         return text
-    if sorted(published) == sorted(desired):
-        return f"{text} (in sync)" if desired else text
-    removed = [f"-{record_value(v)}" for v in published if v not in desired]
-    added = [f"+{record_value(v)}" for v in desired if v not in published]
-    return f"{text} ({' '.join([*removed, *added])})", "warn"
+    if sorted(published_values) == sorted(desired_values):
+        return f"{text} (in sync)" if desired_values else text
+    removals = [f"-{record_value(v)}" for v in published_values if v not in desired_values]
+    additions = [f"+{record_value(v)}" for v in desired_values if v not in published_values]
+    return f"{text} ({' '.join([*removals, *additions])})", "warn"
 
 
 def _dns_presence(endpoint: messages.Endpoint, served: list[str] | None) -> str:
@@ -230,21 +230,21 @@ def _dns_presence(endpoint: messages.Endpoint, served: list[str] | None) -> str:
 
 def _healthy_rows(
     endpoints: Sequence[messages.Endpoint],
-    why: messages.Why,
+    report: messages.Why,
     terminal: Terminal,
 ) -> Iterator[Sequence[Cell]]:
     """Yield one compact table row for each endpoint that needs no attention."""
-    at, served, name_of = why["at"], why.get("answered"), namer(why["endpoints"])
+    now, served_values, name_of = report["at"], report.get("answered"), namer(report["endpoints"])
     for endpoint in endpoints:
         mark, tone = STATES["up"]
-        absent = "not in DNS yet" if endpoint["address"] in why["desired"] else "not in DNS"
+        absence = "not in DNS yet" if endpoint["address"] in report["desired"] else "not in DNS"
         votes = endpoint["votes"]
         rtts = [format_round_trip(vote) for vote in votes.values()]
         reports = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
             (name_of(endpoint), "bold"),
-            (f"{terminal.mark(mark)} up for {since(endpoint['since'], at)}", tone),
-            _dns_presence(endpoint, served) or endpoint.get("omission", absent),
+            (f"{terminal.mark(mark)} up for {since(endpoint['since'], now)}", tone),
+            _dns_presence(endpoint, served_values) or endpoint.get("omission", absence),
             summarize_votes(endpoint),
             ("".join(rtts), "dim"),
             "; ".join(map(sanitize, reports[:3])),
@@ -254,37 +254,37 @@ def _healthy_rows(
 def _endpoint(
     endpoint: messages.Endpoint,
     name: str,
-    why: messages.Why,
+    report: messages.Why,
     terminal: Terminal,
     *,
     in_past: bool,
 ) -> list[str]:
-    at, served = why["at"], why.get("answered")
+    now, served_values = report["at"], report.get("answered")
     mark, tone = STATES[endpoint["state"]]
-    verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
-    absent = "DNS state unknown" if why["published"] is None else "not in DNS"
-    where = _dns_presence(endpoint, served) or absent
-    treated = treatment_suffix(endpoint["state"], endpoint["counts_as"])
-    held = f"{since(endpoint['since'], at)}{treated}, {where}"
-    lines = [f"{terminal.paint(sanitize(name), 'bold')}  {verdict} for {held}"]
-    lines += paragraph(_capital(endpoint["reason"]), terminal, 2)
+    state_label = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
+    absent_label = "DNS state unknown" if report["published"] is None else "not in DNS"
+    dns_state = _dns_presence(endpoint, served_values) or absent_label
+    treatment_note = treatment_suffix(endpoint["state"], endpoint["counts_as"])
+    state_detail = f"{since(endpoint['since'], now)}{treatment_note}, {dns_state}"
+    lines = [f"{terminal.paint(sanitize(name), 'bold')}  {state_label} for {state_detail}"]
+    lines += paragraph(_capitalize(endpoint["reason"]), terminal, 2)
     if override := endpoint["override"]:
         # Several addresses can share a check, so its URL would clear their overrides too.
         needs_url = checks_own_address(endpoint) and endpoint["endpoint"] in name
         target = endpoint["endpoint" if needs_url else "address"]
-        ends = f"--lb {why.get('alone', endpoint['lb'])} clear {target}"
+        args = f"--lb {report.get('alone', endpoint['lb'])} clear {target}"
         if site := override.get("site"):
-            ends = f"clear site:{site}"
-        expiry = format_expiry(override["expires_at"], at) if override["expires_at"] else ""
-        hint = f"The {override['kind']} {expiry or 'has no expiry'}; to end it now: dnslbctl {ends}"
+            args = f"clear site:{site}"
+        expiry = format_expiry(override["expires_at"], now) if override["expires_at"] else ""
+        hint = f"The {override['kind']} {expiry or 'has no expiry'}; to end it now: dnslbctl {args}"
         if node := override.get("node"):
             hint = (
                 f"Drained by Kubernetes; to undo: kubectl uncordon {sanitize(node)}, unless the "
                 "node is being removed"
             )
         lines += [terminal.paint(line, "warn") for line in paragraph(hint, terminal, 2)]
-    distinct = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
-    if not in_past and len(distinct) == 1 and next(iter(distinct))[1] in endpoint["reason"]:
+    unique_votes = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
+    if not in_past and len(unique_votes) == 1 and next(iter(unique_votes))[1] in endpoint["reason"]:
         # Omit the table of votes: all agents report the same message, and the endpoint's reason
         # already includes it.
         return lines
@@ -303,7 +303,7 @@ def _endpoint(
             )
         )
     if rows:
-        lines += table(("",) * 5, rows, terminal, indent=4, right=(3,), optional=3)
+        lines += table(("",) * 5, rows, terminal, indent=4, right=(3,), optional_column=3)
     return lines
 
 
@@ -325,25 +325,25 @@ def balancer_lines(
         ],
         [(sanitize(head["frozen"] or head["sentence"]), "bad" if head["frozen"] else "")],
     ]
-    published, desired = head["published"], head["desired"]
-    in_dns = (addresses(published, SHOWN_MAX), "")
-    if published is None:
+    published_values, desired_values = head["published"], head["desired"]
+    dns_cell = (addresses(published_values, SHOWN_MAX), "")
+    if published_values is None:
         lines.append([("in DNS  ", "dim"), ("not read yet", "warn")])
-    elif sorted(published) == sorted(desired):
-        lines.append([("in DNS  ", "dim"), in_dns, ("  (in sync)", "dim")])
+    elif sorted(published_values) == sorted(desired_values):
+        lines.append([("in DNS  ", "dim"), dns_cell, ("  (in sync)", "dim")])
     else:
-        lines.append([("in DNS  ", "dim"), in_dns])
-        lines.append([("desired ", "dim"), (addresses(desired, SHOWN_MAX), "warn")])
+        lines.append([("in DNS  ", "dim"), dns_cell])
+        lines.append([("desired ", "dim"), (addresses(desired_values, SHOWN_MAX), "warn")])
     if origins := _origins(head.get("declared_by", ())):
         lines.append([("declared by  ", "dim"), (addresses(origins, SHOWN_MAX), "")])
     elif sources := head.get("sources"):
         lines.append([("discovery  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
     if delays_s:
         strip = sparkline.duration_sparkline(delays_s, context.terminal.unicode)
-        last = f"  the last one took {duration(delays_s[-1])}"
-        lines.append([("time to withdraw  ", "dim"), (strip, ""), (last, "dim")])
+        last_note = f"  the last one took {duration(delays_s[-1])}"
+        lines.append([("time to withdraw  ", "dim"), (strip, ""), (last_note, "dim")])
     return lines
 
 
-def _capital(text: str) -> str:
+def _capitalize(text: str) -> str:
     return text[:1].upper() + text[1:]

@@ -34,7 +34,7 @@ from dnslbctl.connection.session import COMMAND_TIMEOUT_S, CommandSession
 from dnslbctl.text import output, streams
 from dnslbctl.usage.raft_usage import (
     COMMANDS,
-    MULTI,
+    MULTI_PREFIX,
     RAFTADMIN,
     RaftUsageError,
     help_lines,
@@ -42,13 +42,13 @@ from dnslbctl.usage.raft_usage import (
 )
 
 PAUSE_S = 0.5
-_NO_LIMIT = "indefinitely (set -timeout to limit the wait)"
+_NO_LIMIT_TEXT = "indefinitely (set -timeout to limit the wait)"
 _VALUE_FLAGS = ("ca", "crt", "health_check_service", "key", "timeout")
 _BOOLEAN_FLAGS = ("async", "json", "leader", "yes")
 # The boolean values that Go's flag package accepts.
-_TRUE = ("1", "t", "T", "true", "TRUE", "True")
-_FALSE = ("0", "f", "F", "false", "FALSE", "False")
-FUTURES = frozenset(
+_TRUE_VALUES = ("1", "t", "T", "true", "TRUE", "True")
+_FALSE_VALUES = ("0", "f", "F", "false", "FALSE", "False")
+ASYNC_COMMANDS = frozenset(
     (
         *("add_nonvoter", "add_voter", "apply_log", "barrier", "demote_voter"),
         *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
@@ -79,11 +79,11 @@ class _HelpRequested(Exception):
     """The command line has `-h` or `-help` among its options."""
 
 
-def run(words: Sequence[str]) -> int:
+def run(argv: Sequence[str]) -> int:
     """Run `raftadmin` with the given arguments and return its exit code."""
     try:
-        given, rest = _read_options([*words])
-        command, call = _read_call(given, rest)
+        options, positionals = _read_options([*argv])
+        command, call = _read_call(options, positionals)
     except _HelpRequested:
         commands = help_lines(RAFTADMIN)
         sys.stderr.write("\n".join([_USAGE, *commands, ""]))
@@ -107,65 +107,65 @@ def run(words: Sequence[str]) -> int:
 
 def log(text: str) -> None:
     """Write a message to standard error in the format of Go's `log` package."""
-    ending = "" if text.endswith("\n") else "\n"
-    sys.stderr.write(f"{time.strftime('%Y/%m/%d %H:%M:%S')} {text}{ending}")
+    newline = "" if text.endswith("\n") else "\n"
+    sys.stderr.write(f"{time.strftime('%Y/%m/%d %H:%M:%S')} {text}{newline}")
     sys.stderr.flush()
 
 
 # ------------------------------------------------------------------------------ the command line
 
 
-def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
+def _read_options(argv: list[str]) -> tuple[dict[str, str], list[str]]:
     """Split the arguments into options and the rest, as Go's flag package does.
 
     Raises `cli.UsageError` for an unknown or malformed option, and `_HelpRequested`.
     """
-    given: dict[str, str] = {}
-    while words and words[0].startswith("-"):
-        word = words.pop(0)
-        if word == "--":
+    options: dict[str, str] = {}
+    while argv and argv[0].startswith("-"):
+        arg = argv.pop(0)
+        if arg == "--":
             break
-        option, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
+        option, equals, value = arg.removeprefix("-").removeprefix("-").partition("=")
         if option in ("h", "help"):
             raise _HelpRequested
         if option in _BOOLEAN_FLAGS:
-            if equals and value not in (*_TRUE, *_FALSE):
+            if equals and value not in (*_TRUE_VALUES, *_FALSE_VALUES):
                 raise cli.UsageError(f"-{option}: expected true or false, not {value!r}")
-            given.pop(option, None)
-            if value not in _FALSE:
-                given[option] = ""
+            options.pop(option, None)
+            if value not in _FALSE_VALUES:
+                options[option] = ""
         elif option not in _VALUE_FLAGS:
-            known = ", ".join(f"-{name}" for name in sorted((*_VALUE_FLAGS, *_BOOLEAN_FLAGS)))
-            raise cli.UsageError(f"unknown option {word!r}; expected one of {known}")
-        elif equals or words:
-            given[option] = value if equals else words.pop(0)
+            flag_list = ", ".join(f"-{name}" for name in sorted((*_VALUE_FLAGS, *_BOOLEAN_FLAGS)))
+            raise cli.UsageError(f"unknown option {arg!r}; expected one of {flag_list}")
+        elif equals or argv:
+            options[option] = value if equals else argv.pop(0)
         else:
             raise cli.UsageError(f"-{option} requires a value")
-    return given, words
+    return options, argv
 
 
-def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Invocation]:
+def _read_call(flags: dict[str, str], positionals: list[str]) -> tuple[str, cli.Invocation]:
     """Translate a raftadmin command line to its command and the equivalent `dnslbctl` call."""
-    where, *rest = words or [""]
-    if rest:
-        rest[0] = to_snake(rest[0])
-    command, arguments = parse_raft_command(rest, RAFTADMIN)
-    previous = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
-    if not (previous.isascii() and previous.isdecimal()):
-        raise RaftUsageError(f"previous_index: expected a whole number, not {previous!r}")
+    target, *command_args = positionals or [""]
+    if command_args:
+        command_args[0] = to_snake(command_args[0])
+    command, arguments = parse_raft_command(command_args, RAFTADMIN)
+    previous_index = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
+    if not (previous_index.isascii() and previous_index.isdecimal()):
+        raise RaftUsageError(f"previous_index: expected a whole number, not {previous_index!r}")
     # dnslb's members know the leader, so no gRPC health check service is needed to find it.
     options = {
         f"--{name}": value
-        for name, value in given.items()
+        for name, value in flags.items()
         if name not in ("leader", "health_check_service")
     }
     options["--yes"] = ""
-    if where.startswith(MULTI):
-        options["--leader"] = where
-    elif "leader" in given:
-        options["--leader"] = MULTI + where
+    if target.startswith(MULTI_PREFIX):
+        options["--leader"] = target
+    elif "leader" in flags:
+        options["--leader"] = MULTI_PREFIX + target
     else:
-        options["--address"] = where
+        options["--address"] = target
     call = cli.Invocation("raft", [command, *arguments], options)
     cli.check_options(call)
     return command, call
@@ -207,12 +207,12 @@ def _invoke(command: str, call: cli.Invocation) -> None:
         "Invoking "
         f"{to_camel(command)}({to_protobuf_text([(n, _format_argument(n, v)) for n, v in fields])})"
     )
-    in_two_steps = command in FUTURES and not call.has("--async")
+    in_two_steps = command in ASYNC_COMMANDS and not call.has("--async")
     if in_two_steps:
         # The Go raftadmin starts an operation and then awaits it by token. It discards that token
         # before it exits, so no script can use it. So log both steps with a made-up token, but send
         # a single request; leadership then cannot change between the steps.
-        token = to_protobuf_text([("operation_token", quoted(os.urandom(20).hex()))])
+        token = to_protobuf_text([("operation_token", quote(os.urandom(20).hex()))])
         log(f"Response: {token}")
         log(f"Invoking Await({token})")
     try:
@@ -222,7 +222,7 @@ def _invoke(command: str, call: cli.Invocation) -> None:
     except (Refused, NoLeader) as error:
         if not in_two_steps:
             raise
-        log(f"Response: {to_protobuf_text([('error', quoted(str(error)))])}")
+        log(f"Response: {to_protobuf_text([('error', quote(str(error)))])}")
         return
     log(f"Response: {to_protobuf_text(_response(command, reply['values']))}")
     if not streams.stdout_is_stderr():
@@ -237,7 +237,7 @@ def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
     deadline = Deadline(call.seconds("--timeout", math.inf))
     is_reported = False
     while True:
-        session = CommandSession(call, warns=False)
+        session = CommandSession(call, should_warn=False)
         try:
             client = session.client()
             client.probe()
@@ -245,9 +245,9 @@ def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
             if deadline.left_s < PAUSE_S or not _is_transient(error):
                 raise
             if not is_reported:
-                why = str(error).removesuffix(IS_IT_RUNNING).removesuffix(CHECK_MEMBERS)
-                limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT
-                log("Waiting: " + why.rstrip("; \n") + f"; retrying {limit}")
+                reason = str(error).removesuffix(IS_IT_RUNNING).removesuffix(CHECK_MEMBERS)
+                limit = "until the timeout" if call.has("--timeout") else _NO_LIMIT_TEXT
+                log("Waiting: " + reason.rstrip("; \n") + f"; retrying {limit}")
                 is_reported = True
             time.sleep(PAUSE_S)
         else:
@@ -287,44 +287,44 @@ def to_protobuf_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str
     return "".join(lines)
 
 
-def quoted(text: str) -> str:
+def quote(text: str) -> str:
     if not text:
         return ""
-    for plain, escaped in (
+    for char, escape in (
         ("\\", "\\\\"),
         ('"', '\\"'),
         ("\n", "\\n"),
         ("\r", "\\r"),
         ("\t", "\\t"),
     ):
-        text = text.replace(plain, escaped)
+        text = text.replace(char, escape)
     return '"' + "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in text) + '"'
 
 
 def _format_argument(name: str, argument: str) -> str:
-    return argument.lstrip("0") if name == "previous_index" else quoted(argument)
+    return argument.lstrip("0") if name == "previous_index" else quote(argument)
 
 
 def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
     """Select the values of dnslb's response that the Go raftadmin's response also has."""
     if "operation_token" in values:
-        return [("operation_token", quoted(values["operation_token"]))]
+        return [("operation_token", quote(values["operation_token"]))]
     match command:
         case "leader":
-            return [("address", quoted(values["address"]))]
+            return [("address", quote(values["address"]))]
         case "last_contact":
             return [("unix_nano", values["unix_nano"])]
         case "state":
             return [("state", values["state"].replace("FOLLOWER", ""))]
         case "get_configuration":
-            return [("servers", _server(one)) for one in values["servers"]]
+            return [("servers", _server(server)) for server in values["servers"]]
         case "stats":
             pairs = sorted((key, str(value)) for key, value in values.items())
-            return [("stats", [("key", quoted(key)), ("value", quoted(v))]) for key, v in pairs]
+            return [("stats", [("key", quote(key)), ("value", quote(v))]) for key, v in pairs]
         case _:
             return [("index", values.get("index"))]
 
 
 def _server(server: Mapping[str, str]) -> list[tuple[str, str]]:
     suffrage = "" if server["suffrage"] == "VOTER" else server["suffrage"]
-    return [("suffrage", suffrage), *((key, quoted(server[key])) for key in ("id", "address"))]
+    return [("suffrage", suffrage), *((key, quote(server[key])) for key in ("id", "address"))]

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from dnslbctl.client import Failed
 
-_LISTS = ("owned", "overrides", "pauses", "approvals", "dropped", "deletions")
+_LIST_FIELDS = ("owned", "overrides", "pauses", "approvals", "dropped", "deletions")
 
 
 def save(path: str, response: Mapping[str, object]) -> str | None:
@@ -18,10 +18,10 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
 
     On any error it raises `Failed` and leaves the file unchanged.
     """
-    text, stale = response.get("snapshot"), response.get("stale")
+    text, warning = response.get("snapshot"), response.get("stale")
     try:
         content = json.loads(str(text))["content"]
-        has_content = any(content[key] for key in _LISTS)
+        has_content = any(content[key] for key in _LIST_FIELDS)
     except (ValueError, KeyError, TypeError) as error:
         raise Failed(f"the response is not a snapshot; {path} is unchanged") from error
     if "stale" not in response:
@@ -31,32 +31,32 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
                 "no snapshot was saved, because the member has no records or overrides; use "
                 f"another member. {path} is unchanged"
             )
-        stale = "this member's dnslb version is too old to report whether its state is up to date"
+        warning = "this member's dnslb version is too old to report whether its state is up to date"
     try:
         _replace(path, str(text).encode())
     except OSError as error:
         raise Failed(f"{path}: {error.strerror}; no snapshot was saved") from error
-    return None if stale is None else str(stale)
+    return None if warning is None else str(warning)
 
 
 def _replace(path: str, data: bytes) -> None:
     path = os.path.realpath(path)
     directory, name = os.path.split(path)
-    descriptor, part = tempfile.mkstemp(prefix=f".{name}.", suffix=".part", dir=directory)
+    descriptor, temp_path = tempfile.mkstemp(prefix=f".{name}.", suffix=".part", dir=directory)
     try:
         with open(descriptor, "wb") as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(part, path)
+        os.replace(temp_path, path)
     except BaseException:
-        os.unlink(part)
+        os.unlink(temp_path)
         raise
     # Ignore errors, since not every directory can be synced. A power cut then leaves either the old
     # file or the new one.
     with contextlib.suppress(OSError):
-        parent = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        directory_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(parent)
+            os.fsync(directory_fd)
         finally:
-            os.close(parent)
+            os.close(directory_fd)

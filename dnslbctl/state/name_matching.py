@@ -26,14 +26,14 @@ def resolve_partial_name(text: str, names: Iterable[str]) -> str | None:
     `Refused` if several match; the same name at several providers counts as one.
     """
     text = text.casefold().rstrip(".")
-    every = sorted(set(names))
-    found = [name for name in every if name.startswith(f"{text}.")]
-    found = found or [name for name in every if text in name]
-    if len(found) > 1 and len(plain := {name.partition("@")[0] for name in found}) == 1:
-        return plain.pop()
-    if len(found) > 1:
-        raise Refused(f"{text} is ambiguous; it matches {format_candidates(found)}")
-    return found[0] if found else None
+    all_names = sorted(set(names))
+    matches = [name for name in all_names if name.startswith(f"{text}.")]
+    matches = matches or [name for name in all_names if text in name]
+    if len(matches) > 1 and len(base_names := {name.partition("@")[0] for name in matches}) == 1:
+        return base_names.pop()
+    if len(matches) > 1:
+        raise Refused(f"{text} is ambiguous; it matches {format_candidates(matches)}")
+    return matches[0] if matches else None
 
 
 def similar_names(text: str, names: Iterable[str]) -> list[str]:

@@ -32,13 +32,13 @@ def quorum(voters: int) -> int:
     return voters // 2 + 1
 
 
-def failure_tolerance(voters: int, reached: int, status: messages.Status) -> int:
-    """Return the failure tolerance: how many of the `reached` voters may still fail.
+def failure_tolerance(voters: int, reachable_count: int, status: messages.Status) -> int:
+    """Return the failure tolerance: how many of the `reachable_count` voters may still fail.
 
     A negative result is the number of voters missing for a quorum. While the leader's
     `raft-no-reserve` alert is firing, the result is at most 0, because only the leader knows which
     members can reach each other.
     """
-    tolerance = reached - quorum(voters)
-    has_alert = any(row["kind"] == Kind.RAFT_NO_RESERVE for row in status["attention"])
+    tolerance = reachable_count - quorum(voters)
+    has_alert = any(alert["kind"] == Kind.RAFT_NO_RESERVE for alert in status["attention"])
     return min(tolerance, 0) if has_alert else tolerance

@@ -30,17 +30,17 @@ def fetch_members(client: Client) -> Members | None:
 
 
 def summarize_change(
-    client: Client, command: str, arguments: Sequence[str], before: Members | None
+    client: Client, command: str, arguments: Sequence[str], old_members: Members | None
 ) -> str:
     """Describe a membership command that succeeded, with the resulting voters and quorum.
 
     If the member list does not show the result in time, no numbers are given.
     """
     id_, deadline = arguments[0], Deadline(CATCH_UP_S)
-    while before and (after := fetch_members(client)):
-        if _shows_result(command, arguments, after.get(id_)):
-            voters = len(voters_of([*after.values()]))
-            change = _describe(before.get(id_), after.get(id_))
+    while old_members and (new_members := fetch_members(client)):
+        if _shows_result(command, arguments, new_members.get(id_)):
+            voters = len(voters_of([*new_members.values()]))
+            change = _describe(old_members.get(id_), new_members.get(id_))
             return f"{id_} {change} ({count(voters, 'voter')}, quorum {quorum(voters)})"
         if deadline.left_s <= 0:
             break

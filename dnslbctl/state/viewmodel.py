@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 EVENTS_MAX = 2000
-OPEN = ("held", "failed", "applying", "pending", "applied")
+OPEN_STATES = ("held", "failed", "applying", "pending", "applied")
 """The states of changes that are not finished, most urgent first."""
 Key = tuple[str, str]
 """The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
@@ -82,9 +82,9 @@ class EndpointRow(NamedTuple):
     def search_text(self, lb: str) -> str:
         """Return the lowercase text that the console's filter is matched against."""
         override = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
-        where = "in-dns" if self.published else "not-in-dns"
+        dns_state = "in-dns" if self.published else "not-in-dns"
         site = f"site:{self.site}" if self.site else ""
-        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {override} {where}"
+        text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {override} {dns_state}"
         return f"{text} {self.reason}".casefold()
 
 
@@ -92,8 +92,8 @@ class BalancerModel:
     """One load balancer and its endpoint rows, with cached sort order, counts and history."""
 
     __slots__ = (
-        *("_counts", "_health", "_order", "_texts", "_urgency"),
-        *("head", "name", "positions", "rows", "sharing"),
+        *("_counts", "_health", "_order", "_search_texts", "_urgency"),
+        *("head", "name", "positions", "rows", "address_counts"),
     )
 
     def __init__(
@@ -104,12 +104,12 @@ class BalancerModel:
         self.rows = rows
         self.positions: dict[Key, int] = {(name, row.id): i for i, row in enumerate(rows)}
         # The number of endpoints of each address.
-        self.sharing = Counter([row.address for row in rows])
+        self.address_counts = Counter([row.address for row in rows])
         self._order: list[Key] | None = None
         self._counts: Counter[str] | None = None
         self._urgency: tuple[bool, int, int, float, str] | None = None
         self._health: tuple[int, list[float | None]] = (0, [])
-        self._texts: list[str] = []
+        self._search_texts: list[str] = []
 
     def update_head(self, head: messages.WatchLoadBalancer) -> None:
         """Update the load balancer's own fields, keeping its rows."""
@@ -119,17 +119,17 @@ class BalancerModel:
     def update_row(self, index: int, row: EndpointRow) -> None:
         """Replace the row at `index` with a newer state of the same endpoint."""
         if 0 <= index < len(self.rows):
-            before, self.rows[index] = self.rows[index], row
+            old_row, self.rows[index] = self.rows[index], row
             self._health = (0, [])
-            if self._texts:
-                self._texts[index] = row.search_text(self.name)
-            if (before.counts_as, before.flaps) != (row.counts_as, row.flaps):
+            if self._search_texts:
+                self._search_texts[index] = row.search_text(self.name)
+            if (old_row.counts_as, old_row.flaps) != (row.counts_as, row.flaps):
                 self._counts = self._urgency = None
-            if before.urgency != row.urgency:
+            if old_row.urgency != row.urgency:
                 self._order = self._urgency = None
 
     @property
-    def ordered(self) -> list[Key]:
+    def ordered_keys(self) -> list[Key]:
         """The keys of all rows, most urgent first."""
         if self._order is None:
             rows = self.rows
@@ -138,25 +138,25 @@ class BalancerModel:
             self._order = [keys[i] for i in indexes]
         return self._order
 
-    def filter_keys(self, keys: Iterable[Key], words: Iterable[str]) -> list[Key]:
-        """Return the keys whose row's search text contains all of `words`."""
-        if not self._texts:
-            self._texts = [row.search_text(self.name) for row in self.rows]
-        texts, positions = self._texts, self.positions
-        found = [*keys]
-        for word in words:
-            found = [key for key in found if word in texts[positions[key]]]
-        return found
+    def filter_keys(self, keys: Iterable[Key], terms: Iterable[str]) -> list[Key]:
+        """Return the keys whose row's search text contains all of `terms`."""
+        if not self._search_texts:
+            self._search_texts = [row.search_text(self.name) for row in self.rows]
+        texts, positions = self._search_texts, self.positions
+        matches = [*keys]
+        for term in terms:
+            matches = [key for key in matches if term in texts[positions[key]]]
+        return matches
 
     @property
     def urgency(self) -> tuple[bool, int, int, float, str]:
         """The sort key that puts the most urgent load balancer first."""
         if self._urgency is None:
-            first = min([row.urgency for row in self.rows], default=9)
+            top_rank = min([row.urgency for row in self.rows], default=9)
             state = self.head["state"]
-            known = _STATES.index(state) if state in _STATES else 0
+            state_rank = _STATES.index(state) if state in _STATES else 0
             share_up = self.up_count / max(len(self.rows), 1)
-            self._urgency = (self.head["frozen"] is None, known, first, share_up, self.name)
+            self._urgency = (self.head["frozen"] is None, state_rank, top_rank, share_up, self.name)
         return self._urgency
 
     @property
@@ -182,19 +182,19 @@ class BalancerModel:
         if self._health[0] != minute or len(self._health[1]) != count:
             # Group identical histories: among thousands of endpoints, most have the same one.
             histories = Counter([(row.history_from, row.history) for row in self.rows])
-            found = [(_levels(*run, minute, count), number) for run, number in histories.items()]
-            self._health = minute, [_share_up(found, i) for i in range(count)]
+            series = [(_levels(*run, minute, count), weight) for run, weight in histories.items()]
+            self._health = minute, [_share_up(series, i) for i in range(count)]
         return self._health[1]
 
 
 class ViewModel:
     """The console's copy of the daemon's whole state.
 
-    It is empty until the first snapshot arrives, so check `known` before reading anything else.
+    It is empty until the first snapshot arrives, so check `has_data` before reading anything else.
     """
 
     def __init__(self) -> None:
-        self.known = False
+        self.has_data = False
         self.has_history = False
         """Whether the daemon sends health history; older releases do not."""
         self.at = ""
@@ -209,8 +209,8 @@ class ViewModel:
         """The newest change for each id; a repeated change reuses its id."""
         self.previews: dict[bytes, messages.Preview] = {}
         """The daemon's cached previews of commands; see `console.forms.preview`."""
-        self._open: dict[str, list[messages.Change]] = {}
-        self._sorted: list[BalancerModel] = []
+        self._open_changes: dict[str, list[messages.Change]] = {}
+        self._sorted_lbs: list[BalancerModel] = []
         self._counts: Counter[str] | None = None
         self._to_row: Callable[[list[Any]], EndpointRow] = EndpointRow._make
         self._interned_strings: dict[str, str] = {}
@@ -233,86 +233,86 @@ class ViewModel:
             if part in event:
                 setattr(self, part, event[part])
         self.overrides = event.get("orders", self.overrides)
-        last = self.events[-1]["seq"] if self.events else 0
-        self.events.extend(one for one in event.get("events", ()) if one["seq"] > last)
+        last_seq = self.events[-1]["seq"] if self.events else 0
+        self.events.extend(entry for entry in event.get("events", ()) if entry["seq"] > last_seq)
         if "changes" in event:
             self._index_changes()
-        changed = _PARTS & event.keys()
+        changed_parts = _PARTS & event.keys()
         if not event.keys().isdisjoint(("lbs", "gone", "rows")):
             self._counts = None
         if "lbs" in event or "gone" in event:
-            changed |= {"rows"}
+            changed_parts |= {"rows"}
             if self._update_balancers(event):
-                changed |= {"names"}
+                changed_parts |= {"names"}
         for name, rows in event.get("rows", {}).items():
             if (balancer := self.lbs.get(name)) is not None:
                 for index, values in rows.items():
                     balancer.update_row(int(index), self._row(values))
         if "status" in event:
             self._complete_attention()
-        self.known = True
-        return changed
+        self.has_data = True
+        return changed_parts
 
     def _index_changes(self) -> None:
         oldest_first = sorted(self.changes, key=itemgetter("created_at"))
         self.newest_changes = {change["id"]: change for change in oldest_first}
-        self._open = {}
+        self._open_changes = {}
         for change in self.changes:
-            if change["state"] in OPEN:
-                self._open.setdefault(change["name"], []).append(change)
+            if change["state"] in OPEN_STATES:
+                self._open_changes.setdefault(change["name"], []).append(change)
 
     def _complete_attention(self) -> None:
         """Add the `about` field to alerts from older daemons, which do not send it."""
-        for row in self.status["attention"]:
-            if "about" not in row:
-                texts = row["kind"], row["subject"], row["sentence"], row["next"]
-                row["about"] = about(*texts, self.lbs)
+        for alert in self.status["attention"]:
+            if "about" not in alert:
+                texts = alert["kind"], alert["subject"], alert["sentence"], alert["next"]
+                alert["about"] = about(*texts, self.lbs)
 
-    def _drop_unrelated_events(self, newest: list[dict[str, Any]]) -> None:
+    def _drop_unrelated_events(self, new_events: list[dict[str, Any]]) -> None:
         """Discard the stored events unless they overlap with those in a new snapshot.
 
         Without an overlap the daemon has probably restarted, and numbers its events from the start.
         """
         by_seq = {event["seq"]: event for event in self.events}
-        if not any(by_seq.get(event["seq"]) == event for event in newest):
+        if not any(by_seq.get(event["seq"]) == event for event in new_events):
             self.events.clear()
 
     def _update_balancers(self, event: dict[str, Any]) -> bool:
         """Apply an event's load balancers; return whether they or their endpoint lists changed."""
         heads: dict[str, messages.WatchLoadBalancer] = event.get("lbs", {})
-        removed = [*event.get("gone", ())]
+        removed_names = [*event.get("gone", ())]
         if "row" in event:
-            removed += [name for name in self.lbs if name not in heads]
-        others = False
+            removed_names += [name for name in self.lbs if name not in heads]
+        lists_changed = False
         for name, head in heads.items():
             rows = head.pop("rows", None)
-            known = self.lbs.get(name)
-            if known is not None:
-                known.update_head(head)
-            if rows is not None and not (known and self._update_rows(known, rows)):
+            balancer = self.lbs.get(name)
+            if balancer is not None:
+                balancer.update_head(head)
+            if rows is not None and not (balancer and self._update_rows(balancer, rows)):
                 self.lbs[name] = BalancerModel(name, head, [self._row(values) for values in rows])
-                others = True
-        for name in removed:
-            others |= self.lbs.pop(name, None) is not None
-        if others:
-            self._sorted = [*self.lbs.values()]
-        return others
+                lists_changed = True
+        for name in removed_names:
+            lists_changed |= self.lbs.pop(name, None) is not None
+        if lists_changed:
+            self._sorted_lbs = [*self.lbs.values()]
+        return lists_changed
 
-    def _update_rows(self, known: BalancerModel, rows: list[list[Any]]) -> bool:
+    def _update_rows(self, balancer: BalancerModel, rows: list[list[Any]]) -> bool:
         """Update a load balancer's rows in place; return False if its endpoints are different.
 
         This keeps the caches when the daemon sends a full snapshot in which most rows are
         unchanged.
         """
-        if len(rows) != len(known.rows):
+        if len(rows) != len(balancer.rows):
             return False
-        found = [*map(self._to_row, rows)]
-        pairs = [*zip(known.rows, found, strict=True)]
+        new_rows = [*map(self._to_row, rows)]
+        pairs = [*zip(balancer.rows, new_rows, strict=True)]
         if any(a.endpoint != b.endpoint or a.address != b.address for a, b in pairs):
             return False
-        for index, (before, row) in enumerate(pairs):
-            if before != row:
-                known.update_row(index, self._intern_strings(row))
+        for index, (old_row, row) in enumerate(pairs):
+            if old_row != row:
+                balancer.update_row(index, self._intern_strings(row))
         return True
 
     def _row(self, values: list[Any]) -> EndpointRow:
@@ -320,15 +320,15 @@ class ViewModel:
 
     def _intern_strings(self, row: EndpointRow) -> EndpointRow:
         """Return the row with its strings interned, since thousands of rows share a few values."""
-        word = self._interned_strings.setdefault
+        intern = self._interned_strings.setdefault
         if len(self._interned_strings) > 50_000:
             self._interned_strings.clear()
         return row._replace(
-            state=word(row.state, row.state),  # type: ignore[arg-type]
-            counts_as=word(row.counts_as, row.counts_as),
-            votes=word(row.votes, row.votes),
-            reason=word(row.reason, row.reason),
-            history=word(row.history, row.history),
+            state=intern(row.state, row.state),  # type: ignore[arg-type]
+            counts_as=intern(row.counts_as, row.counts_as),
+            votes=intern(row.votes, row.votes),
+            reason=intern(row.reason, row.reason),
+            history=intern(row.history, row.history),
         )
 
     # ------------------------------------------------------------------------------------ looking
@@ -343,11 +343,11 @@ class ViewModel:
 
     def open_changes(self, name: str) -> list[messages.Change]:
         """Return the unfinished changes of one name."""
-        return self._open.get(name, [])
+        return self._open_changes.get(name, [])
 
     def recent_failover_times_s(self, name: str | None = None) -> list[float]:
         """Return the latest failover times of this name or of all, the newest last."""
-        return failover_times_s(one for one in self.changes if name in (None, one["name"]))
+        return failover_times_s(change for change in self.changes if name in (None, change["name"]))
 
     def dns_state(self, lb: str, row: EndpointRow) -> str:
         """Return whether the endpoint's address is in DNS, in words."""
@@ -360,9 +360,9 @@ class ViewModel:
     def held_change(self, id_: str) -> messages.Change | None:
         return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)
 
-    def held_changes_of_alert(self, row: messages.Attention) -> list[messages.Change]:
+    def held_changes_of_alert(self, alert: messages.Attention) -> list[messages.Change]:
         """Return the held changes that an alert asks the operator to approve or drop."""
-        ids = row["about"].get("held", ())
+        ids = alert["about"].get("held", ())
         return [c for c in self.changes if c["state"] == "held" and c["id"] in ids]
 
     def find(self, key: Key) -> EndpointRow | None:
@@ -376,13 +376,13 @@ class ViewModel:
         """Return an endpoint's name for the operator, or its id if it no longer exists."""
         if (row := self.find(key)) is None:
             return key[1]
-        is_shared = self.lbs[key[0]].sharing[row.address] > 1
+        is_shared = self.lbs[key[0]].address_counts[row.address] > 1
         return endpoint_name(row.address, row.endpoint if is_shared else "", row.site)
 
-    def at_address(self, address: str) -> Key | None:
+    def find_by_address(self, address: str) -> Key | None:
         """Return the key of the most urgent endpoint that has this address, if any."""
         for balancer in self.balancers():
-            for key in balancer.ordered:
+            for key in balancer.ordered_keys:
                 if balancer.rows[balancer.positions[key]].address == address:
                     return key
         return None
@@ -391,14 +391,14 @@ class ViewModel:
         """Return all load balancers, sorted by urgency or by name."""
         # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
         if by_name:
-            self._sorted.sort(key=attrgetter("name"))
+            self._sorted_lbs.sort(key=attrgetter("name"))
         else:
-            self._sorted.sort(key=attrgetter("urgency"))
-        return self._sorted
+            self._sorted_lbs.sort(key=attrgetter("urgency"))
+        return self._sorted_lbs
 
-    def now_s(self, later_s: float = 0.0) -> float:
-        """Return the daemon's wall clock `later_s` seconds after the newest event."""
-        return from_time(self.at) + later_s if self.at else later_s
+    def now_s(self, offset_s: float = 0.0) -> float:
+        """Return the daemon's wall clock `offset_s` seconds after the newest event."""
+        return from_time(self.at) + offset_s if self.at else offset_s
 
     def member(self, id_: object) -> messages.Member | None:
         return next((m for m in self.members if m["id"] == id_), None)
@@ -406,34 +406,34 @@ class ViewModel:
     def voters(self) -> list[messages.Member]:
         return voters_of(self.members)
 
-    def failure_tolerance(self, reached: int) -> int:
-        """Return how many more voters may fail, given that `reached` voters are up."""
-        return failure_tolerance(len(self.voters()), reached, self.status)
+    def failure_tolerance(self, reachable_count: int) -> int:
+        """Return how many more voters may fail, given that `reachable_count` voters are up."""
+        return failure_tolerance(len(self.voters()), reachable_count, self.status)
 
 
-def _levels(first: int, history: str, minute: int, count: int) -> str:
+def _levels(first_minute: int, history: str, minute: int, count: int) -> str:
     """Return the part of a health history that covers the `count` minutes up to `minute`.
 
-    `history` has one character per minute, starting at the minute `first`. Its last character
+    `history` has one character per minute, starting at `first_minute`. Its last character
     applies to all later minutes too, and earlier minutes are "?".
     """
-    before = minute - count + 1 - first
-    known = "?" * -before + history[max(before, 0) :]
-    return known.ljust(count, history[-1])[:count]
+    offset = minute - count + 1 - first_minute
+    levels = "?" * -offset + history[max(offset, 0) :]
+    return levels.ljust(count, history[-1])[:count]
 
 
-def _share_up(found: list[tuple[str, int]], index: int) -> float | None:
+def _share_up(series: list[tuple[str, int]], index: int) -> float | None:
     """Return the fraction of endpoints that were up during a given minute, or None if unknown.
 
-    A health history has one character per minute, and `index` is the index of the minute. `found`
+    A health history has one character per minute, and `index` selects the minute. `series`
     pairs each distinct history with the number of endpoints that have it.
     """
-    known = [(levels[index], number) for levels, number in found if levels[index] != "?"]
-    if not known:
+    samples = [(levels[index], weight) for levels, weight in series if levels[index] != "?"]
+    if not samples:
         return None
     # An endpoint counts as half up in the minute in which it fails, so the failure shows at once.
-    up = sum([number if level > "5" else number / 2 for level, number in known if level >= "5"])
-    return up / sum([number for _, number in known])
+    up = sum([weight if level > "5" else weight / 2 for level, weight in samples if level >= "5"])
+    return up / sum([weight for _, weight in samples])
 
 
 def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
@@ -441,14 +441,14 @@ def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
 
     The daemon may send additional fields, in any order. Older daemons omit the newest fields.
     """
-    known = tuple(
+    field_names = tuple(
         name
         for name in EndpointRow._fields
         if name in names or name not in EndpointRow._field_defaults
     )
-    if tuple(names[: len(known)]) == known:
+    if tuple(names[: len(field_names)]) == field_names:
         if len(names) == len(EndpointRow._fields):
             return EndpointRow._make
-        return lambda values: EndpointRow(*values[: len(known)])
-    pick = itemgetter(*(names.index(name) for name in known))
-    return lambda values: EndpointRow(*pick(values))
+        return lambda values: EndpointRow(*values[: len(field_names)])
+    get_fields = itemgetter(*(names.index(name) for name in field_names))
+    return lambda values: EndpointRow(*get_fields(values))

@@ -71,24 +71,24 @@ def event_label(event: Mapping[str, object]) -> str:
 
 def describe_override(override: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
     """Describe an override in one phrase: its kind, who set it, and when it expires."""
-    end = "until uncordoned" if "node" in override else format_expiry(override["expires_at"], at)
-    return f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}, {end}"
+    expiry = "until uncordoned" if "node" in override else format_expiry(override["expires_at"], at)
+    return f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}, {expiry}"
 
 
 def attribution(
     command: messages.Pause | messages.EndpointOverride | messages.StandingOrder, age: str = ""
 ) -> str:
     """Describe who set an override and why, such as `by kim 5m ago (reason "disk swap")`."""
-    when = f" {age} ago" if age else ""
-    return f'by {command["by"]}{when} (reason "{command["reason"]}")'
+    age_note = f" {age} ago" if age else ""
+    return f'by {command["by"]}{age_note} (reason "{command["reason"]}")'
 
 
 def treatment_suffix(state: str, counts_as: str) -> str:
     """Return how dnslb treats an endpoint, to append to its health state; "" if the two agree."""
     if counts_as == "drained":
         return ", drained"
-    treated = _TREATED_AS[counts_as]
-    return "" if treated == state else f" but treated as {treated}"
+    effective_state = _TREATED_AS[counts_as]
+    return "" if effective_state == state else f" but treated as {effective_state}"
 
 
 def override_target(override: messages.StandingOrder) -> str:
@@ -141,5 +141,5 @@ class RenderContext:
     def mark(self, name: str) -> str:
         return self.terminal.mark(name)
 
-    def since(self, then: str | None) -> str:
-        return "-" if then is None else short_duration(self.now_s - from_time(then))
+    def since(self, timestamp: str | None) -> str:
+        return "-" if timestamp is None else short_duration(self.now_s - from_time(timestamp))

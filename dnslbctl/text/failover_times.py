@@ -16,32 +16,32 @@ FAILOVERS_MAX = 15
 
 def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
     """Return the latest failover times as the daemon measured them, the newest last."""
-    measured = sorted(
+    samples = sorted(
         (change["applied_at"] or "", seconds)
         for change in changes
         if (seconds := change.get("failover_seconds")) is not None
     )
-    return [seconds for _, seconds in measured[-FAILOVERS_MAX:]]
+    return [seconds for _, seconds in samples[-FAILOVERS_MAX:]]
 
 
 def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
     """Describe the failed addresses that left DNS less than a TTL ago; "" if there are none."""
     expires_s: dict[tuple[str, str], float] = {}
-    withdrawn: set[tuple[str, str]] = set()
-    applied = (change for change in changes if change["applied_at"])
-    for change in sorted(applied, key=lambda change: change["applied_at"] or ""):
-        name, until = change["name"], change.get("cached_until")
+    withdrawn_keys: set[tuple[str, str]] = set()
+    applied_changes = (change for change in changes if change["applied_at"])
+    for change in sorted(applied_changes, key=lambda change: change["applied_at"] or ""):
+        name, expiry = change["name"], change.get("cached_until")
         # Keep the latest expiry: a response cached before an earlier change may have had a longer
         # TTL.
         for key in ((name, address) for address in change["before"]):
-            expires_s[key] = max(expires_s.get(key, 0.0), from_time(until) if until else 0.0)
+            expires_s[key] = max(expires_s.get(key, 0.0), from_time(expiry) if expiry else 0.0)
         if change.get("failover_seconds") is not None:
-            withdrawn.update((name, address) for address in change["before"])
-        withdrawn.difference_update((name, address) for address in change["after"])
-    cached = sorted((expires_s[key], key) for key in withdrawn if expires_s[key] > now_s)
-    if not cached:
+            withdrawn_keys.update((name, address) for address in change["before"])
+        withdrawn_keys.difference_update((name, address) for address in change["after"])
+    entries = sorted((expires_s[key], key) for key in withdrawn_keys if expires_s[key] > now_s)
+    if not entries:
         return ""
-    last_s, (name, address) = cached[-1]
-    left = time_left(last_s - now_s)
-    subject = f"{len(cached):,} withdrawn addresses" if len(cached) > 1 else record_value(address)
-    return f"resolvers may still return {subject} for up to {left} (TTL of {sanitize(name)})"
+    last_s, (name, address) = entries[-1]
+    wait_text = time_left(last_s - now_s)
+    subject = f"{len(entries):,} withdrawn addresses" if len(entries) > 1 else record_value(address)
+    return f"resolvers may still return {subject} for up to {wait_text} (TTL of {sanitize(name)})"

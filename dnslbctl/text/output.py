@@ -31,7 +31,7 @@ _MARKS = {
     "open": ("▾", "v"),
 }
 """Each symbol in Unicode and in ASCII."""
-_FLEXIBLE_MIN = 28
+_FLEXIBLE_WIDTH_MIN = 28
 
 
 class Terminal:
@@ -55,12 +55,12 @@ class Terminal:
 
         `columns` is the terminal's width, or None if the output is not a terminal.
         """
-        dumb = environ.get("TERM") == "dumb"
-        utf8 = (encoding or "").lower().replace("-", "").startswith("utf")
+        is_dumb = environ.get("TERM") == "dumb"
+        is_utf8 = (encoding or "").lower().replace("-", "").startswith("utf")
         return cls(
             width=columns,
-            colour=columns is not None and not dumb and not environ.get("NO_COLOR"),
-            unicode=utf8 and environ.get("DNSLB_ASCII") != "1" and not _is_ascii(environ),
+            colour=columns is not None and not is_dumb and not environ.get("NO_COLOR"),
+            unicode=is_utf8 and environ.get("DNSLB_ASCII") != "1" and not _is_ascii(environ),
             light=_is_light(environ),
         )
 
@@ -69,8 +69,8 @@ class Terminal:
         return f"\x1b[{code}m{text}\x1b[0m" if code else text
 
     def mark(self, name: str) -> str:
-        symbol, plain_ = _MARKS[name]
-        return symbol if self.unicode else plain_
+        symbol, ascii_symbol = _MARKS[name]
+        return symbol if self.unicode else ascii_symbol
 
 
 def _is_ascii(environ: Mapping[str, str]) -> bool:
@@ -80,8 +80,8 @@ def _is_ascii(environ: Mapping[str, str]) -> bool:
     C.UTF-8 itself (PEP 538).
     """
     ctype = environ.get("LC_CTYPE", "")
-    own = "" if ctype == "C.UTF-8" else ctype
-    return (environ.get("LC_ALL") or own or environ.get("LANG")) in ("C", "POSIX")
+    explicit_ctype = "" if ctype == "C.UTF-8" else ctype
+    return (environ.get("LC_ALL") or explicit_ctype or environ.get("LANG")) in ("C", "POSIX")
 
 
 def _is_light(environ: Mapping[str, str]) -> bool:
@@ -89,8 +89,8 @@ def _is_light(environ: Mapping[str, str]) -> bool:
 
     Some terminals put the background's colour number in COLORFGBG; 7 and 15 are light.
     """
-    if chosen := environ.get("DNSLB_THEME"):
-        return chosen.lower() == "light"
+    if theme := environ.get("DNSLB_THEME"):
+        return theme.lower() == "light"
     return environ.get("COLORFGBG", "").rpartition(";")[2] in ("7", "15")
 
 
@@ -102,10 +102,10 @@ def sanitize(value: object) -> str:
     text = value if isinstance(value, str) else str(value)
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() or c in JOINERS else _escaped(c) for c in text)
+    return "".join(c if c.isprintable() or c in JOINERS else _escape(c) for c in text)
 
 
-def _escaped(character: str) -> str:
+def _escape(character: str) -> str:
     code = ord(character)
     return f"\\x{code:02x}" if code < 256 else f"\\u{code:04x}"
 
@@ -116,24 +116,24 @@ def duration(seconds: float | None) -> str:
         return "never"
     if seconds < 10:
         return f"{max(seconds, 0.0):.1f}s"
-    whole = int(seconds)
-    if whole < 60:
-        return f"{whole}s"
-    if whole < 3600:
-        return f"{whole // 60}m{whole % 60:02}s"
-    if whole < 86400:
-        return f"{whole // 3600}h{whole % 3600 // 60:02}m"
-    return f"{whole // 86400}d{whole % 86400 // 3600:02}h"
+    whole_s = int(seconds)
+    if whole_s < 60:
+        return f"{whole_s}s"
+    if whole_s < 3600:
+        return f"{whole_s // 60}m{whole_s % 60:02}s"
+    if whole_s < 86400:
+        return f"{whole_s // 3600}h{whole_s % 3600 // 60:02}m"
+    return f"{whole_s // 86400}d{whole_s % 86400 // 3600:02}h"
 
 
 def short_duration(seconds: float) -> str:
     """Format a duration with one unit, rounded down, such as `42s`, `12m`, `3h` or `2d`."""
-    whole = max(int(seconds), 0)
-    if whole < 100:
-        return f"{whole}s"
-    if whole < 6000:
-        return f"{whole // 60}m"
-    return f"{whole // 3600}h" if whole < 172_800 else f"{whole // 86400}d"
+    whole_s = max(int(seconds), 0)
+    if whole_s < 100:
+        return f"{whole_s}s"
+    if whole_s < 6000:
+        return f"{whole_s // 60}m"
+    return f"{whole_s // 3600}h" if whole_s < 172_800 else f"{whole_s // 86400}d"
 
 
 def time_left(seconds: float) -> str:
@@ -149,28 +149,28 @@ def milliseconds(seconds: float | None) -> str:
     return f"{ms:.1f} ms" if ms < 9.95 else f"{ms:.0f} ms"
 
 
-def since(then: str | None, at: str) -> str:
-    """Format the time elapsed between two RFC 3339 timestamps; "-" if `then` is None."""
-    return "-" if then is None else duration(from_time(at) - from_time(then))
+def since(timestamp: str | None, now: str) -> str:
+    """Format the time elapsed between two RFC 3339 timestamps; "-" if `timestamp` is None."""
+    return "-" if timestamp is None else duration(from_time(now) - from_time(timestamp))
 
 
-def format_expiry(then: str | None, at: str) -> str:
-    """Describe when an override expires, relative to the daemon's time `at`.
+def format_expiry(expires_at: str | None, now: str) -> str:
+    """Describe when an override expires, relative to the daemon's time `now`.
 
     An override can outlast its expiry time, until the daemon trusts its clock after a start.
     """
-    if then is None:
+    if expires_at is None:
         return "no expiry"
-    left_s = from_time(then) - from_time(at)
+    left_s = from_time(expires_at) - from_time(now)
     return f"expires in {duration(left_s)}" if left_s > 0 else "expired, not yet lifted"
 
 
-def clock(when: str | None, at: str = "") -> str:
-    """Format a timestamp as a UTC time of day, adding the date if it differs from that of `at`."""
-    if when is None:
+def clock(timestamp: str | None, now: str = "") -> str:
+    """Format a timestamp as a UTC time of day, adding the date if it differs from that of `now`."""
+    if timestamp is None:
         return "-"
-    day, time = sanitize(when[:10]), sanitize(when[11:19])
-    return f"{time}Z" if day == at[:10] else f"{day} {time}Z"
+    day, time = sanitize(timestamp[:10]), sanitize(timestamp[11:19])
+    return f"{time}Z" if day == now[:10] else f"{day} {time}Z"
 
 
 def count(number: int, noun: str, nouns: str = "") -> str:
@@ -184,8 +184,8 @@ def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str
         return "unknown"
     if not values:
         return "none"
-    more = len(values) - (shown_max or len(values))
-    return ", ".join(map(record_value, values[:shown_max])) + and_more(more)
+    extra_count = len(values) - (shown_max or len(values))
+    return ", ".join(map(record_value, values[:shown_max])) + and_more(extra_count)
 
 
 def record_value(value: str) -> str:
@@ -203,8 +203,8 @@ def display_width(text: str) -> int:
         return len(text)
     from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
 
-    shown = (c for c in text if c not in JOINERS)
-    return sum(0 if combining(c) else 1 + (east_asian_width(c) in "WF") for c in shown)
+    visible_chars = (c for c in text if c not in JOINERS)
+    return sum(0 if combining(c) else 1 + (east_asian_width(c) in "WF") for c in visible_chars)
 
 
 def wrap(text: str, width: int) -> list[str]:
@@ -212,22 +212,22 @@ def wrap(text: str, width: int) -> list[str]:
     lines: list[str] = []
     line = ""
     for word in text.split():
-        longer = f"{line} {word}" if line else word
-        if line and display_width(longer) > width:
+        candidate = f"{line} {word}" if line else word
+        if line and display_width(candidate) > width:
             lines.append(line)
             line = word
         else:
-            line = longer
+            line = candidate
     return [*lines, line] if line or not lines else lines
 
 
-def paragraph(text: str, terminal: Terminal, indent: int = 0, first: str = "") -> list[str]:
-    """Escape, wrap and indent `text`; `first` replaces the indentation of the first line."""
+def paragraph(text: str, terminal: Terminal, indent: int = 0, first_prefix: str = "") -> list[str]:
+    """Escape, wrap and indent `text`; `first_prefix` replaces the indentation of the first line."""
     text = sanitize(text)
     width = (terminal.width or 10**9) - indent
     lines = wrap(text, max(width, 20)) if terminal.width else [text]
     return [
-        (first or " " * indent) + line if i == 0 else " " * indent + line
+        (first_prefix or " " * indent) + line if i == 0 else " " * indent + line
         for i, line in enumerate(lines)
     ]
 
@@ -239,59 +239,59 @@ def table(
     *,
     indent: int = 0,
     right: Sequence[int] = (),
-    optional: int | None = None,
+    optional_column: int | None = None,
 ) -> list[str]:
     """Lay out rows as aligned columns, wrapping the last column to the remaining width.
 
     A cell is a string or a `Span`. `right` lists the right-aligned columns. An all-empty header is
-    omitted, and so is the `optional` column if all its cells are empty.
+    omitted, and so is `optional_column` if all its cells are empty.
     """
     cell_rows = [list(map(_cell, row)) for row in rows]
     titles = [(title, "bold") for title in header]
-    if optional is not None and not any(row[optional][0] for row in cell_rows):
+    if optional_column is not None and not any(row[optional_column][0] for row in cell_rows):
         for row in (titles, *cell_rows):
-            del row[optional]
-        right = [i - (i > optional) for i in right if i != optional]
-    every = [titles, *cell_rows] if any(header) else cell_rows
-    fixed = max(map(len, every), default=1) - 1
-    widths = [max(display_width(row[i][0]) for row in every) for i in range(fixed)]
-    used = indent + sum(widths) + 2 * fixed
+            del row[optional_column]
+        right = [i - (i > optional_column) for i in right if i != optional_column]
+    all_rows = [titles, *cell_rows] if any(header) else cell_rows
+    fixed_count = max(map(len, all_rows), default=1) - 1
+    widths = [max(display_width(row[i][0]) for row in all_rows) for i in range(fixed_count)]
+    used = indent + sum(widths) + 2 * fixed_count
     left = (terminal.width - used) if terminal.width else 10**9
-    if titles and left < _FLEXIBLE_MIN:
-        texts = [row[fixed][0] for row in cell_rows]
+    if titles and left < _FLEXIBLE_WIDTH_MIN:
+        texts = [row[fixed_count][0] for row in cell_rows]
         if not any(texts) or max(map(display_width, [*texts, titles[-1][0]])) > left:
             # Omit the title of the last column, because its text is printed below each row.
             titles[-1] = ("", "")
     lines: list[str] = []
-    for row in every:
-        start = " " * indent + _aligned(row, widths, right, terminal)
-        lines += _row_lines(start, row[fixed], terminal, used=used, left=left, indent=indent)
+    for row in all_rows:
+        start = " " * indent + _align_cells(row, widths, right, terminal)
+        lines += _row_lines(start, row[fixed_count], terminal, used=used, left=left, indent=indent)
     return lines
 
 
-def _aligned(row: Line, widths: Sequence[int], right: Sequence[int], terminal: Terminal) -> str:
+def _align_cells(row: Line, widths: Sequence[int], right: Sequence[int], terminal: Terminal) -> str:
     """Pad the leading cells of a table row to ``widths``, each followed by the column gap."""
     line = ""
     for i, width in enumerate(widths):
         text, tone = row[i]
-        space, painted = " " * (width - display_width(text)), terminal.paint(text, tone)
-        line += (space + painted if i in right else painted + space) + "  "
+        padding, styled_text = " " * (width - display_width(text)), terminal.paint(text, tone)
+        line += (padding + styled_text if i in right else styled_text + padding) + "  "
     return line
 
 
 def _row_lines(
-    start: str, last: Span, terminal: Terminal, *, used: int, left: int, indent: int
+    start: str, last_cell: Span, terminal: Terminal, *, used: int, left: int, indent: int
 ) -> Iterator[str]:
     """Yield a table row: ``start``, which is ``used`` columns wide, and the wrapped last cell."""
-    text, tone = last
-    if left >= _FLEXIBLE_MIN or display_width(text) <= left:
-        prose = wrap(text, left) if terminal.width else [text]
+    text, tone = last_cell
+    if left >= _FLEXIBLE_WIDTH_MIN or display_width(text) <= left:
+        text_lines = wrap(text, left) if terminal.width else [text]
         margin = " " * used
     else:  # The last column does not fit beside the others, so print it below them.
-        prose = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
+        text_lines = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
         margin = " " * (indent + 4)
-    yield (start + terminal.paint(prose[0], tone)).rstrip()
-    yield from (margin + terminal.paint(line, tone) for line in prose[1:] if line)
+    yield (start + terminal.paint(text_lines[0], tone)).rstrip()
+    yield from (margin + terminal.paint(line, tone) for line in text_lines[1:] if line)
 
 
 def _cell(cell: Cell) -> Span:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 _BARS = "▁▂▃▄▅▆▇█"
-_SHARES = {
+_SHARE_BY_LEVEL = {
     "0": 0.0,
     **{str(level): (level - 0.5) / 8 for level in range(1, 9)},
     "9": 1.0,
@@ -20,10 +20,10 @@ def health(values: Iterable[float | None], unicode: bool) -> str:
     Each value is the fraction that was up, or None if unknown. Only 1 gets the lowest bar, and only
     0 the highest. In ASCII, `D` means all down, `d` some down, `_` none down and `?` unknown.
     """
-    return "".join([_share(value, unicode) for value in values])
+    return "".join([_share_glyph(value, unicode) for value in values])
 
 
-def _share(value: float | None, unicode: bool) -> str:
+def _share_glyph(value: float | None, unicode: bool) -> str:
     if value is None:
         return "·" if unicode else "?"
     if value >= 1:
@@ -43,7 +43,7 @@ def parse_history(levels: str) -> list[float | None]:
 
     Unknown and unrecognized characters become None.
     """
-    return [_SHARES.get(level) for level in levels]
+    return [_SHARE_BY_LEVEL.get(level) for level in levels]
 
 
 def duration_sparkline(seconds: Iterable[float], unicode: bool) -> str:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-_PARTIAL_NAME = "NAME can be a load balancer's full name or any unique part of it."
+_PARTIAL_NAME_HELP = "NAME can be a load balancer's full name or any unique part of it."
 _ENDPOINT = (
     "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a whole site (site:fra). The "
     "command applies to all endpoints that match, unless --lb selects one load balancer. On a "
     "terminal, it asks for confirmation if an address has several matches."
 )
-_CLEAR = (
+_CLEAR_HELP = (
     "The endpoint is checked at once, and returns to DNS if it is up. With --wait, the command "
     f"exits when the name servers return it. {_ENDPOINT}"
 )
@@ -36,7 +36,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "endpoints": (
         (
             "VOTES counts the agents that see an endpoint up or down (? means no recent report). "
-            f"RTT is the duration of this instance's last check. {_PARTIAL_NAME}"
+            f"RTT is the duration of this instance's last check. {_PARTIAL_NAME_HELP}"
         ),
         "endpoints --state down,unknown",
         "endpoints www --site fra --sort since",
@@ -59,7 +59,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
             "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
             "one endpoint up; time with unknown health is excluded. TIME TO WITHDRAW is the median "
             "time from an endpoint being marked down until the provider accepted its withdrawal. "
-            f"{_PARTIAL_NAME}"
+            f"{_PARTIAL_NAME_HELP}"
         ),
         "availability www --since 30d",
     ),
@@ -67,7 +67,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "why": (
         (
             "The output compares the current records with the desired ones, and shows the "
-            f"agents' votes and anything that blocks a change. {_PARTIAL_NAME}"
+            f"agents' votes and anything that blocks a change. {_PARTIAL_NAME_HELP}"
         ),
         "why www.example.org",
         "why www --at 03:12",
@@ -92,8 +92,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         f"Use it when a broken server passes its health check. Undo it with clear. {_ENDPOINT}",
         'force-down 192.0.2.7 --reason "serves stale data" --for forever',
     ),
-    "clear": (_CLEAR, "clear 192.0.2.7 --wait", "clear 192.0.2.7 192.0.2.8"),
-    "undrain": (_CLEAR, "undrain 192.0.2.7"),
+    "clear": (_CLEAR_HELP, "clear 192.0.2.7 --wait", "clear 192.0.2.7 192.0.2.8"),
+    "undrain": (_CLEAR_HELP, "undrain 192.0.2.7"),
     "pause": (
         "Health checks continue, but failed endpoints stay in DNS until the pause ends.",
         'pause example.org --reason "provider migration" --for 1h',

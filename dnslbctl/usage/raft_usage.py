@@ -57,14 +57,14 @@ _EXAMPLE_ARGUMENTS = {
     "extensions": '""',
     "operation_token": "TOKEN",
 }
-SAVE = "snapshot save FILE"
+SAVE_USAGE = "snapshot save FILE"
 SAVE_TEXT = "back up the cluster's replicated state to a file"
 RAFTADMIN = "raftadmin <host:port>"
-MULTI = "multi:///"
+MULTI_PREFIX = "multi:///"
 DNSLBCTL = "dnslbctl raft"
 NEEDS_CONFIRMATION = ("apply_log", "demote_voter", "remove_server", "shutdown")
 """Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
-OFFLINE = (
+OFFLINE_HINT = (
     "recover works offline: stop the member, then run on its host: dnslb raft recover --config FILE"
 )
 
@@ -81,9 +81,9 @@ def canonical_name(word: str) -> str:
 
 def usage_of(command: str, program: str = DNSLBCTL) -> str:
     """Return a command's usage, such as `add-voter ID ADDRESS [PREVIOUS_INDEX]`."""
-    words = [name.upper() for name in COMMANDS[command]]
+    placeholders = [name.upper() for name in COMMANDS[command]]
     name = command.replace("_", "-") if program == DNSLBCTL else command
-    return " ".join([name, *words]).replace("PREVIOUS_INDEX", "[PREVIOUS_INDEX]")
+    return " ".join([name, *placeholders]).replace("PREVIOUS_INDEX", "[PREVIOUS_INDEX]")
 
 
 def _help_lines_for(usage: str, text: str) -> list[str]:
@@ -93,10 +93,10 @@ def _help_lines_for(usage: str, text: str) -> list[str]:
 def help_for(command: str) -> list[str]:
     """Return the lines of `dnslbctl raft COMMAND --help`."""
     if command == "snapshot save":
-        return [*_help_lines_for(SAVE, SAVE_TEXT), *_example("snapshot save dnslb.snapshot")]
+        return [*_help_lines_for(SAVE_USAGE, SAVE_TEXT), *_example("snapshot save dnslb.snapshot")]
     lines = _help_lines_for(usage_of(command), TEXTS[command])
     if command == "snapshot":
-        lines += ["", *_help_lines_for(SAVE, SAVE_TEXT)]
+        lines += ["", *_help_lines_for(SAVE_USAGE, SAVE_TEXT)]
     if "previous_index" in COMMANDS[command]:
         lines += [
             "With PREVIOUS_INDEX, the change fails unless get-configuration shows that index."
@@ -107,15 +107,15 @@ def help_for(command: str) -> list[str]:
     return [*lines, *_example(" ".join([command.replace("_", "-"), *arguments]))]
 
 
-def _example(words: str) -> list[str]:
-    return ["", "example:", f"  {DNSLBCTL} {words}"]
+def _example(arguments: str) -> list[str]:
+    return ["", "example:", f"  {DNSLBCTL} {arguments}"]
 
 
 def help_lines(program: str = DNSLBCTL) -> list[str]:
     """Return the list of Raft commands for the help of `dnslbctl raft` or `raftadmin`."""
     rows = [(usage_of(command, program), TEXTS[command]) for command in COMMANDS]
     if program == DNSLBCTL:
-        rows = sorted([*rows, (SAVE, SAVE_TEXT)])
+        rows = sorted([*rows, (SAVE_USAGE, SAVE_TEXT)])
     else:  # raftadmin requires every argument, and omits the leader's id
         rows[[*COMMANDS].index("leader")] = ("leader", "show the leader's address")
         rows = [(usage.replace("[", "").replace("]", ""), text) for usage, text in rows]
@@ -125,19 +125,19 @@ def help_lines(program: str = DNSLBCTL) -> list[str]:
     return lines
 
 
-def parse_raft_command(words: list[str], program: str) -> tuple[str, list[str]]:
+def parse_raft_command(argv: list[str], program: str) -> tuple[str, list[str]]:
     """Validate a Raft command line, and return the command and its arguments.
 
     For dnslbctl, `previous_index` is optional and defaults to 0, which makes the change
     unconditional. Raises `RaftUsageError`.
     """
-    if not words:
+    if not argv:
         commands = ", ".join(sorted(COMMANDS))
-        more = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL else ""
-        raise RaftUsageError(f"Usage: {program} <command> <args...>\nCommands: {commands}{more}")
-    command, arguments = canonical_name(words[0]), words[1:]
+        hint = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL else ""
+        raise RaftUsageError(f"Usage: {program} <command> <args...>\nCommands: {commands}{hint}")
+    command, arguments = canonical_name(argv[0]), argv[1:]
     if command == "recover":
-        raise RaftUsageError(OFFLINE)
+        raise RaftUsageError(OFFLINE_HINT)
     if (names := COMMANDS.get(command)) is None:
         commands = ", ".join(sorted(COMMANDS))
         raise RaftUsageError(f"Unknown command {command!r}\nCommands: {commands}")

@@ -12,7 +12,7 @@ from dnslb.sources.prober.checks.web.http import request_target
 
 
 @pytest.mark.parametrize(
-    ("note", "path", "options_path", "advised", "not_advised"),
+    ("note", "path", "options_path", "expected_advice", "unwanted_advice"),
     [
         ("cache", "/", "", 'set options-path = "/"', "exclude"),
         ("cache", "/up", "/", 'set path = "/up?dnslb-unique"', "options-path"),
@@ -22,17 +22,17 @@ from dnslb.sources.prober.checks.web.http import request_target
     ],
 )
 def test_advice_never_names_a_setting_that_is_already_there(
-    note: OriginNote, path: str, options_path: str, advised: str, not_advised: str
+    note: OriginNote, path: str, options_path: str, expected_advice: str, unwanted_advice: str
 ) -> None:
     server = template_endpoint("www.example.org", "192.0.2.1", path)
     checks = [
-        PassingCheck(one.address, one.monitor, note)
-        for one in endpoints_of(server, AutoCheck("http", 80), options_path)
-        if one.monitor.protocol == "http"
+        PassingCheck(endpoint.address, endpoint.monitor, note)
+        for endpoint in endpoints_of(server, AutoCheck("http", 80), options_path)
+        if endpoint.monitor.protocol == "http"
     ]
     ((_, text),) = summarize_origins(checks)
-    assert advised in text
-    assert not_advised not in text
+    assert expected_advice in text
+    assert unwanted_advice not in text
 
 
 @pytest.mark.parametrize("status", [401, 0])

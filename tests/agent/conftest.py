@@ -13,10 +13,10 @@ from tests.agent.scripted import AgentHarness, ScriptedUpstream, Start
 
 @pytest.fixture
 def start(nursery: trio.Nursery) -> Start:
-    async def started(*upstreams: ScriptedUpstream, **options: Any) -> AgentHarness:
+    async def start_agent(*upstreams: ScriptedUpstream, **options: Any) -> AgentHarness:
         agent_run = AgentHarness(*upstreams, **options)
         nursery.start_soon(agent_run.agent.run)
         await wait_all_tasks_blocked()
         return agent_run
 
-    return started
+    return start_agent

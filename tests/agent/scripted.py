@@ -18,11 +18,11 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
 from dnslb.sources.receiver.codec import WireMonitors
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
-ONE = Monitor("tcp", "10.0.0.1", 80)
-TWO = Monitor("tcp", "10.0.0.2", 80)
-SIX = Monitor("tcp", "2001:db8::1", 443)
+MONITOR_1 = Monitor("tcp", "10.0.0.1", 80)
+MONITOR_2 = Monitor("tcp", "10.0.0.2", 80)
+IPV6_MONITOR = Monitor("tcp", "2001:db8::1", 443)
 
 
 def no_context() -> ssl.SSLContext:
@@ -30,20 +30,20 @@ def no_context() -> ssl.SSLContext:
 
 
 class ScriptedUpstream(Upstream):
-    """An in-memory upstream. If ``failing`` is set, every request fails with it. Times
+    """An in-memory upstream. If ``failure_message`` is set, every request fails with it. Times
     are trio's.
     """
 
     def __init__(self, name: str, *monitors: Monitor, rich: bool = False) -> None:
         super().__init__(f"https://{name}/", "fra-1", no_context)
         self.rich = rich
-        self.failing: str | None = None
-        self.failing_posts: str | None = None
-        self.slow_s = 0.0
-        self.fetched_at: list[float] = []
+        self.failure_message: str | None = None
+        self.post_failure_message: str | None = None
+        self.post_delay_s = 0.0
+        self.fetch_times: list[float] = []
         self.posts: list[tuple[float, list[dict[str, Any]]]] = []
-        self.forms: list[bool] = []
-        self.closed = False
+        self.rich_flags: list[bool] = []
+        self.is_closed = False
         self.announce(*monitors)
 
     def announce(self, *monitors: Monitor) -> None:
@@ -52,30 +52,30 @@ class ScriptedUpstream(Upstream):
 
     async def fetch(self) -> MonitorListResponse:
         await trio.lowlevel.checkpoint()
-        self.fetched_at.append(trio.current_time())
-        self._fail(self.failing)
+        self.fetch_times.append(trio.current_time())
+        self._fail(self.failure_message)
         return MonitorListResponse(self.body, self.rich)
 
     async def post(self, body: bytes, *, rich: bool) -> None:
-        await trio.sleep(self.slow_s)
-        self._fail(self.failing or self.failing_posts)
+        await trio.sleep(self.post_delay_s)
+        self._fail(self.failure_message or self.post_failure_message)
         self.posts.append((trio.current_time(), json.loads(body)))
-        self.forms.append(rich)
+        self.rich_flags.append(rich)
 
     def _fail(self, sentence: str | None) -> None:
         if sentence is not None:
             raise UpstreamError(f"{self.url}: {sentence}")
 
     async def aclose(self) -> None:
-        self.closed = True
+        self.is_closed = True
 
     @property
-    def said(self) -> list[str]:
+    def posted_votes(self) -> list[str]:
         """Summarize each post as up, down or not yet checked."""
-        return ["".join(letter(status) for status in statuses) for _, statuses in self.posts]
+        return ["".join(vote_letter(status) for status in statuses) for _, statuses in self.posts]
 
 
-def letter(status: dict[str, Any]) -> str:
+def vote_letter(status: dict[str, Any]) -> str:
     return "-" if not status["IP"] else "U" if status["Healthy"] else "D"
 
 
@@ -84,7 +84,7 @@ class ScriptedSource:
 
     def __init__(self, clock: FakeClock) -> None:
         self.clock = clock
-        self.lists: list[MonitorList] = []
+        self.monitor_lists: list[MonitorList] = []
         self.monitors: Watched[MonitorList] | None = None
         self.deliver: Deliver | None = None
 
@@ -92,7 +92,7 @@ class ScriptedSource:
         self.deliver, self.monitors = deliver, monitors
         while True:
             revision = monitors.revision
-            self.lists.append(monitors.value)
+            self.monitor_lists.append(monitors.value)
             await monitors.wait_changed(revision)
 
     async def report_votes(self, letters: str, messages: dict[int, str] | None = None) -> None:
@@ -100,33 +100,33 @@ class ScriptedSource:
         assert self.monitors is not None
         now = self.clock.now()
         votes = bytes({"-": UNKNOWN, "U": UP, "D": DOWN}[letter] for letter in letters)
-        complete = UNKNOWN not in votes
+        is_complete = UNKNOWN not in votes
         report = Report(
             "fra-1",
             self.monitors.value,
             votes,
             now.mono,
             now.wall,
-            decoded(messages or {}),
-            complete,
+            decode_reasons(messages or {}),
+            is_complete,
         )
         await self.deliver(report)
         await wait_all_tasks_blocked()
 
 
 class ScriptedResolver:
-    """A resolver that returns ``addresses`` for every name, or fails with ``failing``."""
+    """A resolver that returns ``addresses`` for every name, or fails with ``failure_message``."""
 
     def __init__(self, *addresses: str) -> None:
         self.addresses = addresses
-        self.failing: str | None = None
-        self.asked_at: list[float] = []
+        self.failure_message: str | None = None
+        self.lookup_times: list[float] = []
 
     async def __call__(self, host: str) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
-        self.asked_at.append(trio.current_time())
-        if self.failing is not None:
-            raise NotResolved(self.failing)
+        self.lookup_times.append(trio.current_time())
+        if self.failure_message is not None:
+            raise NotResolved(self.failure_message)
         return self.addresses
 
 
@@ -139,16 +139,16 @@ class AgentHarness:
     def __init__(self, *upstreams: ScriptedUpstream, mode: str = "first", **options: Any) -> None:
         self.clock = FakeClock()
         self.source = ScriptedSource(self.clock)
-        links = [UpstreamSession(upstream, interval_s=1.0) for upstream in upstreams]
+        sessions = [UpstreamSession(upstream, interval_s=1.0) for upstream in upstreams]
         if mode == "all":
-            options["groups"] = [fan_of(link) for link in links]
-            links = []
-        self.agent = HealthAgent(links, self.source, self.clock, jitter=lambda: 1.0, **options)
+            options["groups"] = [resolved_upstream_for(session) for session in sessions]
+            sessions = []
+        self.agent = HealthAgent(sessions, self.source, self.clock, jitter=lambda: 1.0, **options)
 
 
-def fan_of(link: UpstreamSession) -> ResolvedUpstream:
+def resolved_upstream_for(session: UpstreamSession) -> ResolvedUpstream:
     return ResolvedUpstream(
-        link.name, lambda _: link, resolve=ScriptedResolver("192.0.2.1"), jitter=lambda: 1.0
+        session.name, lambda _: session, resolve=ScriptedResolver("192.0.2.1"), jitter=lambda: 1.0
     )
 
 

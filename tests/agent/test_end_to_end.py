@@ -25,8 +25,8 @@ from dnslb.sources.prober.prober import Prober
 from dnslb.sources.receiver.receiver import HealthdReceiver
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S
-from tests.sources.prober.endpoints import answering, serving
+from tests.patience import WAIT_TIMEOUT_S
+from tests.sources.prober.endpoints import responder, serving
 
 
 class Endpoint:
@@ -55,7 +55,7 @@ class AgentPipeline:
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self.server_files = self.authority.issue("127.0.0.1", name="server")
         self.reports: list[Report] = []
-        self._told = trio.Event()
+        self._report_event = trio.Event()
 
     def receiver(self, host: str = "127.0.0.1", port: int = 0) -> HealthdReceiver:
         return HealthdReceiver(
@@ -67,17 +67,17 @@ class AgentPipeline:
             alerts=self.alerts,
         )
 
-    def link(self, url: str, address: str | None = None) -> UpstreamSession:
+    def session(self, url: str, address: str | None = None) -> UpstreamSession:
         context = client_context(self.authority.issue(common_name="fra-1"))
         return UpstreamSession(
             Upstream(url, "fra-1", lambda: context, address=address), interval_s=0.1
         )
 
     def agent(self, *urls: str, **options: Any) -> HealthAgent:
-        links = [self.link(url) for url in urls]
+        sessions = [self.session(url) for url in urls]
         prober = Prober("fra-1", clock=self.clock)
         return HealthAgent(
-            links,
+            sessions,
             prober,
             self.clock,
             recheck_if_up=prober.recheck_if_up,
@@ -86,7 +86,9 @@ class AgentPipeline:
         )
 
     def agent_to_all(self, *urls: str, resolve: Resolve = addresses_of) -> HealthAgent:
-        groups = [ResolvedUpstream(url, partial(self.link, url), resolve=resolve) for url in urls]
+        groups = [
+            ResolvedUpstream(url, partial(self.session, url), resolve=resolve) for url in urls
+        ]
         prober = Prober("fra-1", clock=self.clock)
         return HealthAgent(
             [], prober, self.clock, groups=groups, recheck_if_up=prober.recheck_if_up
@@ -94,19 +96,19 @@ class AgentPipeline:
 
     async def deliver(self, report: Report) -> None:
         self.reports.append(report)
-        told, self._told = self._told, trio.Event()
-        told.set()
+        event, self._report_event = self._report_event, trio.Event()
+        event.set()
         await trio.lowlevel.checkpoint()
 
     async def wait_votes(self, *votes: int) -> Report:
         """Wait for the next report with these votes, and return it."""
         while not self.reports or self.reports[-1].votes != bytes(votes):
-            await self._told.wait()
+            await self._report_event.wait()
         return self.reports[-1]
 
     async def wait_reports(self, count: int) -> None:
         while len(self.reports) < count:
-            await self._told.wait()
+            await self._report_event.wait()
 
 
 @pytest.fixture
@@ -116,42 +118,48 @@ def pipeline(tmp_path: Path) -> AgentPipeline:
 
 @asynccontextmanager
 async def endpoint() -> AsyncIterator[Endpoint]:
-    one = await Endpoint.open()
+    server = await Endpoint.open()
     try:
-        yield one
+        yield server
     finally:
-        await one.close()
+        await server.close()
 
 
 async def test_agent_results_reach_receiver(pipeline: AgentPipeline, nursery: trio.Nursery) -> None:
     """In the rich format: the configured interval is used, IPv6 works, and changes are reported."""
     receiver = pipeline.receiver()
     await receiver.open()
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as living, endpoint() as dying:
-            gone = Monitor("tcp", "::1", dying.port, interval_s=0.1)
-            monitors = (living.monitor(interval_s=0.1), dying.monitor(interval_s=0.1), gone)
-            watched = Watchable(MonitorList(monitors, (0, 1, 2)))
-            nursery.start_soon(receiver.run, pipeline.deliver, watched)
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as up_server, endpoint() as failing_server:
+            closed_port_monitor = Monitor("tcp", "::1", failing_server.port, interval_s=0.1)
+            monitors = (
+                up_server.monitor(interval_s=0.1),
+                failing_server.monitor(interval_s=0.1),
+                closed_port_monitor,
+            )
+            watchable = Watchable(MonitorList(monitors, (0, 1, 2)))
+            nursery.start_soon(receiver.run, pipeline.deliver, watchable)
             nursery.start_soon(
                 pipeline.agent(f"https://127.0.0.1:{receiver.port}/", sync_interval_s=0.2).run
             )
             report = await pipeline.wait_votes(UP, UP, DOWN)
             assert report.complete
             assert report.agent == "fra-1"
-            assert report.monitors is watched.value
-            await dying.close()
+            assert report.monitors is watchable.value
+            await failing_server.close()
             report = await pipeline.wait_votes(UP, DOWN, DOWN)
             assert report.reasons[1].kind == "refused"
-            returned = await Endpoint.open(dying.port)
+            restarted_server = await Endpoint.open(failing_server.port)
             await pipeline.wait_votes(UP, UP, DOWN)
             # Removing a monitor does not affect the state of the others.
-            watched.set(MonitorList((monitors[1], monitors[0]), (0, 1)))
-            seen = len(pipeline.reports)
+            watchable.set(MonitorList((monitors[1], monitors[0]), (0, 1)))
+            report_count = len(pipeline.reports)
             await pipeline.wait_votes(UP, UP)
-            assert all(UNKNOWN not in one.votes for one in pipeline.reports[seen:])
-            await returned.close()
-    assert receiver.http.accepted <= 2, "one connection for lists and posts, one to hear doubts"
+            assert all(UNKNOWN not in report.votes for report in pipeline.reports[report_count:])
+            await restarted_server.close()
+    assert receiver.http.accepted_connections <= 2, (
+        "one connection for lists and posts, one to hear doubts"
+    )
     assert receiver.counters["errors"] == 0
     nursery.cancel_scope.cancel()
 
@@ -162,15 +170,15 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
 ) -> None:
     receiver = pipeline.receiver()
     await receiver.open()
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as dying:
-            monitor = dying.monitor(interval_s=3600)
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as failing_server:
+            monitor = failing_server.monitor(interval_s=3600)
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
             url = f"https://127.0.0.1:{receiver.port}/"
             agent = pipeline.agent(url) if mode == "first" else pipeline.agent_to_all(url)
             nursery.start_soon(agent.run)
             await pipeline.wait_votes(UP)
-            await dying.close()
+            await failing_server.close()
             while pipeline.reports[-1].votes != bytes([DOWN]):
                 receiver.recheck_if_up([monitor], "ams-1")
                 await trio.sleep(0.05)
@@ -185,11 +193,11 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     status = b"503 Starting"
 
     async def serve(stream: trio.abc.Stream) -> None:
-        await answering(b"HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n" % status)(stream)
+        await responder(b"HTTP/1.1 %s\r\nContent-Length: 0\r\n\r\n" % status)(stream)
 
     receiver = pipeline.receiver()
     await receiver.open()
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with serving(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, interval_s=3600, fall=1)
             nursery.start_soon(receiver.run, pipeline.deliver, Watchable(MonitorList((monitor,))))
@@ -205,7 +213,7 @@ async def test_endpoint_restored_by_operator_is_rechecked_immediately(
 async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as server:
             monitors, port = Watchable(MonitorList((server.monitor(),))), 0
             for _ in range(2):
@@ -230,26 +238,26 @@ async def test_unchanged_votes_reach_a_restarted_receiver_before_the_keep_alive(
 async def test_go_healthd_receives_reports_in_legacy_format(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as living, endpoint() as dying:
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as up_server, endpoint() as failing_server:
             healthd = GoHealthd(
                 pipeline.server_files,
                 [
-                    f"tcp://127.0.0.1:{living.port}",
+                    f"tcp://127.0.0.1:{up_server.port}",
                     "none://192.0.2.1:1",
-                    f"tcp://127.0.0.1:{dying.port}",
-                    f"tcp://127.0.0.1:{living.port}",
+                    f"tcp://127.0.0.1:{failing_server.port}",
+                    f"tcp://127.0.0.1:{up_server.port}",
                 ],
             )
             await nursery.start(healthd.serve)
             agent = pipeline.agent(healthd.url, sync_interval_s=0.3, keep_alive_s=0.2)
             nursery.start_soon(agent.run)
             await healthd.wait_statuses("fra-1", True, True, True, True)
-            await dying.close()
+            await failing_server.close()
             statuses = await healthd.wait_statuses("fra-1", True, True, False, True)
             assert statuses[0] == {
                 "IP": "127.0.0.1",
-                "Port": living.port,
+                "Port": up_server.port,
                 "Healthy": True,
                 "Message": "success",
                 "DidChange": False,
@@ -257,32 +265,35 @@ async def test_go_healthd_receives_reports_in_legacy_format(
             assert statuses[1]["Message"] == "unknown"
             assert "refused" in statuses[2]["Message"]
             # Kept alive without a change, and the list fetched again and again.
-            posts, fetches = len(healthd.stored["fra-1"]), healthd.fetches
-            await healthd.wait_posts("fra-1", posts + 3)
-            while healthd.fetches < fetches + 2:
+            post_count, fetch_count = len(healthd.posts_by_agent["fra-1"]), healthd.fetch_count
+            await healthd.wait_posts("fra-1", post_count + 3)
+            while healthd.fetch_count < fetch_count + 2:
                 await healthd.changed.wait()
-            healthd.monitors = [f"tcp://127.0.0.1:{dying.port}", f"tcp://127.0.0.1:{living.port}"]
+            healthd.monitors = [
+                f"tcp://127.0.0.1:{failing_server.port}",
+                f"tcp://127.0.0.1:{up_server.port}",
+            ]
             await healthd.wait_statuses("fra-1", False, True)
-    assert healthd.refused == []
+    assert healthd.refusals == []
     nursery.cancel_scope.cancel()
 
 
 async def test_second_upstream_takes_over_while_the_first_fails(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as dying:
-            monitors = [f"tcp://127.0.0.1:{dying.port}"]
-            first = GoHealthd(pipeline.server_files, monitors)
-            second = GoHealthd(pipeline.server_files, monitors)
-            await nursery.start(first.serve)
-            await nursery.start(second.serve)
-            nursery.start_soon(pipeline.agent(first.url, second.url).run)
-            await first.wait_statuses("fra-1", True)
-            first.failing = 500
-            await dying.close()
-            await second.wait_statuses("fra-1", False)
-    assert first.stored["fra-1"][-1][0]["Healthy"]
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as failing_server:
+            monitors = [f"tcp://127.0.0.1:{failing_server.port}"]
+            primary = GoHealthd(pipeline.server_files, monitors)
+            secondary = GoHealthd(pipeline.server_files, monitors)
+            await nursery.start(primary.serve)
+            await nursery.start(secondary.serve)
+            nursery.start_soon(pipeline.agent(primary.url, secondary.url).run)
+            await primary.wait_statuses("fra-1", True)
+            primary.failure_status = 500
+            await failing_server.close()
+            await secondary.wait_statuses("fra-1", False)
+    assert primary.posts_by_agent["fra-1"][-1][0]["Healthy"]
     nursery.cancel_scope.cancel()
 
 
@@ -291,20 +302,20 @@ async def test_mode_all_reports_to_every_upstream(
 ) -> None:
     receiver = pipeline.receiver()
     await receiver.open()
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as dying:
-            healthd = GoHealthd(pipeline.server_files, [f"tcp://127.0.0.1:{dying.port}"])
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as failing_server:
+            healthd = GoHealthd(pipeline.server_files, [f"tcp://127.0.0.1:{failing_server.port}"])
             await nursery.start(healthd.serve)
-            watched = Watchable(MonitorList((dying.monitor(interval_s=0.1),), (0,)))
-            nursery.start_soon(receiver.run, pipeline.deliver, watched)
+            watchable = Watchable(MonitorList((failing_server.monitor(interval_s=0.1),), (0,)))
+            nursery.start_soon(receiver.run, pipeline.deliver, watchable)
             urls = (healthd.url, f"https://127.0.0.1:{receiver.port}/")
             nursery.start_soon(pipeline.agent_to_all(*urls).run)
             await healthd.wait_statuses("fra-1", True)
             await pipeline.wait_votes(UP)
-            await dying.close()
+            await failing_server.close()
             await healthd.wait_statuses("fra-1", False)
             await pipeline.wait_votes(DOWN)
-    assert healthd.refused == []
+    assert healthd.refusals == []
     nursery.cancel_scope.cancel()
 
 
@@ -313,66 +324,66 @@ async def test_mode_all_reports_to_every_address_of_a_host(
 ) -> None:
     """Two receivers at one port of two addresses; certificates name the host alone."""
     pipeline.server_files = pipeline.authority.issue("lb.example.org", name="service")
-    first = pipeline.receiver()
-    await first.open()
-    second = pipeline.receiver("127.0.0.2", first.port)
-    await second.open()
+    first_receiver = pipeline.receiver()
+    await first_receiver.open()
+    second_receiver = pipeline.receiver("127.0.0.2", first_receiver.port)
+    await second_receiver.open()
 
     async def resolve(host: str) -> list[str]:
         await trio.lowlevel.checkpoint()
         assert host == "lb.example.org"
         return ["127.0.0.1", "127.0.0.2"]
 
-    told: dict[str, Report] = {}
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as dying:
-            watched = Watchable(MonitorList((dying.monitor(interval_s=0.1),), (0,)))
-            heard = trio.Event()
+    last_reports: dict[str, Report] = {}
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as failing_server:
+            watchable = Watchable(MonitorList((failing_server.monitor(interval_s=0.1),), (0,)))
+            report_event = trio.Event()
 
             def start(receiver: HealthdReceiver, name: str) -> None:
                 async def deliver(report: Report) -> None:
-                    nonlocal heard
-                    told[name] = report
-                    heard.set()
-                    heard = trio.Event()
+                    nonlocal report_event
+                    last_reports[name] = report
+                    report_event.set()
+                    report_event = trio.Event()
                     await trio.lowlevel.checkpoint()
 
-                nursery.start_soon(receiver.run, deliver, watched)
+                nursery.start_soon(receiver.run, deliver, watchable)
 
-            async def wait_told(votes: dict[str, int]) -> None:
-                while {name: report.votes[0] for name, report in told.items()} != votes:
-                    await heard.wait()
+            async def wait_reported(votes: dict[str, int]) -> None:
+                while {name: report.votes[0] for name, report in last_reports.items()} != votes:
+                    await report_event.wait()
 
-            start(first, "first")
-            start(second, "second")
-            url = f"https://lb.example.org:{first.port}/"
+            start(first_receiver, "first")
+            start(second_receiver, "second")
+            url = f"https://lb.example.org:{first_receiver.port}/"
             nursery.start_soon(pipeline.agent_to_all(url, resolve=resolve).run)
-            await wait_told({"first": UP, "second": UP})
-            await dying.close()
-            await wait_told({"first": DOWN, "second": DOWN})
+            await wait_reported({"first": UP, "second": UP})
+            await failing_server.close()
+            await wait_reported({"first": DOWN, "second": DOWN})
     nursery.cancel_scope.cancel()
 
 
 async def test_a_receiver_that_starts_late_is_found(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
-    with trio.fail_after(PATIENCE_S):
-        async with endpoint() as living:
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with endpoint() as up_server:
             receiver = pipeline.receiver()
-            reserved = await Endpoint.open()
-            await reserved.close()
-            nursery.start_soon(pipeline.agent(f"https://127.0.0.1:{reserved.port}/").run)
+            port_holder = await Endpoint.open()
+            await port_holder.close()
+            nursery.start_soon(pipeline.agent(f"https://127.0.0.1:{port_holder.port}/").run)
             await trio.sleep(0.1)
             receiver = HealthdReceiver(
                 host="127.0.0.1",
-                port=reserved.port,
+                port=port_holder.port,
                 files=pipeline.server_files,
                 agents=lambda: {"fra-1"},
                 clock=pipeline.clock,
                 alerts=pipeline.alerts,
             )
-            watched = Watchable(MonitorList((living.monitor(),), (0,)))
-            nursery.start_soon(receiver.run, pipeline.deliver, watched)
+            watchable = Watchable(MonitorList((up_server.monitor(),), (0,)))
+            nursery.start_soon(receiver.run, pipeline.deliver, watchable)
             report = await pipeline.wait_votes(UP)
     assert report.agent == "fra-1"
     nursery.cancel_scope.cancel()

@@ -9,65 +9,65 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.agent.agent import BACKOFF, FAILBACK_S
-from tests.agent.scripted import ONE, SIX, TWO, ScriptedUpstream, Start
+from tests.agent.scripted import IPV6_MONITOR, MONITOR_1, MONITOR_2, ScriptedUpstream, Start
 
 
 async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
     start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
-    upstream = ScriptedUpstream("a", ONE)
-    upstream.failing = "connection refused"
+    upstream = ScriptedUpstream("a", MONITOR_1)
+    upstream.failure_message = "connection refused"
     agent_run = await start(upstream)
     await trio.sleep(120)
-    gaps = [b - a for a, b in zip(upstream.fetched_at, upstream.fetched_at[1:], strict=False)]
+    gaps = [b - a for a, b in zip(upstream.fetch_times, upstream.fetch_times[1:], strict=False)]
     assert gaps[0] == pytest.approx(BACKOFF.first_s)
     assert gaps[-1] == pytest.approx(BACKOFF.max_s)
     assert gaps == sorted(gaps)
-    upstream.failing = None
+    upstream.failure_message = None
     await trio.sleep(BACKOFF.max_s)
     await agent_run.source.report_votes("U")
-    assert upstream.said == ["U"]
-    said = [one.getMessage() for one in caplog.records]
+    assert upstream.posted_votes == ["U"]
+    messages = [record.getMessage() for record in caplog.records]
     failure = "cannot fetch the health checks from https://a/: connection refused; retrying"
-    assert said.count(failure) == 1
-    assert said.count("recovered; now able to fetch the health checks from https://a/") == 1
+    assert messages.count(failure) == 1
+    assert messages.count("recovered; now able to fetch the health checks from https://a/") == 1
 
 
 async def test_failed_post_is_retried_with_latest_results(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    upstream = ScriptedUpstream("a", ONE)
+    upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start(upstream)
     await agent_run.source.report_votes("U")
-    upstream.failing_posts = "answers 500: store trouble"
+    upstream.post_failure_message = "answers 500: store trouble"
     await trio.sleep(1)
     await agent_run.source.report_votes("D")
     await agent_run.source.report_votes("U")
     await agent_run.source.report_votes("D")
-    upstream.failing_posts = None
+    upstream.post_failure_message = None
     await trio.sleep(BACKOFF.first_s + 0.1)
-    assert upstream.said == ["U", "D"]
+    assert upstream.posted_votes == ["U", "D"]
 
 
 async def test_rejected_posts_are_retried_with_backoff(
     start: Start, autojump_clock: MockClock
 ) -> None:
     """Fetching succeeds throughout, so only an accepted post ends the backoff."""
-    upstream = ScriptedUpstream("a", ONE)
-    upstream.failing_posts = "answers 400"
-    tried: list[float] = []
+    upstream = ScriptedUpstream("a", MONITOR_1)
+    upstream.post_failure_message = "answers 400"
+    attempt_times: list[float] = []
     post = upstream.post
 
-    async def counted(body: bytes, *, rich: bool) -> None:
-        tried.append(trio.current_time())
+    async def recording_post(body: bytes, *, rich: bool) -> None:
+        attempt_times.append(trio.current_time())
         await post(body, rich=rich)
 
-    upstream.post = counted  # type: ignore[method-assign]
+    upstream.post = recording_post  # type: ignore[method-assign]
     agent_run = await start(upstream)
     await agent_run.source.report_votes("U")
     await trio.sleep(100)
-    assert 10 <= len(tried) <= 20
+    assert 10 <= len(attempt_times) <= 20
 
 
 # -------------------------------------------------------------------------- several upstreams
@@ -76,96 +76,105 @@ async def test_rejected_posts_are_retried_with_backoff(
 async def test_the_next_upstream_takes_over_at_once(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    first, second = ScriptedUpstream("a", ONE), ScriptedUpstream("b", ONE)
-    agent_run = await start(first, second)
+    primary, secondary = ScriptedUpstream("a", MONITOR_1), ScriptedUpstream("b", MONITOR_1)
+    agent_run = await start(primary, secondary)
     await agent_run.source.report_votes("U")
-    assert (first.said, second.said) == (["U"], [])
-    first.failing = "connection refused"
+    assert (primary.posted_votes, secondary.posted_votes) == (["U"], [])
+    primary.failure_message = "connection refused"
     await trio.sleep(1)
-    before = trio.current_time()
+    start_time = trio.current_time()
     await agent_run.source.report_votes("D")
-    assert (first.said, second.said) == (["U"], ["D"])
-    assert second.posts[0][0] == before
-    assert [one.monitors for one in agent_run.source.lists] == [(), (ONE,)]
+    assert (primary.posted_votes, secondary.posted_votes) == (["U"], ["D"])
+    assert secondary.posts[0][0] == start_time
+    assert [monitor_list.monitors for monitor_list in agent_run.source.monitor_lists] == [
+        (),
+        (MONITOR_1,),
+    ]
 
 
 async def test_agent_fails_back_to_first_upstream(start: Start, autojump_clock: MockClock) -> None:
-    first, second = ScriptedUpstream("a", ONE), ScriptedUpstream("b", ONE)
-    first.failing = "connection refused"
-    agent_run = await start(first, second)
+    primary, secondary = ScriptedUpstream("a", MONITOR_1), ScriptedUpstream("b", MONITOR_1)
+    primary.failure_message = "connection refused"
+    agent_run = await start(primary, secondary)
     await agent_run.source.report_votes("U")
-    assert second.said == ["U"]
-    first.failing = None
+    assert secondary.posted_votes == ["U"]
+    primary.failure_message = None
     await trio.sleep(FAILBACK_S + 1)
-    assert first.said == ["U"]
+    assert primary.posted_votes == ["U"]
     await agent_run.source.report_votes("D")
-    assert (first.said, second.said) == (["U", "D"], ["U"])
+    assert (primary.posted_votes, secondary.posted_votes) == (["U", "D"], ["U"])
 
 
 async def test_retries_back_off_while_all_upstreams_are_unreachable(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    upstreams = [ScriptedUpstream(name, ONE) for name in "abc"]
+    upstreams = [ScriptedUpstream(name, MONITOR_1) for name in "abc"]
     for upstream in upstreams:
-        upstream.failing = "connection refused"
+        upstream.failure_message = "connection refused"
     await start(*upstreams)
     await trio.sleep(100)
     for upstream in upstreams:
-        assert 8 <= len(upstream.fetched_at) <= 20
+        assert 8 <= len(upstream.fetch_times) <= 20
 
 
 async def test_report_format_follows_current_upstream(
     start: Start, autojump_clock: MockClock
 ) -> None:
     """An upstream that supports the rich format fails, and the next one is a Go healthd."""
-    first = ScriptedUpstream("a", ONE, SIX, rich=True)
-    second = ScriptedUpstream("b", ONE)
-    agent_run = await start(first, second)
+    primary = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, rich=True)
+    secondary = ScriptedUpstream("b", MONITOR_1)
+    agent_run = await start(primary, secondary)
     await agent_run.source.report_votes("UD")
-    first.failing = "connection refused"
+    primary.failure_message = "connection refused"
     await trio.sleep(1)
     await agent_run.source.report_votes("DD")
     await trio.sleep(1)
     await agent_run.source.report_votes("D")
-    assert (first.forms, second.forms) == ([True], [False])
-    assert second.said == ["D"]
+    assert (primary.rich_flags, secondary.rich_flags) == ([True], [False])
+    assert secondary.posted_votes == ["D"]
 
 
 async def test_in_mode_all_a_slow_upstream_delays_no_other(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    slow, quick = ScriptedUpstream("slow", ONE), ScriptedUpstream("quick", ONE)
-    agent_run = await start(slow, quick, mode="all")
-    slow.slow_s = 2.9
+    slow_upstream, fast_upstream = (
+        ScriptedUpstream("slow", MONITOR_1),
+        ScriptedUpstream("quick", MONITOR_1),
+    )
+    agent_run = await start(slow_upstream, fast_upstream, mode="all")
+    slow_upstream.post_delay_s = 2.9
     for letters in "UDUDUD":
         await agent_run.source.report_votes(letters)
         await trio.sleep(0.5)
     await trio.sleep(10)
-    assert quick.said == list("UDUDUD")
-    assert slow.said == ["U", "D"]
+    assert fast_upstream.posted_votes == list("UDUDUD")
+    assert slow_upstream.posted_votes == ["U", "D"]
 
 
 async def test_in_mode_all_failed_upstream_does_not_block_others(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    dead, living = ScriptedUpstream("dead", ONE), ScriptedUpstream("living", ONE)
-    dead.failing = "connection refused"
-    agent_run = await start(dead, living, mode="all")
+    down_upstream, up_upstream = (
+        ScriptedUpstream("dead", MONITOR_1),
+        ScriptedUpstream("living", MONITOR_1),
+    )
+    down_upstream.failure_message = "connection refused"
+    agent_run = await start(down_upstream, up_upstream, mode="all")
     await agent_run.source.report_votes("U")
-    assert living.said == ["U"]
-    dead.failing = None
+    assert up_upstream.posted_votes == ["U"]
+    down_upstream.failure_message = None
     await trio.sleep(BACKOFF.max_s)
-    assert dead.said == ["U"]
+    assert down_upstream.posted_votes == ["U"]
 
 
 async def test_in_mode_all_each_upstream_gets_results_for_its_own_monitors(
     start: Start, autojump_clock: MockClock
 ) -> None:
-    first = ScriptedUpstream("a", ONE, TWO)
-    second = ScriptedUpstream("b", SIX, TWO, rich=True)
-    agent_run = await start(first, second, mode="all")
-    assert agent_run.source.lists[-1].monitors == (ONE, TWO, SIX)
+    upstream_a = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
+    upstream_b = ScriptedUpstream("b", IPV6_MONITOR, MONITOR_2, rich=True)
+    agent_run = await start(upstream_a, upstream_b, mode="all")
+    assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2, IPV6_MONITOR)
     await agent_run.source.report_votes("UDU", {1: "refused"})
-    assert (first.said, second.said) == (["UD"], ["UD"])
-    assert second.posts[0][1][1]["Message"] == "refused"
-    assert [status["id"] for status in second.posts[0][1]] == [SIX.id, TWO.id]
+    assert (upstream_a.posted_votes, upstream_b.posted_votes) == (["UD"], ["UD"])
+    assert upstream_b.posts[0][1][1]["Message"] == "refused"
+    assert [status["id"] for status in upstream_b.posts[0][1]] == [IPV6_MONITOR.id, MONITOR_2.id]

@@ -20,29 +20,29 @@ from dnslb.agent.main import run, warn_of_expiry
 from dnslb.net.tls import TlsFiles
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 ROOT = Path(__file__).resolve().parents[2]
 START = "import sys; from dnslb.agent.main import run; sys.exit(run(sys.argv[1:]))"
 
 
 def flags(files: TlsFiles, *urls: str) -> list[str]:
-    upstreams = [part for url in urls for part in ("-upstream", url)]
-    return ["-ca", str(files.ca), "-crt", str(files.cert), "-key", str(files.key), *upstreams]
+    upstream_flags = [part for url in urls for part in ("-upstream", url)]
+    return ["-ca", str(files.ca), "-crt", str(files.cert), "-key", str(files.key), *upstream_flags]
 
 
 def test_invalid_flags_and_missing_files_are_reported_together(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    missing = str(tmp_path / "missing.crt")
-    assert run(["-interval", "0", "-crt", missing, "-key", missing]) == 1
-    said = capsys.readouterr()
-    assert said.out == ""
-    assert said.err.splitlines() == [
+    missing_path = str(tmp_path / "missing.crt")
+    assert run(["-interval", "0", "-crt", missing_path, "-key", missing_path]) == 1
+    output = capsys.readouterr()
+    assert output.out == ""
+    assert output.err.splitlines() == [
         "dnslb agent: missing upstream: expected --upstream https://host[:port]",
         "dnslb agent: --interval: expected 0.1 to 3600 seconds, found '0'",
         "dnslb agent: missing CA: expected --ca FILE",
-        f"dnslb agent: {missing} cannot be read: No such file or directory",
+        f"dnslb agent: {missing_path} cannot be read: No such file or directory",
     ]
 
 
@@ -50,24 +50,24 @@ def test_key_that_does_not_match_certificate_is_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     authority = Authority(tmp_path)
-    files, other = authority.issue(common_name="a"), authority.issue(common_name="b")
-    mixed = TlsFiles(ca=files.ca, cert=files.cert, key=other.key)
-    assert run(flags(mixed, "https://127.0.0.1")) == 1
+    files, other_files = authority.issue(common_name="a"), authority.issue(common_name="b")
+    mismatched_files = TlsFiles(ca=files.ca, cert=files.cert, key=other_files.key)
+    assert run(flags(mismatched_files, "https://127.0.0.1")) == 1
     assert capsys.readouterr().err == (
-        f"dnslb agent: {other.key}: the key does not belong to the certificate {files.cert}\n"
+        f"dnslb agent: {other_files.key}: the key does not belong to the certificate {files.cert}\n"
     )
 
 
 def test_help_goes_to_standard_output(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["--help"]) == 0
-    said = capsys.readouterr()
-    assert said.out.startswith("usage: dnslb agent ")
-    assert said.err == ""
+    output = capsys.readouterr()
+    assert output.out.startswith("usage: dnslb agent ")
+    assert output.err == ""
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 async def test_signal_stops_agent_with_exit_code_0(
-    tmp_path: Path, nursery: trio.Nursery, number: signal.Signals
+    tmp_path: Path, nursery: trio.Nursery, signum: signal.Signals
 ) -> None:
     authority = Authority(tmp_path)
     healthd = GoHealthd(authority.issue("127.0.0.1", name="server"), ["none://192.0.2.1:80"])
@@ -83,9 +83,9 @@ async def test_signal_stops_agent_with_exit_code_0(
         env={**os.environ, "NOTIFY_SOCKET": str(tmp_path / "notify")},
     )
     try:
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             await healthd.wait_statuses("fra-1", True)
-            process.send_signal(number)
+            process.send_signal(signum)
             assert await process.wait() == 0
             assert process.stderr is not None
             lines = [json.loads(line) for line in (await read(process.stderr)).splitlines()]
@@ -95,12 +95,14 @@ async def test_signal_stops_agent_with_exit_code_0(
     assert [line["level"] for line in lines] == ["info"] * len(lines)
     assert lines[0]["msg"] == f"dnslb {__version__} starting as an agent"
     assert lines[1]["msg"] == "agent fra-1 started"
-    assert lines[-1]["msg"] == f"agent fra-1 is stopping: {number.name}"
+    assert lines[-1]["msg"] == f"agent fra-1 is stopping: {signum.name}"
     with supervisor:
-        told = [supervisor.recv(1000) for _ in range(2)]
-        assert told[0] == b"READY=1\nSTATUS=no dnslb instance has responded to this agent yet"
-        while not told[-1].startswith(b"STOPPING=1"):
-            told.append(supervisor.recv(1000))
+        notifications = [supervisor.recv(1000) for _ in range(2)]
+        assert (
+            notifications[0] == b"READY=1\nSTATUS=no dnslb instance has responded to this agent yet"
+        )
+        while not notifications[-1].startswith(b"STOPPING=1"):
+            notifications.append(supervisor.recv(1000))
     nursery.cancel_scope.cancel()
 
 
@@ -117,15 +119,15 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
     )
     assert process.stderr is not None
     text = b""
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         while b"connection refused" not in text:
             text += await process.stderr.receive_some()
         url = text.decode().partition("metrics are at ")[2].split()[0]
         metrics = await trio.to_thread.run_sync(fetch, url)
         process.terminate()
         assert await process.wait() == 0
-    first, *lines = (text + await read(process.stderr)).decode().splitlines()
-    assert first.endswith(f"info dnslb {__version__} starting as an agent")
+    first_line, *lines = (text + await read(process.stderr)).decode().splitlines()
+    assert first_line.endswith(f"info dnslb {__version__} starting as an agent")
     assert "warning --key: " in lines[0]
     assert "holds a secret but is world-readable" in lines[0]
     assert "--keep-alive 60 is too long: by default, reports expire after 45 s" in lines[1]
@@ -140,13 +142,13 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
 
 
 def fetch(url: str) -> list[str]:
-    with urllib.request.urlopen(url, timeout=PATIENCE_S) as answer:
-        text: str = answer.read().decode()
+    with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as response:
+        text: str = response.read().decode()
     return text.splitlines()
 
 
 async def read(stream: trio.abc.ReceiveStream) -> bytes:
-    parts = [part async for part in stream]
+    parts = [chunk async for chunk in stream]
     return b"".join(parts)
 
 

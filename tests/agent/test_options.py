@@ -41,9 +41,11 @@ def test_defaults_match_healthagent() -> None:
 
 
 @pytest.mark.parametrize("dashes", ["-", "--"])
-@pytest.mark.parametrize("joined", [True, False])
-def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(dashes: str, joined: bool) -> None:
-    given = {
+@pytest.mark.parametrize("uses_equals", [True, False])
+def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(
+    dashes: str, uses_equals: bool
+) -> None:
+    flag_values = {
         "name": "fra-1",
         "upstream": "https://[2001:db8::1]:8443/x",
         "upstream-mode": "all",
@@ -52,8 +54,8 @@ def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(dashes: str, jo
         "keep-alive": "10",
     }
     arguments: list[str] = []
-    for flag, value in given.items():
-        arguments += [f"{dashes}{flag}={value}"] if joined else [f"{dashes}{flag}", value]
+    for flag, value in flag_values.items():
+        arguments += [f"{dashes}{flag}={value}"] if uses_equals else [f"{dashes}{flag}", value]
     options = read(*arguments, f"{dashes}json-logging", f"{dashes}debug=true")
     assert options.name == "fra-1"
     assert options.upstreams == ("https://192.0.2.1:8443/", "https://[2001:db8::1]:8443/x")

@@ -10,13 +10,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.agent.upstream import ANSWER_BYTES_MAX, MonitorListResponse, Upstream, UpstreamError
+from dnslb.agent.upstream import RESPONSE_BYTES_MAX, MonitorListResponse, Upstream, UpstreamError
 from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
 from dnslb.sources.receiver.codec import MONITORS_TYPE
-from tests.agent.loopback import HUNG_UP, UpstreamFactory, fails, serve
+from tests.agent.loopback import DISCONNECTED_MESSAGE, UpstreamFactory, expect_failure, serve
 from tests.doubles.healthd import GoHealthd
 
 
@@ -27,9 +27,9 @@ def authorities(tmp_path: Path) -> UpstreamFactory:
 
 @pytest.fixture
 async def healthd(authorities: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    one = GoHealthd(authorities.server_files, ["tcp://10.0.0.1:80"])
-    await nursery.start(one.serve)
-    return one
+    server = GoHealthd(authorities.server_files, ["tcp://10.0.0.1:80"])
+    await nursery.start(server.serve)
+    return server
 
 
 # ---------------------------------------------------------------------------------- what goes well
@@ -39,11 +39,11 @@ async def test_list_and_post_with_a_go_healthd(
     authorities: UpstreamFactory, healthd: GoHealthd
 ) -> None:
     upstream = authorities.upstream(healthd.url)
-    assert await upstream.fetch() == MonitorListResponse(b'["tcp://10.0.0.1:80"]', rich=False)
+    assert await upstream.fetch() == MonitorListResponse(b'["tcp://10.0.0.1:80"]', is_rich=False)
     body = b'[{"IP":"10.0.0.1","Port":80,"Healthy":true,"Message":"success","DidChange":false}]'
     await upstream.post(body, rich=False)
-    assert healthd.stored == {"fra-1": [json.loads(body)]}
-    assert healthd.refused == []
+    assert healthd.posts_by_agent == {"fra-1": [json.loads(body)]}
+    assert healthd.refusals == []
     await authorities.aclose()
 
 
@@ -62,16 +62,16 @@ async def test_requests_carry_agent_name_and_format(
     (listener,) = await open_tcp(0)
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
-    assert await upstream.fetch() == MonitorListResponse(b"[]", rich=True)
+    assert await upstream.fetch() == MonitorListResponse(b"[]", is_rich=True)
     await upstream.post(b"[]", rich=True)
     await upstream.post(b"[]", rich=False)
     assert [request.headers["x-agent-name"] for request in requests] == ["fra-1"] * 3
     assert [request.path for request in requests] == ["/a/b"] * 3
     assert requests[0].headers["accept"].startswith(MONITORS_TYPE)
     assert requests[0].headers["accept-encoding"] == "identity"
-    types = [request.headers["content-type"] for request in requests[1:]]
-    assert types == [MONITORS_TYPE, "application/json"]
-    assert server.stats.accepted == 1
+    content_types = [request.headers["content-type"] for request in requests[1:]]
+    assert content_types == [MONITORS_TYPE, "application/json"]
+    assert server.stats.accepted_connections == 1
     assert errors == []
     await authorities.aclose()
 
@@ -93,22 +93,22 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
     (listener,) = await open_tcp(0, "127.0.0.2")
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     port = bound_port(listener)
-    ours = client_context(authorities.agent_files)
+    agent_context = client_context(authorities.agent_files)
 
     def upstream(url: str) -> Upstream:
-        return Upstream(url, "fra-1", lambda: ours, address="127.0.0.2")
+        return Upstream(url, "fra-1", lambda: agent_context, address="127.0.0.2")
 
-    one = upstream(f"https://lb.example.org:{port}/")
-    await one.fetch()
+    matching_upstream = upstream(f"https://lb.example.org:{port}/")
+    await matching_upstream.fetch()
     assert (hosts, names) == ([f"lb.example.org:{port}"], ["lb.example.org"])
-    assert one.name == f"https://lb.example.org:{port}/ at 127.0.0.2"
-    other = upstream(f"https://other.example.org:{port}/")
-    with pytest.raises(UpstreamError) as failed:
-        await other.fetch()
-    refused = "the server's certificate is not valid for other.example.org"
-    assert str(failed.value) == f"{other.name}: {refused}"
-    await one.aclose()
-    await other.aclose()
+    assert matching_upstream.name == f"https://lb.example.org:{port}/ at 127.0.0.2"
+    mismatched_upstream = upstream(f"https://other.example.org:{port}/")
+    with pytest.raises(UpstreamError) as exc_info:
+        await mismatched_upstream.fetch()
+    expected_error = "the server's certificate is not valid for other.example.org"
+    assert str(exc_info.value) == f"{mismatched_upstream.name}: {expected_error}"
+    await matching_upstream.aclose()
+    await mismatched_upstream.aclose()
 
 
 async def test_a_proxy_in_the_environment_is_not_used(
@@ -117,7 +117,7 @@ async def test_a_proxy_in_the_environment_is_not_used(
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("ALL_PROXY", "http://127.0.0.1:1")
     await authorities.upstream(healthd.url).fetch()
-    assert healthd.fetches == 1
+    assert healthd.fetch_count == 1
     await authorities.aclose()
 
 
@@ -126,18 +126,18 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
 ) -> None:
     serials: list[object] = []
 
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
         certificate = stream.getpeercert()
         assert isinstance(certificate, dict)
         serials.append(certificate["serialNumber"])
         while await stream.receive_some(10_000):
             await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
 
-    url = await serve(nursery, authorities.server_files, speak)
-    reloading = ReloadingContext(
+    url = await serve(nursery, authorities.server_files, handler)
+    reloading_context = ReloadingContext(
         authorities.agent_files, client_context, on_problem=lambda error: None
     )
-    upstream = Upstream(url, "fra-1", reloading.context)
+    upstream = Upstream(url, "fra-1", reloading_context.context)
     await upstream.fetch()
     await upstream.fetch()
     authorities.authority.issue(common_name="fra-1")
@@ -154,13 +154,13 @@ async def test_connection_closed_while_idle_is_not_a_failure(
 ) -> None:
     """The server gives up the connection at the very moment at which it is used again."""
 
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    url = await serve(nursery, authorities.server_files, speak)
+    url = await serve(nursery, authorities.server_files, handler)
     upstream = authorities.upstream(url)
     for _ in range(5):
         assert (await upstream.fetch()).body == b"[]"
@@ -170,16 +170,16 @@ async def test_connection_closed_while_idle_is_not_a_failure(
 async def test_a_fresh_connection_that_is_closed_is_a_failure(
     authorities: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
-    accepted: list[int] = []
+    accepted_connections: list[int] = []
 
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
-        accepted.append(number)
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+        accepted_connections.append(index)
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    upstream = authorities.upstream(await serve(nursery, authorities.server_files, speak))
-    assert await fails(upstream) == (HUNG_UP, False)
-    assert accepted == [0]
+    upstream = authorities.upstream(await serve(nursery, authorities.server_files, handler))
+    assert await expect_failure(upstream) == (DISCONNECTED_MESSAGE, False)
+    assert accepted_connections == [0]
     await authorities.aclose()
 
 
@@ -187,7 +187,7 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
 
 
 @pytest.mark.parametrize(
-    ("answer", "sentence"),
+    ("response", "sentence"),
     [
         (
             b"HTTP/1.1 500 Oops\r\nContent-Length: 14\r\n\r\nstore trouble\n",
@@ -210,40 +210,40 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
             "the server's rate limit was exceeded (HTTP 429)",
         ),
         (
-            b"HTTP/1.1 200 OK\r\n\r\n" + b" " * (ANSWER_BYTES_MAX + 1),
-            f"the response is larger than {ANSWER_BYTES_MAX} bytes",
+            b"HTTP/1.1 200 OK\r\n\r\n" + b" " * (RESPONSE_BYTES_MAX + 1),
+            f"the response is larger than {RESPONSE_BYTES_MAX} bytes",
         ),
     ],
 )
 async def test_invalid_list_response_is_reported_with_reason(
-    authorities: UpstreamFactory, nursery: trio.Nursery, answer: bytes, sentence: str
+    authorities: UpstreamFactory, nursery: trio.Nursery, response: bytes, sentence: str
 ) -> None:
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
         await stream.receive_some(10_000)
-        await stream.send_all(answer)
+        await stream.send_all(response)
 
-    upstream = authorities.upstream(await serve(nursery, authorities.server_files, speak))
-    assert await fails(upstream) == (sentence, True)
+    upstream = authorities.upstream(await serve(nursery, authorities.server_files, handler))
+    assert await expect_failure(upstream) == (sentence, True)
     await authorities.aclose()
 
 
 @pytest.mark.parametrize(
-    "answer", [b"SSH-2.0-x\r\n\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n"]
+    "response", [b"SSH-2.0-x\r\n\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n"]
 )
 async def test_non_http_response_counts_as_unreachable(
-    authorities: UpstreamFactory, nursery: trio.Nursery, answer: bytes
+    authorities: UpstreamFactory, nursery: trio.Nursery, response: bytes
 ) -> None:
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
         await stream.receive_some(10_000)
-        await stream.send_all(answer)
+        await stream.send_all(response)
 
-    upstream = authorities.upstream(await serve(nursery, authorities.server_files, speak))
-    assert (await fails(upstream))[1] is False
+    upstream = authorities.upstream(await serve(nursery, authorities.server_files, handler))
+    assert (await expect_failure(upstream))[1] is False
     await authorities.aclose()
 
 
 @pytest.mark.parametrize(
-    ("answer", "sentence"),
+    ("response", "sentence"),
     [
         (b"", "no response within"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[", "no complete response within"),
@@ -253,19 +253,19 @@ async def test_slow_upstream_times_out_and_timeout_increases(
     mock_clock: MockClock,
     authorities: UpstreamFactory,
     nursery: trio.Nursery,
-    answer: bytes,
+    response: bytes,
     sentence: str,
 ) -> None:
     mock_clock.autojump_threshold = 0.2  # sockets take their time
 
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
-        await stream.send_all(answer)
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
+        await stream.send_all(response)
         await trio.sleep_forever()
 
-    url = await serve(nursery, authorities.server_files, speak)
+    url = await serve(nursery, authorities.server_files, handler)
     upstream = authorities.upstream(url, timeout_s=3.0)
     for seconds in (3, 6, 12, 12):
-        assert await fails(upstream) == (f"{sentence} {seconds} s", False)
+        assert await expect_failure(upstream) == (f"{sentence} {seconds} s", False)
     await authorities.aclose()
 
 
@@ -276,30 +276,30 @@ async def test_closed_port_is_reported_as_connection_refused(authorities: Upstre
     (listener,) = await open_tcp(0)
     url = f"https://127.0.0.1:{bound_port(listener)}/"
     await listener.aclose()
-    assert await fails(authorities.upstream(url)) == ("connection refused", False)
+    assert await expect_failure(authorities.upstream(url)) == ("connection refused", False)
 
 
 async def test_unresolvable_host_name_is_reported(authorities: UpstreamFactory) -> None:
-    class NoNames(trio.abc.HostnameResolver):
+    class FailingResolver(trio.abc.HostnameResolver):
         async def getaddrinfo(self, *_arguments: object) -> list[object]:  # type: ignore[override]
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
         async def getnameinfo(self, *_arguments: object) -> tuple[str, str]:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
-    trio.socket.set_custom_hostname_resolver(NoNames())
+    trio.socket.set_custom_hostname_resolver(FailingResolver())
     upstream = authorities.upstream("https://healthd.example.org/")
-    assert await fails(upstream) == ("the host name cannot be resolved", False)
+    assert await expect_failure(upstream) == ("the host name cannot be resolved", False)
 
 
 async def test_plain_http_server_is_reported_as_not_speaking_tls(
     authorities: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
-    async def speak(stream: trio.SocketStream) -> None:
+    async def handler(stream: trio.SocketStream) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
     (listener,) = await open_tcp(0)
-    nursery.start_soon(trio.serve_listeners, speak, [listener])
+    nursery.start_soon(trio.serve_listeners, handler, [listener])
     upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/")
-    assert await fails(upstream) == ("the peer does not speak TLS", False)
+    assert await expect_failure(upstream) == ("the peer does not speak TLS", False)

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from dnslb.net.tls import TlsFiles, server_context
-from tests.agent.loopback import UpstreamFactory, fails, serve
+from tests.agent.loopback import UpstreamFactory, expect_failure, serve
 from tests.doubles.healthd import GoHealthd
 
 
@@ -23,18 +23,20 @@ def authorities(tmp_path: Path) -> UpstreamFactory:
 
 @pytest.fixture
 async def healthd(authorities: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    one = GoHealthd(authorities.server_files, ["tcp://10.0.0.1:80"])
-    await nursery.start(one.serve)
-    return one
+    server = GoHealthd(authorities.server_files, ["tcp://10.0.0.1:80"])
+    await nursery.start(server.serve)
+    return server
 
 
 async def test_server_certificate_from_unknown_ca_is_rejected(
     authorities: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    files = authorities.authority.issue(common_name="fra-1", trusting=authorities.untrusted)
-    sentence, reached = await fails(authorities.upstream(healthd.url, files))
+    files = authorities.authority.issue(
+        common_name="fra-1", trusted_ca=authorities.untrusted_authority
+    )
+    sentence, was_reached = await expect_failure(authorities.upstream(healthd.url, files))
     assert sentence == "the server's certificate was not issued by the CA in --ca"
-    assert not reached
+    assert not was_reached
 
 
 async def test_server_certificate_for_another_address_is_rejected(
@@ -42,7 +44,7 @@ async def test_server_certificate_for_another_address_is_rejected(
 ) -> None:
     healthd = GoHealthd(authorities.authority.issue("192.0.2.1", name="elsewhere"), [])
     await nursery.start(healthd.serve)
-    sentence, _ = await fails(authorities.upstream(healthd.url))
+    sentence, _ = await expect_failure(authorities.upstream(healthd.url))
     assert sentence == "the server's certificate is not valid for 127.0.0.1"
 
 
@@ -51,7 +53,7 @@ def no_certificate(factory: UpstreamFactory) -> TlsFiles:
 
 
 def foreign_certificate(factory: UpstreamFactory) -> TlsFiles:
-    return factory.untrusted.issue(common_name="fra-1", trusting=factory.authority)
+    return factory.untrusted_authority.issue(common_name="fra-1", trusted_ca=factory.authority)
 
 
 def expired_certificate(factory: UpstreamFactory) -> TlsFiles:
@@ -77,25 +79,25 @@ async def test_rejection_of_client_certificate_is_reported(
     files: Callable[[UpstreamFactory], TlsFiles],
     pattern: str,
 ) -> None:
-    async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
+    async def handler(stream: trio.SSLStream[trio.SocketStream], index: int) -> None:
         raise AssertionError("the handshake cannot succeed")
 
-    url = await serve(nursery, authorities.server_files, speak, tls)
-    sentence, reached = await fails(authorities.upstream(url, files(authorities)))
+    url = await serve(nursery, authorities.server_files, handler, tls)
+    sentence, was_reached = await expect_failure(authorities.upstream(url, files(authorities)))
     # The alert may be lost to a reset; then only the hang-up is seen.
     assert re.fullmatch(f"{pattern}|.* (closed|disconnected) .* rejected our certificate", sentence)
-    assert not reached
+    assert not was_reached
 
 
 async def test_agent_name_that_does_not_match_certificate_is_reported(
     authorities: UpstreamFactory, healthd: GoHealthd
 ) -> None:
     files = authorities.authority.issue(common_name="ams-1")
-    sentence, reached = await fails(authorities.upstream(healthd.url, files))
+    sentence, was_reached = await expect_failure(authorities.upstream(healthd.url, files))
     assert sentence == (
         "the server rejected agent 'fra-1' (HTTP 403, \"agent name and certificate do not match\")"
     )
-    assert reached
+    assert was_reached
     await authorities.aclose()
 
 
@@ -104,12 +106,12 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
     do.
     """
     connection, _ = sock.accept()
-    with connection, connection.dup() as unwrapped:
+    with connection, connection.dup() as raw_socket:
         with pytest.raises(ssl.SSLError):
             context.wrap_socket(connection, server_side=True)
         # Read to the end: closing earlier would reset the connection, and the alert with it.
-        unwrapped.settimeout(10)
-        while unwrapped.recv(10_000):
+        raw_socket.settimeout(10)
+        while raw_socket.recv(10_000):
             pass
 
 
@@ -138,12 +140,12 @@ async def test_certificate_rejection_includes_reason_sent_by_server(
     context = server_context(authorities.server_files)
     context.maximum_version = tls
     with socket.create_server(("127.0.0.1", 0)) as sock:
-        async with trio.open_nursery() as serving:
-            serving.start_soon(trio.to_thread.run_sync, refuse_once, sock, context)
+        async with trio.open_nursery() as server_nursery:
+            server_nursery.start_soon(trio.to_thread.run_sync, refuse_once, sock, context)
             upstream = authorities.upstream(
                 f"https://127.0.0.1:{sock.getsockname()[1]}/", files(authorities)
             )
-            sentence, reached = await fails(upstream)
+            sentence, was_reached = await expect_failure(upstream)
             await upstream.aclose()
     assert re.fullmatch(pattern, sentence)
-    assert not reached
+    assert not was_reached

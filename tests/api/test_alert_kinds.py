@@ -17,7 +17,7 @@ from dnslbctl.usage.raft_usage import parse_raft_command
 from tests.tidy import ROOT
 
 PAGE = ROOT / "docs/reference/alerts.md"
-HEAD = """# Alerts
+PAGE_HEADER = """# Alerts
 
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
 by `python -m tests.api.test_alert_kinds`. -->
@@ -32,13 +32,13 @@ below describes the effect of that alert alone. In its commands, `FILE` is dnslb
 `NAME` a load balancer, and `SERVER` an authoritative name server of the zone.
 """
 RUNBOOK = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
-SHARED = RUNBOOK.pop("shared")
+SHARED_TEXTS = RUNBOOK.pop("shared")
 # These are raised under a name that is put together from the kind of a held change or override.
-COMPOSED = ("held-", "endless-", "ending-")
+COMPOSED_KIND_PREFIXES = ("held-", "endless-", "ending-")
 
 
 def runbook_parts(kind: Kind) -> dict[str, str]:
-    text = {key: Template(value).substitute(SHARED) for key, value in RUNBOOK[kind].items()}
+    text = {key: Template(value).substitute(SHARED_TEXTS) for key, value in RUNBOOK[kind].items()}
     return {
         "Clients": text["clients"],
         "Confirm": text["confirm"],
@@ -47,13 +47,13 @@ def runbook_parts(kind: Kind) -> dict[str, str]:
 
 
 def reference_page() -> str:
-    sections = [HEAD]
+    sections = [PAGE_HEADER]
     for kind in sorted(Kind):
         entry = kind.entry
         title = entry.title[0].upper() + entry.title[1:]
         lines = [f"**{title}** ({' or '.join(entry.severities)}). {entry.meaning}"]
         if entry.causes:
-            causes = ", ".join(f"[`{one.id}`](#{one.id})" for one in entry.causes)
+            causes = ", ".join(f"[`{cause.id}`](#{cause.id})" for cause in entry.causes)
             lines.append(f"Can be a consequence of {causes}.")
         lines += ["", *(f"- **{part}:** {text}" for part, text in runbook_parts(kind).items())]
         sections.append(f"### {kind}\n\n" + "\n".join(lines) + "\n")
@@ -78,19 +78,19 @@ def commands_of(program: str) -> list[str]:
 
 @pytest.mark.parametrize("command", commands_of("dnslbctl"))
 def test_dnslbctl_accepts_the_commands_on_the_page(command: str):
-    words = command.split()
-    cli.check_options(cli.parse(words))
-    if words[0] == "raft":
-        parse_raft_command(words[1:], "dnslbctl raft")
+    argv = command.split()
+    cli.check_options(cli.parse(argv))
+    if argv[0] == "raft":
+        parse_raft_command(argv[1:], "dnslbctl raft")
 
 
 @pytest.mark.parametrize("command", commands_of("dnslb"))
 def test_dnslb_has_the_commands_and_flags_on_the_page(command: str):
-    page, rest = find_page(command.split())
+    page, arguments = find_page(command.split())
     assert page is not None
     assert command.startswith(page.name)
     # Words in capitals are placeholders.
-    assert {word for word in rest if not word.isupper()} <= set(map(format_flag, page.flags))
+    assert {arg for arg in arguments if not arg.isupper()} <= set(map(format_flag, page.flags))
 
 
 def test_member_names_follow_the_identifiers():
@@ -101,9 +101,9 @@ def test_member_names_follow_the_identifiers():
 def test_every_kind_is_used_by_the_daemon():
     paths = (path for path in (ROOT / "dnslb").rglob("*.py") if path.parent.name != "api")
     source = "".join(path.read_text() for path in paths)
-    used = set(re.findall(r"\bKind\.([A-Z_]+)", source))
-    unused = [k for k in Kind if k.name not in used and f'"{k}"' not in source]
-    assert [kind for kind in unused if not kind.startswith(COMPOSED)] == []
+    used_names = set(re.findall(r"\bKind\.([A-Z_]+)", source))
+    unused_kinds = [k for k in Kind if k.name not in used_names and f'"{k}"' not in source]
+    assert [kind for kind in unused_kinds if not kind.startswith(COMPOSED_KIND_PREFIXES)] == []
 
 
 def test_kind_of_another_release_gets_a_neutral_entry():

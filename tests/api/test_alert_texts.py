@@ -36,30 +36,32 @@ def test_internal_error_keeps_its_python_details_out_of_the_alert(monkeypatch):
     sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1"))).start()
     monkeypatch.setattr(Balancer, "evaluate", lambda *_: {}["a", "b"])
     sim.vote_all("up")
-    (alert,) = (one for one in sim.status.attention if one.kind == "frozen")
+    (alert,) = (entry for entry in sim.status.attention if entry.kind == "frozen")
     assert "a bug in dnslb (KeyError)" in alert.sentence
     assert any("('a', 'b')" in text for kind, text in sim.log if kind == "frozen")
 
 
 def test_connection_error_of_an_octodns_provider_is_reduced_to_its_cause():
-    with socket.socket() as closed, requests.Session() as session:
-        closed.bind(("127.0.0.1", 0))
+    with socket.socket() as closed_socket, requests.Session() as session:
+        closed_socket.bind(("127.0.0.1", 0))
         session.trust_env = False
-        with pytest.raises(requests.ConnectionError) as caught:
-            session.get(f"http://127.0.0.1:{closed.getsockname()[1]}/", timeout=10)
-    assert flaw_in(str(caught.value))
-    assert _text(caught.value) == "ConnectionError: Connection refused"
+        with pytest.raises(requests.ConnectionError) as exc_info:
+            session.get(f"http://127.0.0.1:{closed_socket.getsockname()[1]}/", timeout=10)
+    assert flaw_in(str(exc_info.value))
+    assert _text(exc_info.value) == "ConnectionError: Connection refused"
 
 
 def test_advice_spells_raft_commands_with_dashes():
     paths = [*ROOT.glob("dnslb*/**/*.py"), *ROOT.glob("docs/**/*.md"), ROOT / "README.md"]
-    advice = re.compile(r"(?:dnslbctl raft|\{RAFT\}) [a-z]+_[a-z]+")
-    found = [path.name for path in paths if advice.search(path.read_text())]
-    assert [name for name in found if not name.startswith("upgrad")] == []  # Also for 0.1.0.
+    pattern = re.compile(r"(?:dnslbctl raft|\{RAFT\}) [a-z]+_[a-z]+")
+    offenders = [path.name for path in paths if pattern.search(path.read_text())]
+    assert [name for name in offenders if not name.startswith("upgrad")] == []  # Also for 0.1.0.
 
 
 def test_refusal_keeps_the_spelling_that_older_members_recognize():
     step = "dnslbctl raft remove-server a_b; then dnslbctl raft add-voter a_b a-1:1"
-    sent = legacy_text.refusal("why", step)
-    assert sent == "why: dnslbctl raft remove_server a_b; then dnslbctl raft add_voter a_b a-1:1."
-    assert legacy_text.parse_refusal(sent) == ("replaced", "why", step)
+    message = legacy_text.refusal("why", step)
+    assert (
+        message == "why: dnslbctl raft remove_server a_b; then dnslbctl raft add_voter a_b a-1:1."
+    )
+    assert legacy_text.parse_refusal(message) == ("replaced", "why", step)

@@ -37,5 +37,5 @@ def test_label_has_the_title_and_a_useful_subject(kind: str, subject: str, label
     ],
 )
 def test_only_a_critical_failure_is_an_outage(severity: str, names: list[str], label: str) -> None:
-    shown = outage_subject("192.0.2.1 of www (2)", severity, names)
-    assert alert_label("outage", severity, shown) == label
+    subject = outage_subject("192.0.2.1 of www (2)", severity, names)
+    assert alert_label("outage", severity, subject) == label

@@ -15,8 +15,8 @@ INSTANTS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1 to 9
 
 @given(INSTANTS)
 def test_time_formatting_matches_datetime(milliseconds: int) -> None:
-    at = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
-    expected = at.isoformat(timespec="milliseconds").replace(".000+00:00", "+00:00")
+    instant = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
+    expected = instant.isoformat(timespec="milliseconds").replace(".000+00:00", "+00:00")
     assert to_time(milliseconds / 1000) == expected.replace("+00:00", "Z")
 
 
@@ -29,11 +29,11 @@ def test_times_round_trip(milliseconds: int) -> None:
 def test_offsets_are_understood(milliseconds: int, minutes: int) -> None:
     zone = timezone(timedelta(minutes=minutes))
     try:
-        at = datetime.fromtimestamp(milliseconds / 1000, UTC).astimezone(zone)
+        instant = datetime.fromtimestamp(milliseconds / 1000, UTC).astimezone(zone)
     except OverflowError:  # beyond the years that datetime knows
         return
-    if at.utcoffset() != timedelta(0):
-        assert from_time(at.isoformat()) == pytest.approx(at.timestamp(), abs=1e-5)
+    if instant.utcoffset() != timedelta(0):
+        assert from_time(instant.isoformat()) == pytest.approx(instant.timestamp(), abs=1e-5)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ NAMES = {"www.example.org", "api.example.org"}
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "sentence", "step", "found"),
+    ("kind", "subject", "sentence", "step", "expected_facts"),
     [
         ("all-down", "www.example.org", "", "", {"name": "www.example.org"}),
         ("drift", "api.example.org A", "", "", {"name": "api.example.org"}),
@@ -44,17 +44,17 @@ NAMES = {"www.example.org", "api.example.org"}
     ],
 )
 def test_facts_are_derived_from_the_text_of_an_older_daemon(
-    kind: str, subject: str, sentence: str, step: str, found: object
+    kind: str, subject: str, sentence: str, step: str, expected_facts: object
 ) -> None:
-    assert about(kind, subject, sentence, step, NAMES) == found
+    assert about(kind, subject, sentence, step, NAMES) == expected_facts
 
 
 @pytest.mark.parametrize("host", ["192.0.2.53", "2001:db8::53"])
 def test_older_releases_recognize_an_unresponsive_server_in_the_error(host: str) -> None:
     server = PrimaryServer(host, 5353, None)
     for error in (unreachable_error(server, "refused"), no_response_error(server, "2 s")):
-        found = about("server-silent", "the DNS server", f"nothing changes: {error}", "", ())
-        assert found == {"server": error.silent_server} == {"server": str(server)}
+        facts = about("server-silent", "the DNS server", f"nothing changes: {error}", "", ())
+        assert facts == {"server": error.silent_server} == {"server": str(server)}
 
 
 def test_phrases_for_an_unresponsive_server_are_frozen() -> None:
@@ -68,12 +68,12 @@ def test_approve_step_separates_its_ids_from_the_alternative() -> None:
 
 
 def test_servers_that_do_not_serve_the_zone_are_found_in_old_text() -> None:
-    unasked = ["ns1 answers REFUSED", "ns2 cannot be reached from here: no route to host"]
-    assert legacy_text.not_serving(unasked) == unasked[:1]
+    skip_reasons = ["ns1 answers REFUSED", "ns2 cannot be reached from here: no route to host"]
+    assert legacy_text.not_serving(skip_reasons) == skip_reasons[:1]
 
 
 @pytest.mark.parametrize(
-    ("added", "withdrawn", "change"),
+    ("additions", "withdrawals", "change"),
     [
         ("a", "", "adds a"),
         ("", "ab", "withdraws a, b"),
@@ -82,16 +82,16 @@ def test_servers_that_do_not_serve_the_zone_are_found_in_old_text() -> None:
     ],
 )
 def test_change_is_identified_regardless_of_its_explanation(
-    added: str, withdrawn: str, change: str
+    additions: str, withdrawals: str, change: str
 ) -> None:
-    reason = legacy_text.change_reason(list(added), list(withdrawn), "any: text")
+    reason = legacy_text.change_reason(list(additions), list(withdrawals), "any: text")
     event = legacy_text.change_event("www.example.org A", reason)
     assert event == f"www.example.org A: {change}: any: text"
     assert legacy_text.change_in_event(event) == ("www.example.org A", change)
 
 
 @pytest.mark.parametrize(
-    ("added", "withdrawn", "why", "shown"),
+    ("additions", "withdrawals", "reason", "expected_text"),
     [
         (["2001:db8::"], [], "any: text", "added 2001:db8::; any: text"),
         ([], ["192.0.2.1", "192.0.2.2"], "it adds up", "withdrew 192.0.2.1, 192.0.2.2; it adds up"),
@@ -100,10 +100,12 @@ def test_change_is_identified_regardless_of_its_explanation(
     ],
 )
 def test_applied_change_is_displayed_in_the_past_tense(
-    added: list[str], withdrawn: list[str], why: str, shown: str
+    additions: list[str], withdrawals: list[str], reason: str, expected_text: str
 ) -> None:
-    event = legacy_text.change_event("www A", legacy_text.change_reason(added, withdrawn, why))
-    assert legacy_text.change_in_past_tense(event) == f"www A: {shown}"
+    event = legacy_text.change_event(
+        "www A", legacy_text.change_reason(additions, withdrawals, reason)
+    )
+    assert legacy_text.change_in_past_tense(event) == f"www A: {expected_text}"
     assert legacy_text.change_in_past_tense("3 more changes") == "3 more changes"
 
 
@@ -113,7 +115,7 @@ def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    ("why", "step", "kind"),
+    ("reason", "step", "kind"),
     [
         ("This is d, not c", "check the address of c", "other"),
         ("c is no member any more (by x: at 05:13:21Z)", "stop it", "other"),
@@ -132,9 +134,9 @@ def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
         ),
     ],
 )
-def test_refusal_has_the_format_of_all_releases(why: str, step: str, kind: str) -> None:
-    assert legacy_text.refusal(why, step) == f"{why}: {step}."
-    assert legacy_text.parse_refusal(f"{why}: {step}.") == (kind, why, step.replace("_", "-"))
+def test_refusal_has_the_format_of_all_releases(reason: str, step: str, kind: str) -> None:
+    assert legacy_text.refusal(reason, step) == f"{reason}: {step}."
+    assert legacy_text.parse_refusal(f"{reason}: {step}.") == (kind, reason, step.replace("_", "-"))
 
 
 def test_colon_in_a_step_does_not_move_the_split_of_a_refusal() -> None:

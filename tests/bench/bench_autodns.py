@@ -32,29 +32,29 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 IDLE_S = 0.002
 """The real idle time after which the mock clock jumps to the next deadline."""
-SHARED, OTHER = "192.0.2.1", "192.0.2.2"
+SHARED_ADDRESS, OTHER_IP = "192.0.2.1", "192.0.2.2"
 
 
-class Told:
+class ScriptedSource:
     """A source that delivers the benchmark's reports."""
 
     def __init__(self, clock: FakeClock) -> None:
-        self.votes = {SHARED: UP, OTHER: UP}
+        self.votes = {SHARED_ADDRESS: UP, OTHER_IP: UP}
         self._clock = clock
 
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
         while True:
-            now, known = self._clock.now(), monitors.value
-            votes = bytes(self.votes[monitor.host] for monitor in known.monitors)
-            await deliver(Report("a1", known, votes, now.mono, now.wall))
+            now, monitor_list = self._clock.now(), monitors.value
+            votes = bytes(self.votes[monitor.host] for monitor in monitor_list.monitors)
+            await deliver(Report("a1", monitor_list, votes, now.mono, now.wall))
             await trio.sleep(1.0)
 
 
-def config_in(directory: Path, zones: list[str], url: str, bulk: bool) -> Path:
+def write_config(directory: Path, zones: list[str], url: str, bulk: bool) -> Path:
     (directory / "state").mkdir()
     path = directory / "dnslb.toml"
     lbs = "".join(
-        f'[lb."www.{zone}"]\nendpoints = ["tcp://{SHARED}:80", "tcp://{OTHER}:80"]\n'
+        f'[lb."www.{zone}"]\nendpoints = ["tcp://{SHARED_ADDRESS}:80", "tcp://{OTHER_IP}:80"]\n'
         for zone in zones
     )
     path.write_text(
@@ -74,9 +74,11 @@ class AutoDnsBenchmark:
         self.api = AutoDns()
         self.api.zone_s = zone_s
         for zone in self.zones:
-            self.api.zones.add(zone, [record("www", "A", ip, ttl=60) for ip in (SHARED, OTHER)])
+            self.api.zones.add(
+                zone, [record("www", "A", ip, ttl=60) for ip in (SHARED_ADDRESS, OTHER_IP)]
+            )
 
-    def is_at_rest(self, status: Status) -> bool:
+    def is_idle(self, status: Status) -> bool:
         """Return whether all zones are writable and no write is pending."""
         zones = status.zones.values()
         return (
@@ -85,63 +87,68 @@ class AutoDnsBenchmark:
             and all(zone.last_read_wall and not (zone.blocked or zone.error) for zone in zones)
         )
 
-    def left(self) -> int:
+    def count_remaining_zones(self) -> int:
         """Zones that still have the shared address."""
         return sum(
-            any(r["value"] == SHARED for r in self.api.zones.records(zone)) for zone in self.zones
+            any(r["value"] == SHARED_ADDRESS for r in self.api.zones.records(zone))
+            for zone in self.zones
         )
 
-    def unread(self, since: int) -> int:
+    def count_unread_zones(self, first_call: int) -> int:
         """Zones that were not read since they were written."""
-        written: set[str] = set()
-        for seen in self.api.seen[since:]:
-            if seen.path == "/bulk/zone":
-                written |= {one["origin"] for one in seen.body["objects"]}
-            elif seen.method == "PATCH":
-                written.add(seen.path.split("/")[2])
-            elif seen.method == "GET":
-                written.discard(seen.path.split("/")[2])
-        return len(written)
+        written_zones: set[str] = set()
+        for request in self.api.requests[first_call:]:
+            if request.path == "/bulk/zone":
+                written_zones |= {zone_object["origin"] for zone_object in request.body["objects"]}
+            elif request.method == "PATCH":
+                written_zones.add(request.path.split("/")[2])
+            elif request.method == "GET":
+                written_zones.discard(request.path.split("/")[2])
+        return len(written_zones)
 
     async def run(self, directory: Path, bulk: bool) -> None:
         clock = FakeClock()
         self.api.clock = lambda: clock.now().wall
         async with trio.open_nursery() as nursery:
             await nursery.start(self.api.serve)
-            path = config_in(directory, self.zones, self.api.url, bulk)
-            config = replace(load_config(["-cfg", str(path)], {"PW": PASSWORD}), port_given=False)
-            told = Told(clock)
-            instance = Instance(config, clock=clock, more_sources=(told,))
+            path = write_config(directory, self.zones, self.api.url, bulk)
+            config = replace(
+                load_config(["-cfg", str(path)], {"PW": PASSWORD}), is_port_explicit=False
+            )
+            source = ScriptedSource(clock)
+            instance = Instance(config, clock=clock, extra_sources=(source,))
             nursery.start_soon(instance.run)
-            began = trio.current_time()
+            start_time = trio.current_time()
             await instance.ready.wait()
-            await self.until(lambda: self.is_at_rest(instance.status.value))
-            self.tell("all markers taken, all zones read", began, 0)
-            calls, began = len(self.api.seen), trio.current_time()
-            told.votes[SHARED] = DOWN
-            await self.until(lambda: not self.left())
-            self.tell("the shared address is out of all", began, calls)
-            await self.until(lambda: not self.unread(calls))
-            self.tell("all of them read back", began, calls)
-            calls, began = len(self.api.seen), trio.current_time()
-            told.votes[SHARED] = UP
-            await self.until(lambda: self.left() == len(self.zones))
-            self.tell("it lives again, and is back in all", began, calls)
+            await self.wait_until(lambda: self.is_idle(instance.status.value))
+            self.print_step("all markers taken, all zones read", start_time, 0)
+            calls, start_time = len(self.api.requests), trio.current_time()
+            source.votes[SHARED_ADDRESS] = DOWN
+            await self.wait_until(lambda: not self.count_remaining_zones())
+            self.print_step("the shared address is out of all", start_time, calls)
+            await self.wait_until(lambda: not self.count_unread_zones(calls))
+            self.print_step("all of them read back", start_time, calls)
+            calls, start_time = len(self.api.requests), trio.current_time()
+            source.votes[SHARED_ADDRESS] = UP
+            await self.wait_until(lambda: self.count_remaining_zones() == len(self.zones))
+            self.print_step("it lives again, and is back in all", start_time, calls)
             await trio.sleep(60)
-            calls, began = len(self.api.seen), trio.current_time()
-            told.votes[SHARED] = DOWN
-            await self.until(lambda: not self.left())
-            self.tell("it dies a minute later, and is out", began, calls)
-            print(f"    refused as too many calls: {self.api.limited}")
+            calls, start_time = len(self.api.requests), trio.current_time()
+            source.votes[SHARED_ADDRESS] = DOWN
+            await self.wait_until(lambda: not self.count_remaining_zones())
+            self.print_step("it dies a minute later, and is out", start_time, calls)
+            print(f"    refused as too many calls: {self.api.throttled_count}")
             instance.stop()
             await trio.sleep(5)
             nursery.cancel_scope.cancel()
 
-    def tell(self, what: str, began: float, calls: int) -> None:
-        took_s = trio.current_time() - began
-        print(f"  {what:36} {took_s:7.1f} s, {len(self.api.seen) - calls:5} calls", flush=True)
+    def print_step(self, label: str, start_time: float, calls: int) -> None:
+        elapsed_s = trio.current_time() - start_time
+        print(
+            f"  {label:36} {elapsed_s:7.1f} s, {len(self.api.requests) - calls:5} calls", flush=True
+        )
 
-    async def until(self, condition: object) -> None:
+    async def wait_until(self, condition: object) -> None:
         assert callable(condition)
         while not condition():  # noqa: ASYNC110 - the double has no event
             await trio.sleep(1.0)
@@ -152,11 +159,11 @@ def main() -> None:
     zone_s = float(sys.argv[2]) if len(sys.argv) > 2 else 0.02
     for bulk, zones in ((False, count // 10), (True, count)):
         print(f"{zones} zones, autodns-bulk = {str(bulk).lower()}, {zone_s:g} s a zone")
-        began = time.monotonic()
+        start_time = time.monotonic()
         with tempfile.TemporaryDirectory() as name:
             benchmark = AutoDnsBenchmark(zones, zone_s)
             trio.run(benchmark.run, Path(name), bulk, clock=MockClock(autojump_threshold=IDLE_S))
-        print(f"    took {time.monotonic() - began:.0f} s")
+        print(f"    took {time.monotonic() - start_time:.0f} s")
 
 
 if __name__ == "__main__":

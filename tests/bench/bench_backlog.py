@@ -40,16 +40,16 @@ from tests.generated.ground_truth import GroundTruth
 from tests.generated.io_doubles import JumpingClock
 from tests.generated.name_servers import Primary
 from tests.generated.scenario import Name, Scenario
-from tests.generated.simulation import Simulation, replaced_edges
+from tests.generated.simulation import Simulation, patched_io
 
 CALL_S = {"exec": 1.0, "cloudflare": 0.15, "route53": 0.15, "bind": 0.15}
 """How long each call takes."""
 WWW = Name("www", (1, 2), existing="same", interval=0.1)  # A failure is detected within one call.
-FAILING, REFUSED = 2, 9
+FAILING_SERVER, REFUSED_SERVER = 2, 9
 """The server of `WWW` that fails, and the one whose address the provider refuses."""
-OTHER_ZONES = [f"customer{number:02}.example" for number in range(29)]
+OTHER_ZONES = [f"customer{index:02}.example" for index in range(29)]
 SETTLED_S = 25.0
-SERVING = ((DnsScript, "run"), (hosted.HostedService, "respond"), (Primary, "_respond"))
+SERVING_METHODS = ((DnsScript, "run"), (hosted.HostedService, "respond"), (Primary, "_respond"))
 
 
 class Backlog(NamedTuple):
@@ -59,18 +59,18 @@ class Backlog(NamedTuple):
     """When the server fails, in calls since the backlog began."""
 
 
-def added_later(count: int, server: int) -> tuple[Name, ...]:
-    return tuple(Name(f"app{number:03}", (server,), later=True) for number in range(count))
+def late_names(count: int, server: int) -> tuple[Name, ...]:
+    return tuple(Name(f"app{index:03}", (server,), later=True) for index in range(count))
 
 
 OFFSETS = (0.0, 0.7, 1.4, 2.1, 3.5, 7.5)
 BACKLOGS = {
     "none": Backlog((), (0.5,)),
-    "200 new names": Backlog(added_later(200, 3), OFFSETS),
+    "200 new names": Backlog(late_names(200, 3), OFFSETS),
     "30 zones after a start": Backlog(
         tuple(Name("www", (3, 4), zone=zone) for zone in OTHER_ZONES), (0.0, 1.0, 2.5, 7.5)
     ),
-    "20 refused names": Backlog(added_later(20, REFUSED), (*OFFSETS, 15.5, 30.5)),
+    "20 refused names": Backlog(late_names(20, REFUSED_SERVER), (*OFFSETS, 15.5, 30.5)),
 }
 
 
@@ -79,9 +79,9 @@ class Failover(NamedTuple):
     """From the change of the health state to the withdrawal."""
     write: int
     """The calls of the write that withdraws the address."""
-    own_zone: int
+    own_zone_calls: int
     """The calls that claim and read its zone."""
-    added: int
+    other_calls: int
     """The calls of other writes, and for other zones."""
 
 
@@ -90,18 +90,23 @@ class CloudflareWithManyZones(hosted.Cloudflare):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._others = {
-            f"{number:032}": (zone, cloudflare.Cloudflare())
-            for number, zone in enumerate(OTHER_ZONES)
+        self._other_zones = {
+            f"{index:032}": (zone, cloudflare.Cloudflare())
+            for index, zone in enumerate(OTHER_ZONES)
         }
-        first = self._api.zones[0]
-        self._api.zones += [first | {"id": id_, "name": z} for id_, (z, _) in self._others.items()]
+        first_zone = self._api.zones[0]
+        self._api.zones += [
+            first_zone | {"id": id_, "name": z} for id_, (z, _) in self._other_zones.items()
+        ]
 
     def handle(self, call: Call) -> Reply:
-        id_ = next((one for one in self._others if f"{one}/dns_records" in call.path), None)
+        id_ = next(
+            (zone_id for zone_id in self._other_zones if f"{zone_id}/dns_records" in call.path),
+            None,
+        )
         if id_ is None:
             return super().handle(call)
-        zone, api = self._others[id_]
+        zone, api = self._other_zones[id_]
         path = call.path.replace(id_, cloudflare.ZONE_ID)
         query = {key: value.replace(zone, ZONE) for key, value in call.query.items()}
         body = call.body.replace(zone.encode(), ZONE.encode())
@@ -124,35 +129,35 @@ class Recorder(logging.Handler):
         if (fields.get("event"), fields.get("lb")) == ("verdict", WWW.fqdn):
             self.decided_at = trio.current_time()
 
-    def _recording(self, serve: Callable[..., Any]) -> Callable[..., Any]:
+    def _wrap_with_recording(self, serve: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the function with which a double serves a call; it runs in the caller's task."""
 
-        def recording(*arguments: Any) -> Any:
+        def record_call(*arguments: Any) -> Any:
             if (job := self._job.get()) is not None:
                 self.calls.add((trio.current_time(), *job))
             return serve(*arguments)
 
-        return recording
+        return record_call
 
     @contextmanager
     def installed(self) -> Iterator[None]:
-        do = ZoneWorker._run_job
+        run_job = ZoneWorker._run_job
 
-        async def do_labelled(worker: ZoneWorker, job: Job) -> None:
+        async def run_labelled_job(worker: ZoneWorker, job: Job) -> None:
             kind = "own_zone" if worker._zone == ZONE else "added"
             if isinstance(job, Plan):
                 kind = "write" if any(key.name == WWW.fqdn for key in job.keys) else "added"
             self._job.set((worker._zone, kind))
-            await do(worker, job)
+            await run_job(worker, job)
 
         logger = logging.getLogger("dnslb")
         logger.handlers, logger.propagate = [self], False
         logger.setLevel(logging.INFO)
         with ExitStack() as stack:
-            for double, name in SERVING:
-                serve = self._recording(getattr(double, name))
+            for double, name in SERVING_METHODS:
+                serve = self._wrap_with_recording(getattr(double, name))
                 stack.enter_context(mock.patch.object(double, name, serve))
-            stack.enter_context(mock.patch.object(ZoneWorker, "_run_job", do_labelled))
+            stack.enter_context(mock.patch.object(ZoneWorker, "_run_job", run_labelled_job))
             stack.enter_context(mock.patch.object(hosted, "Cloudflare", CloudflareWithManyZones))
             yield
 
@@ -161,10 +166,10 @@ async def start_backlog(simulation: Simulation) -> None:
     """Start dnslb, and return when it begins to work through the scenario's backlog."""
     truth, scenario = simulation.truth, simulation.scenario
     (provider,), (member,) = scenario.providers, simulation.members
-    later = [name for name in scenario.names if name.later]
+    late_names = [name for name in scenario.names if name.later]
     faults = truth.faults[provider]
-    faults.refused_values.add(scenario.address(REFUSED))
-    faults.refused_names.update(name.fqdn for name in later if REFUSED in name.servers)
+    faults.refused_values.add(scenario.address(REFUSED_SERVER))
+    faults.refused_names.update(name.fqdn for name in late_names if REFUSED_SERVER in name.servers)
     await simulation.apply_truth()
     await simulation.start(member)
     if len(scenario.zones) > 1:
@@ -172,8 +177,8 @@ async def start_backlog(simulation: Simulation) -> None:
         await trio.sleep(0.5 if provider.kind == "bind" else 9.9)
         return
     await trio.sleep(SETTLED_S)
-    if later:
-        for name in later:
+    if late_names:
+        for name in late_names:
             truth.add(name)
         await simulation.apply_truth()
         await simulation.request(member, "reload", {})
@@ -185,27 +190,27 @@ async def start_backlog(simulation: Simulation) -> None:
 async def fail_over(simulation: Simulation, recorder: Recorder, offset: float) -> Failover:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
-    truth, call_s, withdrawn = simulation.truth, simulation.scenario.call_s, trio.Event()
+    truth, call_s, withdrawal_event = simulation.truth, simulation.scenario.call_s, trio.Event()
     services = simulation.network.services
     for address, service in services.items():
         if isinstance(getattr(service.respond, "__self__", None), Primary | hosted.HostedService):
             services[address] = service._replace(latency_s=call_s)
 
-    def on_write(fqdn: str, _provider: object, _before: set[str], after: set[str]) -> None:
-        if fqdn == WWW.fqdn and simulation.scenario.address(FAILING) not in after:
-            withdrawn.set()
+    def on_write(fqdn: str, _provider: object, _old_values: set[str], new_values: set[str]) -> None:
+        if fqdn == WWW.fqdn and simulation.scenario.address(FAILING_SERVER) not in new_values:
+            withdrawal_event.set()
 
     simulation.on_write = on_write
     async with trio.open_nursery() as simulation.nursery:
         with trio.fail_after(900):
             await start_backlog(simulation)
             await trio.sleep(offset * call_s)
-            truth.set_state(FAILING, "refused")
-            await withdrawn.wait()
-        began, ended = recorder.decided_at, trio.current_time()
-        calls = Counter(kind for at, _, kind in recorder.calls if at >= began)
+            truth.set_state(FAILING_SERVER, "refused")
+            await withdrawal_event.wait()
+        start_time, end_time = recorder.decided_at, trio.current_time()
+        calls = Counter(kind for call_time, _, kind in recorder.calls if call_time >= start_time)
         simulation.nursery.cancel_scope.cancel()
-    return Failover(ended - began, calls["write"], calls["own_zone"], calls["added"])
+    return Failover(end_time - start_time, calls["write"], calls["own_zone"], calls["added"])
 
 
 def measure(provider: str, backlog: Backlog, offset: float) -> Failover:
@@ -216,20 +221,22 @@ def measure(provider: str, backlog: Backlog, offset: float) -> Failover:
     clock, recorder = JumpingClock(), Recorder()
     with tempfile.TemporaryDirectory() as directory, recorder.installed():
         simulation = Simulation(GroundTruth(scenario, clock.current_time), Path(directory))
-        with replaced_edges(simulation, clock):
+        with patched_io(simulation, clock):
             return trio.run(fail_over, simulation, recorder, offset, clock=clock)
 
 
 def main() -> None:
     if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
-        kept = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
-        os.execve(sys.executable, sys.orig_argv, kept | ENVIRONMENT)
+        kept_environment = {
+            name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ
+        }
+        os.execve(sys.executable, sys.orig_argv, kept_environment | ENVIRONMENT)
     print("provider    backlog                  seconds  write  claim and read  added")
     for provider in sys.argv[1:] or CALL_S:
         for title, backlog in BACKLOGS.items():
             runs = [measure(provider, backlog, offset) for offset in backlog.offsets]
-            seconds, write, own_zone, added = map(max, zip(*runs, strict=True))
-            row = f"{provider:11} {title:24} {seconds:7.2f} {write:6} {own_zone:15} {added:6}"
+            seconds, write, own_zone, other_calls = map(max, zip(*runs, strict=True))
+            row = f"{provider:11} {title:24} {seconds:7.2f} {write:6} {own_zone:15} {other_calls:6}"
             print(row, flush=True)
 
 

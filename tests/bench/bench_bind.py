@@ -39,7 +39,7 @@ from dnslb.net.dns.wire import query
 from dnslb.ports import Deliver, Watched
 from dnslb.providers.bind.provider import BATCH_MAX, Rfc2136Provider
 from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
-from tests.providers.bind.harness import TOKEN, WWW, ZONE, a, provider_on
+from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, provider_on
 from tests.system.servers.named import HOST, KEY, Named, NamedZone, dns_key, key_statement
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -48,25 +48,29 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 ROUNDS = 200
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(1000))
 RECORDS = "".join(f"{name}. 60 A 192.0.2.1\n" for name in (WWW, *NAMES))
-SCANNED = 10_000
-TURNS = 15
+SCANNED_RECORDS = 10_000
+SCAN_ROUNDS = 15
 
 
-def show(label: str, taken: list[float], floor: float | None = None) -> float:
-    """Print the times in milliseconds, compared with the median ``floor``, and return
+def print_timings(label: str, times_ms: list[float], baseline_ms: float | None = None) -> float:
+    """Print the times in milliseconds, compared with the median ``baseline_ms``, and return
     their median.
     """
-    taken.sort()
-    median = statistics.median(taken)
-    against = "" if floor is None else f"   {median - floor:+7.2f} ms   x {median / floor:5.2f}"
-    print(f"{label:52} median {median:8.2f} ms   max {taken[-1]:8.2f} ms{against}")
+    times_ms.sort()
+    median = statistics.median(times_ms)
+    comparison = (
+        ""
+        if baseline_ms is None
+        else f"   {median - baseline_ms:+7.2f} ms   x {median / baseline_ms:5.2f}"
+    )
+    print(f"{label:52} median {median:8.2f} ms   max {times_ms[-1]:8.2f} ms{comparison}")
     return median
 
 
-async def timed(deed: Awaitable[object]) -> float:
-    began = time.perf_counter()
-    await deed
-    return (time.perf_counter() - began) * 1e3
+async def time_ms(operation: Awaitable[object]) -> float:
+    start_time = time.perf_counter()
+    await operation
+    return (time.perf_counter() - start_time) * 1e3
 
 
 @contextmanager
@@ -82,16 +86,22 @@ def server_with(records: str) -> Iterator[Named]:
 # ------------------------------------------------------------------------------- one change
 
 
-def changed(before: RRset, octet: int) -> Change:
-    return Change(before.key, before, a(before.key.name, f"192.0.2.{octet}"), "bench", "health")
+def make_change(old_rrset: RRset, octet: int) -> Change:
+    return Change(
+        old_rrset.key,
+        old_rrset,
+        address_rrset(old_rrset.key.name, f"192.0.2.{octet}"),
+        "bench",
+        "health",
+    )
 
 
 async def write(provider: Rfc2136Provider, *changes: Change) -> None:
-    prepared = await provider.prepare(Plan(ZONE, changes, TOKEN.term), TOKEN)
+    prepared_write = await provider.prepare(Plan(ZONE, changes, TOKEN.term), TOKEN)
     try:
-        await prepared.send()
+        await prepared_write.send()
     finally:
-        await prepared.aclose()
+        await prepared_write.aclose()
 
 
 def bare_update(names: tuple[str, ...], octet: int) -> Callable[[int], bytes]:
@@ -101,117 +111,128 @@ def bare_update(names: tuple[str, ...], octet: int) -> Callable[[int], bytes]:
     return update.to_wire
 
 
-async def wait_answered(ask: Callable[[], Awaitable[bytes]], octet: int) -> None:
-    wanted = bytes([192, 0, 2, octet])
-    while wanted not in await ask():
+async def wait_served(send_query: Callable[[], Awaitable[bytes]], octet: int) -> None:
+    expected_rdata = bytes([192, 0, 2, octet])
+    while expected_rdata not in await send_query():
         await trio.lowlevel.checkpoint()
 
 
-async def one_change(server: Named) -> float:
+async def measure_one_change(server: Named) -> float:
     """Measure a single change, and return the baseline."""
     backend = dns.asyncbackend.get_backend("trio")
-    bare, theirs, ours, answered = list[float](), list[float](), list[float](), list[float]()
-    before = a(WWW, "192.0.2.1")
-    async with provider_on(server, takes=TOKEN) as provider, asker(server) as ask:
-        link = provider._client
+    bare_ms, dnspython_ms, provider_ms, served_ms = (
+        list[float](),
+        list[float](),
+        list[float](),
+        list[float](),
+    )
+    old_rrset = address_rrset(WWW, "192.0.2.1")
+    async with (
+        provider_on(server, fence_token=TOKEN) as provider,
+        udp_querier(server) as send_query,
+    ):
+        client = provider._client
         for i in range(ROUNDS):
             octet = 10 + 4 * (i % 60)
-            async with link.checkout() as checkout:
-                request = link.sign(bare_update((WWW,), octet))
-                bare.append(await timed(checkout.send_update(request)))
+            async with client.checkout() as checkout:
+                request = client.sign(bare_update((WWW,), octet))
+                bare_ms.append(await time_ms(checkout.send_update(request)))
 
             async def by_dnspython(octet: int = octet + 1) -> None:
                 update = dns.update.UpdateMessage(ZONE, keyring=dns_key(KEY))
                 update.replace(f"{WWW}.", 60, "A", f"192.0.2.{octet}")
                 await dns.asyncquery.tcp(update, HOST, port=server.port, backend=backend)
 
-            theirs.append(await timed(by_dnspython()))
-            before = a(WWW, f"192.0.2.{octet + 1}")
-            ours.append(await timed(write(provider, changed(before, octet + 2))))
-            before = a(WWW, f"192.0.2.{octet + 2}")
+            dnspython_ms.append(await time_ms(by_dnspython()))
+            old_rrset = address_rrset(WWW, f"192.0.2.{octet + 1}")
+            provider_ms.append(await time_ms(write(provider, make_change(old_rrset, octet + 2))))
+            old_rrset = address_rrset(WWW, f"192.0.2.{octet + 2}")
 
-            async def until_answered(before: RRset = before, octet: int = octet + 3) -> None:
-                await write(provider, changed(before, octet))
-                await wait_answered(ask, octet)
+            async def write_until_served(before: RRset = old_rrset, octet: int = octet + 3) -> None:
+                await write(provider, make_change(before, octet))
+                await wait_served(send_query, octet)
 
-            answered.append(await timed(until_answered()))
-    floor = show("bare update, signed before, kept connection", bare)
-    show("dnspython: build, sign, connect, update", theirs, floor)
-    show("provider: prepare (rehearsed) and send", ours, floor)
-    show("provider: prepare, send, and answered", answered, floor)
-    return floor
+            served_ms.append(await time_ms(write_until_served()))
+    baseline_ms = print_timings("bare update, signed before, kept connection", bare_ms)
+    print_timings("dnspython: build, sign, connect, update", dnspython_ms, baseline_ms)
+    print_timings("provider: prepare (rehearsed) and send", provider_ms, baseline_ms)
+    print_timings("provider: prepare, send, and answered", served_ms, baseline_ms)
+    return baseline_ms
 
 
 @asynccontextmanager
-async def asker(server: Named) -> AsyncIterator[Callable[[], Awaitable[bytes]]]:
+async def udp_querier(server: Named) -> AsyncIterator[Callable[[], Awaitable[bytes]]]:
     """Query the address of www by UDP, without a DNS parser."""
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
         await socket.connect(server.address)
 
-        async def ask() -> bytes:
+        async def send_query() -> bytes:
             await socket.send(query(WWW, "A", 7))
             return await socket.recv(512)
 
-        yield ask
+        yield send_query
 
 
 # ------------------------------------------------------------------------------- 1,000 names
 
 
 async def thousand_names(server: Named) -> None:
-    batches = [NAMES[at : at + BATCH_MAX] for at in range(0, len(NAMES), BATCH_MAX)]
-    bare, ours = list[float](), list[float]()
-    async with provider_on(server, takes=TOKEN) as provider:
-        link = provider._client
+    batches = [NAMES[start : start + BATCH_MAX] for start in range(0, len(NAMES), BATCH_MAX)]
+    bare_ms, provider_ms = list[float](), list[float]()
+    async with provider_on(server, fence_token=TOKEN) as provider:
+        client = provider._client
 
-        async def floor(octet: int) -> None:
-            async with link.checkout() as checkout:
+        async def send_bare_updates(octet: int) -> None:
+            async with client.checkout() as checkout:
                 for batch in batches:
-                    await checkout.send_update(link.sign(bare_update(batch, octet)))
+                    await checkout.send_update(client.sign(bare_update(batch, octet)))
 
-        async def all_of_them(octet: int) -> None:
+        async def write_all_names(octet: int) -> None:
             for batch in batches:
-                changes = (changed(a(name, f"192.0.2.{octet - 1}"), octet) for name in batch)
+                changes = (
+                    make_change(address_rrset(name, f"192.0.2.{octet - 1}"), octet)
+                    for name in batch
+                )
                 await write(provider, *changes)
 
         for round_ in range(5):
-            bare.append(await timed(floor(10 + 2 * round_)))
-            ours.append(await timed(all_of_them(11 + 2 * round_)))
-    median = show("1,000 names: bare, five updates", bare)
-    show("1,000 names: provider", ours, median)
+            bare_ms.append(await time_ms(send_bare_updates(10 + 2 * round_)))
+            provider_ms.append(await time_ms(write_all_names(11 + 2 * round_)))
+    median = print_timings("1,000 names: bare, five updates", bare_ms)
+    print_timings("1,000 names: provider", provider_ms, median)
 
 
 # ---------------------------------------------------------------------------- the drift scan
 
 
-class Turns(trio.abc.Instrument):
+class LoopTimer(trio.abc.Instrument):
     """Measures the longest event loop iteration in thread CPU time, which ignores other load."""
 
     def __init__(self) -> None:
         self.longest_s = 0.0
-        self._began = 0.0
+        self._start_time = 0.0
 
     def after_io_wait(self, timeout: float) -> None:
-        self._began = time.thread_time()
+        self._start_time = time.thread_time()
 
     def before_io_wait(self, timeout: float) -> None:
-        if self._began:
-            self.longest_s = max(self.longest_s, time.thread_time() - self._began)
+        if self._start_time:
+            self.longest_s = max(self.longest_s, time.thread_time() - self._start_time)
 
 
-async def with_turns(deed: Callable[[], Awaitable[object]]) -> tuple[float, float]:
+async def time_with_loop_timer(operation: Callable[[], Awaitable[object]]) -> tuple[float, float]:
     """Return the total time and the longest event loop iteration, in milliseconds."""
-    turns = Turns()
-    trio.lowlevel.add_instrument(turns)
+    loop_timer = LoopTimer()
+    trio.lowlevel.add_instrument(loop_timer)
     await trio.sleep(0.001)
-    whole = await timed(deed())
+    total_ms = await time_ms(operation())
     await trio.sleep(0.001)  # so that the last turn ends while it is watched
-    trio.lowlevel.remove_instrument(turns)
-    return whole, turns.longest_s * 1e3
+    trio.lowlevel.remove_instrument(loop_timer)
+    return total_ms, loop_timer.longest_s * 1e3
 
 
 async def drift_scan(server: Named) -> None:
-    names = frozenset(f"s{i}.{ZONE}" for i in range(SCANNED))
+    names = frozenset(f"s{i}.{ZONE}" for i in range(SCANNED_RECORDS))
 
     async def by_dnspython() -> None:
         zone = dns.zone.Zone(ZONE)
@@ -222,26 +243,36 @@ async def drift_scan(server: Named) -> None:
     async with provider_on(server) as provider:
 
         async def scan() -> None:
-            assert len((await provider.read(ZONE, names, scan=True)).rrsets) == SCANNED
+            assert len((await provider.read(ZONE, names, scan=True)).rrsets) == SCANNED_RECORDS
 
-        ours = [await with_turns(scan) for _ in range(TURNS)]
-        theirs = [await with_turns(by_dnspython) for _ in range(3)]
+        scan_times = [await time_with_loop_timer(scan) for _ in range(SCAN_ROUNDS)]
+        dnspython_times = [await time_with_loop_timer(by_dnspython) for _ in range(3)]
         # Collecting the objects from startup takes most of the longest iteration.
         gc.collect()
         gc.freeze()
-        frozen = [await with_turns(scan) for _ in range(TURNS)]
+        gc_frozen_times = [await time_with_loop_timer(scan) for _ in range(SCAN_ROUNDS)]
         gc.unfreeze()
-    median = show("10,000 records: dnspython's transfer", [whole for whole, _ in theirs])
-    show("10,000 records: scan", [whole for whole, _ in ours], median)
-    median = show("  longest turn of the loop: dnspython", [turn for _, turn in theirs])
-    show("  longest turn of the loop: scan", [turn for _, turn in ours], median)
-    show("  longest turn: scan, after gc.freeze()", [turn for _, turn in frozen], median)
+    median = print_timings(
+        "10,000 records: dnspython's transfer", [total_ms for total_ms, _ in dnspython_times]
+    )
+    print_timings("10,000 records: scan", [total_ms for total_ms, _ in scan_times], median)
+    median = print_timings(
+        "  longest turn of the loop: dnspython", [turn_ms for _, turn_ms in dnspython_times]
+    )
+    print_timings(
+        "  longest turn of the loop: scan", [turn_ms for _, turn_ms in scan_times], median
+    )
+    print_timings(
+        "  longest turn: scan, after gc.freeze()",
+        [turn_ms for _, turn_ms in gc_frozen_times],
+        median,
+    )
 
 
 # -------------------------------------------------------------------------- the whole daemon
 
 
-class Told:
+class ScriptedSource:
     """A source that delivers the benchmark's reports."""
 
     def __init__(self) -> None:
@@ -253,10 +284,10 @@ class Told:
         await trio.sleep_forever()
 
 
-def config_in(directory: Path, server: Named, names: tuple[str, ...]) -> Path:
+def write_config(directory: Path, server: Named, names: tuple[str, ...]) -> Path:
     (directory / "state").mkdir()
     (directory / "tsig.key").write_text(key_statement(KEY))
-    rows = "\n".join(
+    lb_tables = "\n".join(
         f'[lb."{name}"]\nendpoints = ["tcp://192.0.2.1:80", "tcp://192.0.2.2:80"]\nup-after = 0'
         for name in names
     )
@@ -266,7 +297,7 @@ def config_in(directory: Path, server: Named, names: tuple[str, ...]) -> Path:
         f'provider = "bind"\nowner-id = "bench"\nbind-server = "{HOST}:{server.port}"\n'
         f'bind-key-file = "{directory / "tsig.key"}"\nstate-dir = "{directory / "state"}"\n'
         f'control-socket = "{directory / "s.sock"}"\nzone-sync-interval-upload = 0.001\n'
-        f'adopt-existing = true\nverify-servers = "off"\n{rows}\n[guard]\n'
+        f'adopt-existing = true\nverify-servers = "off"\n{lb_tables}\n[guard]\n'
         'max-withdraw-total = "100%"\n'
     )
     return path
@@ -282,91 +313,93 @@ async def daemon_on(
     all load balancers.
     """
     with tempfile.TemporaryDirectory() as name:
-        config = load_config(["-cfg", str(config_in(Path(name), server, names))], {})
-        clock, told = Clock(), Told()
-        instance = Instance(replace(config, port_given=False), clock=clock, more_sources=(told,))
+        config = load_config(["-cfg", str(write_config(Path(name), server, names))], {})
+        clock, source = Clock(), ScriptedSource()
+        instance = Instance(
+            replace(config, is_port_explicit=False), clock=clock, extra_sources=(source,)
+        )
 
-        async def say(agent: str, vote: int) -> None:
+        async def send_vote(agent: str, vote: int) -> None:
             now = clock.now()
-            monitors = told.monitors.monitors
+            monitors = source.monitors.monitors
             votes = bytes(UP if m.host == "192.0.2.1" else vote for m in monitors)
-            await told.deliver(Report(agent, told.monitors, votes, now.mono, now.wall))
+            await source.deliver(Report(agent, source.monitors, votes, now.mono, now.wall))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(instance.run)
-            await told.ready.wait()
+            await source.ready.wait()
             for agent in config.agents:
-                await say(agent, UP)
+                await send_vote(agent, UP)
             await instance.status.wait_value(
                 lambda s: all(len(s.loadbalancers[n].published or ()) == 2 for n in names)
             )
-            yield say, instance
+            yield send_vote, instance
             instance.stop()
 
 
-async def wait_shown(ask: Callable[[], Awaitable[bytes]], shown: bool) -> None:
+async def wait_published(send_query: Callable[[], Awaitable[bytes]], is_published: bool) -> None:
     """Wait until the second address is served, or no longer is.
 
     Busy polling would take the interpreter from the daemon, which runs in this process.
     """
     while True:
-        if (bytes([192, 0, 2, 2]) in await ask()) == shown:
+        if (bytes([192, 0, 2, 2]) in await send_query()) == is_published:
             return
         await trio.sleep(0.0005)
 
 
-async def decisions(server: Named, floor: float) -> None:
-    taken = []
-    async with daemon_on(server, (WWW,)) as (say, _), asker(server) as ask:
+async def measure_decisions(server: Named, baseline_ms: float) -> None:
+    times_ms = []
+    async with daemon_on(server, (WWW,)) as (send_vote, _), udp_querier(server) as send_query:
         vote = UP
         for _ in range(ROUNDS):
             await trio.sleep(0.02)
             vote = DOWN if vote == UP else UP
             # The third agent always votes up: the second "down" decides, or the first "up".
-            decides, other = ("a2", "a1") if vote == DOWN else ("a1", "a2")
+            deciding_agent, other_agent = ("a2", "a1") if vote == DOWN else ("a1", "a2")
             if vote == DOWN:
-                await say(other, vote)
+                await send_vote(other_agent, vote)
             await trio.sleep(0.005)
-            began = time.perf_counter()
-            await say(decides, vote)
-            await wait_shown(ask, vote == UP)
-            taken.append((time.perf_counter() - began) * 1e3)
-            await say(other, vote)
-    show("daemon: deciding report -> answered", taken, floor)
+            start_time = time.perf_counter()
+            await send_vote(deciding_agent, vote)
+            await wait_published(send_query, vote == UP)
+            times_ms.append((time.perf_counter() - start_time) * 1e3)
+            await send_vote(other_agent, vote)
+    print_timings("daemon: deciding report -> answered", times_ms, baseline_ms)
 
 
 async def thousand_decisions(server: Named) -> None:
-    taken = []
-    async with daemon_on(server, NAMES) as (say, instance):
+    times_ms = []
+    async with daemon_on(server, NAMES) as (send_vote, instance):
         vote = UP
         for _ in range(6):
             await trio.sleep(0.5)
             vote = DOWN if vote == UP else UP
-            decides, other = ("a2", "a1") if vote == DOWN else ("a1", "a2")
+            deciding_agent, other_agent = ("a2", "a1") if vote == DOWN else ("a1", "a2")
             if vote == DOWN:
-                await say(other, vote)
+                await send_vote(other_agent, vote)
             await trio.sleep(0.5)
-            began = time.perf_counter()
-            await say(decides, vote)
-            wanted = 2 if vote == UP else 1
+            start_time = time.perf_counter()
+            await send_vote(deciding_agent, vote)
+            expected_count = 2 if vote == UP else 1
             await instance.status.wait_value(
-                lambda s, wanted=wanted: all(  # type: ignore[misc]
+                lambda s, wanted=expected_count: all(  # type: ignore[misc]
                     len(s.loadbalancers[n].published or ()) == wanted for n in NAMES
                 )
             )
-            taken.append((time.perf_counter() - began) * 1e3)
-            await say(other, vote)
-    show("daemon: 1,000 names, deciding report -> applied", taken)
+            times_ms.append((time.perf_counter() - start_time) * 1e3)
+            await send_vote(other_agent, vote)
+    print_timings("daemon: 1,000 names, deciding report -> applied", times_ms)
 
 
 def main() -> None:
     with server_with(RECORDS) as server:
-        floor = trio.run(one_change, server)
+        baseline_ms = trio.run(measure_one_change, server)
         trio.run(thousand_names, server)
-    with server_with("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCANNED))) as server:
+    with server_with("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCANNED_RECORDS))) as server:
         trio.run(drift_scan, server)
     with server_with("") as server:
-        trio.run(partial(decisions, server, floor))
+        trio.run(partial(measure_decisions, server, baseline_ms))
     with server_with("") as server:
         trio.run(thousand_decisions, server)
 

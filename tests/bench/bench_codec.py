@@ -28,42 +28,43 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 COUNT = 10_000
 
 
-def best_ms(work: Callable[[], object], times: int = 30) -> float:
-    found = []
-    for _ in range(times):
-        began = time.perf_counter()
+def best_ms(work: Callable[[], object], rounds: int = 30) -> float:
+    times_s = []
+    for _ in range(rounds):
+        start_time = time.perf_counter()
         work()
-        found.append(time.perf_counter() - began)
-    return min(found) * 1e3
+        times_s.append(time.perf_counter() - start_time)
+    return min(times_s) * 1e3
 
 
-def etcd_values(wire: WireMonitors, legacy: bytes) -> tuple[Callable[[], object], ...]:
+def etcd_values(wire: WireMonitors, legacy_body: bytes) -> tuple[Callable[[], object], ...]:
     """Reads what a healthd stored: always the same statuses, or two lists in turn."""
-    at = Now(0.0, 0.0, 1e9)
-    values = [legacy, legacy.replace(b"true", b"false", 1)]
+    now = Now(0.0, 0.0, 1e9)
+    values = [legacy_body, legacy_body.replace(b"true", b"false", 1)]
 
     async def deliver(report: object) -> None:
         """Discard the report."""
 
     def reader(values: list[bytes]) -> Callable[[], object]:
         key = AgentKeyReader("a", Counter(), lambda: (wire, True), lambda agent, error: None)
-        turns = count()
+        revisions = count()
 
         def read() -> object:
-            turn = next(turns)
-            value = values[turn % len(values)]
+            revision = next(revisions)
+            value = values[revision % len(values)]
             with contextlib.suppress(StopIteration):  # it waits for nothing
-                key.take(
-                    deliver, ReceivedValue(KeyVersion("a", value, turn), at, stored=False)
+                key.handle_value(
+                    deliver,
+                    ReceivedValue(KeyVersion("a", value, revision), now, is_age_unknown=False),
                 ).send(None)
-            return turn
+            return revision
 
         read()
         return read
 
-    whole = [b'{"Status":%b,"Time":%d}' % (values[i], 1_000_000_000 + i) for i in (0, 1)]
-    later = b'{"Status":%b,"Time":1000000030}' % values[0]
-    return reader([whole[0], later]), reader(whole)
+    full_values = [b'{"Status":%b,"Time":%d}' % (values[i], 1_000_000_000 + i) for i in (0, 1)]
+    newer_value = b'{"Status":%b,"Time":1000000030}' % values[0]
+    return reader([full_values[0], newer_value]), reader(full_values)
 
 
 def main() -> None:
@@ -72,30 +73,30 @@ def main() -> None:
     )
     wire = WireMonitors(MonitorList(monitors, tuple(range(COUNT))))
     votes = bytes([1]) * (COUNT - 1) + bytes([2])
-    legacy_list = read_monitors(wire.legacy_body, rich=False)
-    rich_list = read_monitors(wire.rich_body, rich=True)
-    legacy = write_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
+    legacy_list = read_monitors(wire.legacy_body, is_rich=False)
+    rich_list = read_monitors(wire.rich_body, is_rich=True)
+    legacy_body = write_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
     rich = write_statuses(rich_list, votes, {COUNT - 1: Reason("refused")})
-    same = bytes(bytearray(legacy))
-    etcd_same, etcd_other = etcd_values(wire, legacy)
-    rows: list[tuple[str, Callable[[], object]]] = [
-        ("json.loads, legacy body (baseline)", lambda: json.loads(legacy)),
+    body_copy = bytes(bytearray(legacy_body))
+    read_unchanged, read_changed = etcd_values(wire, legacy_body)
+    cases: list[tuple[str, Callable[[], object]]] = [
+        ("json.loads, legacy body (baseline)", lambda: json.loads(legacy_body)),
         ("json.loads, rich body (baseline)", lambda: json.loads(rich)),
-        ("parse and match, legacy by position", lambda: wire.match(legacy, rich=False)),
+        ("parse and match, legacy by position", lambda: wire.match(legacy_body, is_rich=False)),
         (
             "parse and match, legacy by address",
-            lambda: wire.match(legacy, rich=False, trust_position=False),
+            lambda: wire.match(legacy_body, is_rich=False, trust_position=False),
         ),
-        ("parse and match, rich by id", lambda: wire.match(rich, rich=True)),
-        ("compare an unchanged body", lambda: legacy == same),
-        ("a value in etcd, only its Time is new", etcd_same),
-        ("a value in etcd, one status is new", etcd_other),
+        ("parse and match, rich by id", lambda: wire.match(rich, is_rich=True)),
+        ("compare an unchanged body", lambda: legacy_body == body_copy),
+        ("a value in etcd, only its Time is new", read_unchanged),
+        ("a value in etcd, one status is new", read_changed),
         ("write legacy statuses", lambda: write_statuses(legacy_list, votes, {})),
         ("write rich statuses", lambda: write_statuses(rich_list, votes, {})),
-        ("read a rich list", lambda: read_monitors(wire.rich_body, rich=True)),
+        ("read a rich list", lambda: read_monitors(wire.rich_body, is_rich=True)),
     ]
-    print(f"{COUNT} statuses, legacy body {len(legacy)} bytes, rich body {len(rich)} bytes")
-    for name, work in rows:
+    print(f"{COUNT} statuses, legacy body {len(legacy_body)} bytes, rich body {len(rich)} bytes")
+    for name, work in cases:
         print(f"{name:40}{best_ms(work):9.3f} ms")
 
 

@@ -41,15 +41,23 @@ from dnslb.model.views.status import Status
 from dnslb.model.votes.recent_votes import RecentVotes
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import open_unix
-from tests.doubles.operations import AGENTS, INFO, FakeOperations, agent, ep, lb, make_status
+from tests.doubles.operations import (
+    AGENTS,
+    INSTANCE_INFO,
+    FakeOperations,
+    agent,
+    ep,
+    lb,
+    make_status,
+)
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
 ROOT = Path(__file__).resolve().parents[2]
-NAMES, EACH, TURNING = 1000, 10, 500
+NAMES, EACH, FLIPS_PER_TICK = 1000, 10, 500
 TICK_S = 0.5
-LIVE, PANES = b"HEALTHY", b"Endpoints"
+HEALTHY_TEXT, PANES_TEXT = b"HEALTHY", b"Endpoints"
 KEYS = {
     "another pane": (b"1", b"2"),
     "the next row": (b"j",),
@@ -62,7 +70,7 @@ KEYS = {
     "a letter of it": (b"n", b"0", b"1", b"\x7f", b"\x7f", b"\x7f"),
 }
 ROUNDS = 12
-REST_S = 0.05
+QUIET_S = 0.05
 """A key press counts as handled when nothing was drawn for this long."""
 PROGRAM = f"""
 import sys
@@ -75,7 +83,7 @@ sys.exit(main(sys.argv[1:]))
 # ------------------------------------------------------------------------------ the daemon's side
 
 
-def crowd() -> Status:
+def large_status() -> Status:
     lbs = [
         lb(
             f"n{i:04}.example.org",
@@ -86,44 +94,45 @@ def crowd() -> Status:
     status = make_status(*lbs)
     votes = bytes(status.agents[0].report.votes)  # type: ignore[union-attr]
     agents = (*AGENTS, "a4", "a5")
-    recent = RecentVotes().with_votes(
+    recent_votes = RecentVotes().with_votes(
         dict.fromkeys(agents, votes), status.monitors, time.time() - 1000
     )
-    seen = tuple(agent(name, status.monitors, votes) for name in agents)
-    return replace(status, agents=seen, recent=recent)
+    agent_views = tuple(agent(name, status.monitors, votes) for name in agents)
+    return replace(status, agents=agent_views, recent=recent_votes)
 
 
-def turned(status: Status, tick: int, names: int) -> Status:
+def flip_endpoints(status: Status, tick: int, names: int) -> Status:
     """Flip this many endpoints across this many names, keeping the number of healthy ones."""
     lbs = dict(status.loadbalancers)
-    every = [*lbs]
-    for number in range(names):
-        view = lbs[every[(tick * names + number) % NAMES]]
-        share = TURNING // names
+    all_names = [*lbs]
+    for index in range(names):
+        view = lbs[all_names[(tick * names + index) % NAMES]]
+        flips_per_name = FLIPS_PER_TICK // names
         rows = tuple(
             e._replace(
                 counts_as="dead" if e.counts_as == "living" else "living",
                 reason=f"turned at tick {tick}",
             )
-            for e in view.endpoints[:share]
+            for e in view.endpoints[:flips_per_name]
         )
-        rows += view.endpoints[share:]
+        rows += view.endpoints[flips_per_name:]
         lbs[view.name] = replace(view, draw=lambda rows=rows: rows)  # type: ignore[misc]
     return replace(status, loadbalancers=lbs)
 
 
 def serve(path: str, names: int) -> None:
     async def run() -> None:
-        shown = FakeOperations(crowd())
+        operations = FakeOperations(large_status())
         server = ControlServer(
-            ControlHandlers(shown, shown, INFO, Clock()), on_error=lambda error: None
+            ControlHandlers(operations, operations, INSTANCE_INFO, Clock()),
+            on_error=lambda error: None,
         )
         listener = await open_unix(Path(path))
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **k: server.serve([listener], **k))
             for tick in range(10**9 if names else 0):
                 await trio.sleep(TICK_S)
-                shown.show(turned(shown.status.value, tick, names))
+                operations.set_status(flip_endpoints(operations.status.value, tick, names))
 
     trio.run(run)
 
@@ -134,13 +143,13 @@ def serve(path: str, names: int) -> None:
 class Screen:
     """A program on a terminal, started by the constructor."""
 
-    def __init__(self, words: list[str], environ: dict[str, str], size: tuple[int, int]) -> None:
-        self.began = time.perf_counter()
+    def __init__(self, argv: list[str], environ: dict[str, str], size: tuple[int, int]) -> None:
+        self.start_time = time.perf_counter()
         self.pid, self.fd = pty.fork()
         if self.pid == 0:
-            os.execve(sys.executable, [sys.executable, *words], environ)
+            os.execve(sys.executable, [sys.executable, *argv], environ)
         fcntl.ioctl(self.fd, termios.TIOCSWINSZ, struct.pack("HHHH", size[1], size[0], 0, 0))
-        self.seen = b""
+        self.output = b""
 
     def read(self, seconds: float) -> bytes:
         """Return the output that arrives within ``seconds``, or b""."""
@@ -150,19 +159,19 @@ class Screen:
             data = os.read(self.fd, 1 << 20)
         except OSError:
             return b""
-        self.seen += data
+        self.output += data
         return data
 
-    def until(self, text: bytes, limit_s: float = 30.0) -> float:
+    def wait_for(self, text: bytes, timeout_s: float = 30.0) -> float:
         """Return the seconds from the program's start until ``text`` appeared."""
-        end = time.perf_counter() + limit_s
-        while text not in self.seen:
-            if time.perf_counter() > end:
-                raise SystemExit(f"{text!r} did not come: {self.seen[-500:]!r}")
+        deadline = time.perf_counter() + timeout_s
+        while text not in self.output:
+            if time.perf_counter() > deadline:
+                raise SystemExit(f"{text!r} did not come: {self.output[-500:]!r}")
             self.read(0.2)
-        return time.perf_counter() - self.began
+        return time.perf_counter() - self.start_time
 
-    def end(self) -> None:
+    def kill(self) -> None:
         os.kill(self.pid, signal.SIGKILL)
         os.waitpid(self.pid, 0)
         os.close(self.fd)
@@ -171,7 +180,7 @@ class Screen:
 def cpu_s(pid: int) -> float:
     """Return the CPU time of all its running threads."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
-    return sum(int(one.read_text().split()[0]) for one in threads) / 1e9
+    return sum(int(stat_file.read_text().split()[0]) for stat_file in threads) / 1e9
 
 
 def memory_mb(pid: int) -> float:
@@ -183,83 +192,83 @@ def memory_mb(pid: int) -> float:
 
 
 def measure_starts(environ: dict[str, str], rounds: int) -> None:
-    console = ["-c", PROGRAM]
+    console_argv = ["-c", PROGRAM]
     status = ["-c", PROGRAM, "status"]
-    found: dict[str, list[float]] = {}
+    times_by_case: dict[str, list[float]] = {}
 
-    def note(name: str, seconds: float, count: int) -> None:
+    def record_time(name: str, seconds: float, count: int) -> None:
         if count >= 0:  # the first round fills the cache of byte code
-            found.setdefault(name, []).append(seconds)
+            times_by_case.setdefault(name, []).append(seconds)
 
     for count in range(-1, rounds):
-        for name, words in (("python3 -c pass", ["-c", "pass"]), ("dnslbctl status", status)):
-            began = time.perf_counter()
-            subprocess.run([sys.executable, *words], env=environ, check=True, capture_output=True)
-            note(name, time.perf_counter() - began, count)
-        screen = Screen(console, environ, (80, 24))
-        note("console: first paint", screen.until(LIVE), count)
-        note("console: takes keys", screen.until(PANES), count)
-        screen.end()
-    base = statistics.median(found["python3 -c pass"])
+        for name, argv in (("python3 -c pass", ["-c", "pass"]), ("dnslbctl status", status)):
+            start_time = time.perf_counter()
+            subprocess.run([sys.executable, *argv], env=environ, check=True, capture_output=True)
+            record_time(name, time.perf_counter() - start_time, count)
+        screen = Screen(console_argv, environ, (80, 24))
+        record_time("console: first paint", screen.wait_for(HEALTHY_TEXT), count)
+        record_time("console: takes keys", screen.wait_for(PANES_TEXT), count)
+        screen.kill()
+    baseline_s = statistics.median(times_by_case["python3 -c pass"])
     print(f"{'after exec':28}{'median':>9}{'worst':>9}{'ratio':>8}")
-    for name, times in found.items():
+    for name, times in times_by_case.items():
         median = statistics.median(times)
-        print(f"{name:28}{median * 1e3:7.0f}ms{max(times) * 1e3:7.0f}ms{median / base:7.1f}x")
+        print(f"{name:28}{median * 1e3:7.0f}ms{max(times) * 1e3:7.0f}ms{median / baseline_s:7.1f}x")
 
 
 def measure_watching(environ: dict[str, str], server: int, seconds: float) -> None:
-    began, before = time.perf_counter(), cpu_s(server)
+    start_time, start_cpu_s = time.perf_counter(), cpu_s(server)
     time.sleep(seconds)
-    alone = (cpu_s(server) - before) / (time.perf_counter() - began)
-    console = ["-c", PROGRAM]
-    screen = Screen(console, environ, (200, 60))
-    screen.until(PANES)
-    settled = time.perf_counter() + 3
-    while time.perf_counter() < settled:
+    alone = (cpu_s(server) - start_cpu_s) / (time.perf_counter() - start_time)
+    console_argv = ["-c", PROGRAM]
+    screen = Screen(console_argv, environ, (200, 60))
+    screen.wait_for(PANES_TEXT)
+    settle_deadline = time.perf_counter() + 3
+    while time.perf_counter() < settle_deadline:
         screen.read(0.1)
-    began = time.perf_counter()
-    before, served = cpu_s(screen.pid), cpu_s(server)
-    written = 0
-    while time.perf_counter() < began + seconds:
-        written += len(screen.read(0.1))
-    elapsed = time.perf_counter() - began
-    share = (cpu_s(screen.pid) - before) / elapsed
-    serving = (cpu_s(server) - served) / elapsed
-    began, before = time.perf_counter(), cpu_s(screen.pid)
-    answers = [answer_s(screen, b"21"[i % 2 : i % 2 + 1]) for i in range(40)]
-    took = cpu_s(screen.pid) - before - share * (time.perf_counter() - began)
+    start_time = time.perf_counter()
+    start_cpu_s, server_cpu_s = cpu_s(screen.pid), cpu_s(server)
+    output_bytes = 0
+    while time.perf_counter() < start_time + seconds:
+        output_bytes += len(screen.read(0.1))
+    elapsed_s = time.perf_counter() - start_time
+    share = (cpu_s(screen.pid) - start_cpu_s) / elapsed_s
+    server_share = (cpu_s(server) - server_cpu_s) / elapsed_s
+    start_time, start_cpu_s = time.perf_counter(), cpu_s(screen.pid)
+    latencies_s = [key_latency_s(screen, b"21"[i % 2 : i % 2 + 1]) for i in range(40)]
+    keys_cpu_s = cpu_s(screen.pid) - start_cpu_s - share * (time.perf_counter() - start_time)
     print(f"console           {share:7.1%} of a core {memory_mb(screen.pid):6.0f} MB resident")
-    print(f"to the terminal   {written / elapsed / 1024:7.1f} kB/s")
-    quantiles = statistics.quantiles(answers, n=20)
+    print(f"to the terminal   {output_bytes / elapsed_s / 1024:7.1f} kB/s")
+    quantiles = statistics.quantiles(latencies_s, n=20)
     print(
-        f"a key is answered {statistics.median(answers) * 1e3:7.0f} ms median "
-        f"{quantiles[-1] * 1e3:4.0f} ms p95 {max(answers) * 1e3:4.0f} ms worst"
+        f"a key is answered {statistics.median(latencies_s) * 1e3:7.0f} ms median "
+        f"{quantiles[-1] * 1e3:4.0f} ms p95 {max(latencies_s) * 1e3:4.0f} ms worst"
     )
-    print(f"a key costs       {took / len(answers) * 1e3:7.0f} ms of a core")
-    print(f"daemon's side     {serving:7.1%} of a core, without a watcher {alone:.1%}")
-    screen.end()
+    print(f"a key costs       {keys_cpu_s / len(latencies_s) * 1e3:7.0f} ms of a core")
+    print(f"daemon's side     {server_share:7.1%} of a core, without a watcher {alone:.1%}")
+    screen.kill()
 
 
-def answer_s(screen: Screen, key: bytes) -> float:
+def key_latency_s(screen: Screen, key: bytes) -> float:
     """Return the time from a key that switches panes until the tabs show the switch."""
-    quiet = time.perf_counter() + 0.07
-    while time.perf_counter() < quiet:
+    quiet_deadline = time.perf_counter() + 0.07
+    while time.perf_counter() < quiet_deadline:
         screen.read(0.02)
-    screen.seen = b""
-    began = time.perf_counter()
+    screen.output = b""
+    start_time = time.perf_counter()
     os.write(screen.fd, key)
-    while b"Members" not in screen.seen:
+    while b"Members" not in screen.output:
         screen.read(1.0)
-        if time.perf_counter() - began > 5:
-            raise SystemExit(f"{key!r} was not answered: {screen.seen[-300:]!r}")
-    return time.perf_counter() - began
+        if time.perf_counter() - start_time > 5:
+            raise SystemExit(f"{key!r} was not answered: {screen.output[-300:]!r}")
+    return time.perf_counter() - start_time
 
 
 def measure_keys(environ: dict[str, str]) -> None:
     screen = Screen(["-c", PROGRAM], environ, (200, 60))
-    screen.until(PANES)
-    loaded = time.perf_counter() + 2
-    while time.perf_counter() < loaded:
+    screen.wait_for(PANES_TEXT)
+    load_deadline = time.perf_counter() + 2
+    while time.perf_counter() < load_deadline:
         screen.read(0.1)
     press(screen, b"2")
     print(
@@ -267,29 +276,33 @@ def measure_keys(environ: dict[str, str]) -> None:
     )
     for name, keys in KEYS.items():
         count = 1 if name == "search" else ROUNDS
-        first, done = zip(*(press(screen, keys[i % len(keys)]) for i in range(count)), strict=True)
+        first, last_output_s = zip(
+            *(press(screen, keys[i % len(keys)]) for i in range(count)), strict=True
+        )
         print(
             f"{name:26}{statistics.median(first) * 1e3:12.0f}{max(first) * 1e3:7.0f}"
-            f"{statistics.median(done) * 1e3:14.0f}{max(done) * 1e3:7.0f}"
+            f"{statistics.median(last_output_s) * 1e3:14.0f}{max(last_output_s) * 1e3:7.0f}"
         )
-    screen.end()
+    screen.kill()
 
 
 def press(screen: Screen, key: bytes) -> tuple[float, float]:
     """Measure a key press until the first output, and until the last."""
-    while screen.read(REST_S):
+    while screen.read(QUIET_S):
         pass
-    before = cpu_s(screen.pid)
+    start_cpu_s = cpu_s(screen.pid)
     os.write(screen.fd, key)
     screen.read(5.0)
-    first = done = cpu_s(screen.pid) - before
-    while screen.read(REST_S):
-        done = cpu_s(screen.pid) - before
-    return first, done
+    first_output_s = last_output_s = cpu_s(screen.pid) - start_cpu_s
+    while screen.read(QUIET_S):
+        last_output_s = cpu_s(screen.pid) - start_cpu_s
+    return first_output_s, last_output_s
 
 
-def main(starts: int, seconds: float, turning: Sequence[int] = (50, 500, 0)) -> None:
-    """Run the benchmark. ``turning`` is the number of names whose endpoints change state."""
+def main(
+    start_rounds: int, seconds: float, flipped_name_counts: Sequence[int] = (50, 500, 0)
+) -> None:
+    """Run the benchmark. ``flipped_name_counts`` is the number of names whose endpoints change state."""
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
         environ = {
@@ -301,7 +314,7 @@ def main(starts: int, seconds: float, turning: Sequence[int] = (50, 500, 0)) -> 
         }
         for variable in ("PYTHONDONTWRITEBYTECODE", "NO_COLOR", "COLUMNS", "LINES"):
             environ.pop(variable, None)
-        for names in turning:
+        for names in flipped_name_counts:
             server = subprocess.Popen([sys.executable, __file__, "serve", path, str(names)])
             try:
                 while not os.path.exists(path):
@@ -310,9 +323,9 @@ def main(starts: int, seconds: float, turning: Sequence[int] = (50, 500, 0)) -> 
                     measure_keys(environ)
                     continue
                 if names == 50:
-                    measure_starts(environ, starts)
+                    measure_starts(environ, start_rounds)
                 print(
-                    f"\n{NAMES * EACH:,} endpoints, {TURNING} of {names} names turn every "
+                    f"\n{NAMES * EACH:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
                     f"{TICK_S:g} s, at 200 x 60"
                 )
                 measure_watching(environ, server.pid, seconds)
@@ -327,6 +340,6 @@ if __name__ == "__main__":
         case ["serve", path, names]:
             serve(path, int(names))
         case ["keys"]:
-            main(0, 0, turning=(0,))
-        case given:
-            main(*(int(word) for word in (*given, *("8", "10")[len(given) :])))
+            main(0, 0, flipped_name_counts=(0,))
+        case arguments:
+            main(*(int(arg) for arg in (*arguments, *("8", "10")[len(arguments) :])))

@@ -24,7 +24,7 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.doubles.operations import ALONE, INFO
+from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -33,83 +33,92 @@ SHAPES = ((2000, 5), (10, 1000))
 ROUNDS = 5
 
 
-def sim(loadbalancers: int, each: int) -> ControllerSim:
+def sim(loadbalancers: int, endpoints_per_lb: int) -> ControllerSim:
     addresses = (f"10.{n >> 16}.{n >> 8 & 255}.{n & 255}" for n in range(1, 1_000_000))
-    made = [
-        balancer(f"name-{i}.example.org", *(next(addresses) for _ in range(each)))
+    balancers = [
+        balancer(f"name-{i}.example.org", *(next(addresses) for _ in range(endpoints_per_lb)))
         for i in range(loadbalancers)
     ]
-    found = ControllerSim(settings(*made, agents=tuple(f"agent-{i}" for i in range(5)))).start()
-    found.vote_all("up")
-    found.wait(5)
-    return found
+    controller = ControllerSim(
+        settings(*balancers, agents=tuple(f"agent-{i}" for i in range(5)))
+    ).start()
+    controller.vote_all("up")
+    controller.wait(5)
+    return controller
 
 
-def sight(of: ControllerSim) -> WatchState:
-    message = status_message(INFO, of.status, ALONE, of.now)
-    return WatchState(of.status, 1, ALONE, (), 0, message, of.now)
+def watch_state(controller: ControllerSim) -> WatchState:
+    message = status_message(INSTANCE_INFO, controller.status, SINGLETON_CLUSTER, controller.now)
+    return WatchState(controller.status, 1, SINGLETON_CLUSTER, (), 0, message, controller.now)
 
 
 def turns_ms(parts: Iterator[object]) -> list[float]:
     """Return the time that each part takes to produce."""
-    turns: list[float] = []
+    times_ms: list[float] = []
     while True:
-        began = time.perf_counter()
-        found = next(parts, None)
-        if found is None:
-            return turns
-        turns.append((time.perf_counter() - began) * 1e3)
+        start_time = time.perf_counter()
+        part = next(parts, None)
+        if part is None:
+            return times_ms
+        times_ms.append((time.perf_counter() - start_time) * 1e3)
 
 
-def show(name: str, measure: Callable[[], list[float]]) -> None:
+def print_timings(name: str, measure: Callable[[], list[float]]) -> None:
     rounds = [measure() for _ in range(ROUNDS)]
-    longest, whole = max(map(max, rounds)), sorted(map(sum, rounds))[ROUNDS // 2]
-    print(f"  {name:34}{longest:9.1f} ms{whole:9.1f} ms")
+    longest_ms, total_ms = max(map(max, rounds)), sorted(map(sum, rounds))[ROUNDS // 2]
+    print(f"  {name:34}{longest_ms:9.1f} ms{total_ms:9.1f} ms")
 
 
-def once(call: Callable[[], object]) -> list[float]:
-    began = time.perf_counter()
+def time_once(call: Callable[[], object]) -> list[float]:
+    start_time = time.perf_counter()
     call()
-    return [(time.perf_counter() - began) * 1e3]
+    return [(time.perf_counter() - start_time) * 1e3]
 
 
-def delta_turns_ms(before: WatchState, after: WatchState, places: EndpointIndex) -> list[float]:
-    began = time.perf_counter()
-    delta = delta_between(before, after, places)
-    found_ms = (time.perf_counter() - began) * 1e3
+def delta_turns_ms(
+    old_state: WatchState, new_state: WatchState, index: EndpointIndex
+) -> list[float]:
+    start_time = time.perf_counter()
+    delta = delta_between(old_state, new_state, index)
+    diff_ms = (time.perf_counter() - start_time) * 1e3
     assert delta is not None
-    return [found_ms, *turns_ms(delta.chunks(1))]
+    return [diff_ms, *turns_ms(delta.chunks(1))]
 
 
-def naive(of: ControllerSim) -> str:
-    votes = VoteLookup(of.status, of.now)
+def naive_dump(controller: ControllerSim) -> str:
+    votes = VoteLookup(controller.status, controller.now)
     rows = [
         endpoint_message(view.name, endpoint, votes)
-        for view in of.status.loadbalancers.values()
+        for view in controller.status.loadbalancers.values()
         for endpoint in view.endpoints
     ]
     return json.dumps(rows)
 
 
-def measure_shape(of: ControllerSim) -> None:
-    build = BuildInfo("0", "singleton", "memory", "here", of.now)
-    before = sight(of)
+def measure_shape(controller: ControllerSim) -> None:
+    build = BuildInfo("0", "singleton", "memory", "here", controller.now)
+    old_state = watch_state(controller)
 
     def metrics() -> Iterator[str]:
-        for family in families(of.status, ALONE, Counters(), build, of.now):
+        for family in families(
+            controller.status, SINGLETON_CLUSTER, Counters(), build, controller.now
+        ):
             yield family.text()
 
-    show("baseline: json.dumps at once", lambda: once(lambda: naive(of)))
-    show("endpoints", lambda: turns_ms(endpoint_chunks(of.status, of.now)))
-    show("status", lambda: once(lambda: to_json(sight(of).message)))
-    show("watch: snapshot", lambda: turns_ms(snapshot_chunks(1, before)))
-    show("metrics", lambda: turns_ms(metrics()))
-    places = EndpointIndex()
-    list(places.rebuild(of.status))
-    monitors = of.status.monitors.monitors
+    print_timings("baseline: json.dumps at once", lambda: time_once(lambda: naive_dump(controller)))
+    print_timings("endpoints", lambda: turns_ms(endpoint_chunks(controller.status, controller.now)))
+    print_timings("status", lambda: time_once(lambda: to_json(watch_state(controller).message)))
+    print_timings("watch: snapshot", lambda: turns_ms(snapshot_chunks(1, old_state)))
+    print_timings("metrics", lambda: turns_ms(metrics()))
+    endpoint_index = EndpointIndex()
+    list(endpoint_index.rebuild(controller.status))
+    monitors = controller.status.monitors.monitors
     for count in (1, 200):
-        of.vote("agent-0", {m.host: "down" for m in monitors[: count * 2 : 2]})
-        show(f"watch: delta of {count} votes", partial(delta_turns_ms, before, sight(of), places))
+        controller.vote("agent-0", {m.host: "down" for m in monitors[: count * 2 : 2]})
+        print_timings(
+            f"watch: delta of {count} votes",
+            partial(delta_turns_ms, old_state, watch_state(controller), endpoint_index),
+        )
 
 
 def main() -> None:

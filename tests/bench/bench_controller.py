@@ -24,32 +24,35 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 AGENTS = ("a1", "a2", "a3", "a4", "a5")
 
 
-def show(label: str, taken: list[float], note: str = "") -> None:
-    taken.sort()
-    middle, most = taken[len(taken) // 2] * 1e3, taken[-1] * 1e3
-    print(f"  {label:44} median {middle:8.3f} ms   max {most:8.3f} ms   {note}")
+def print_timings(label: str, times_s: list[float], note: str = "") -> None:
+    times_s.sort()
+    median_ms, max_ms = times_s[len(times_s) // 2] * 1e3, times_s[-1] * 1e3
+    print(f"  {label:44} median {median_ms:8.3f} ms   max {max_ms:8.3f} ms   {note}")
 
 
-def timed(act: Callable[[], object], times: int = 1) -> list[float]:
-    taken = []
-    for _ in range(times):
-        began = time.perf_counter()
-        act()
-        taken.append(time.perf_counter() - began)
-    return taken
+def time_calls(action: Callable[[], object], rounds: int = 1) -> list[float]:
+    times_s = []
+    for _ in range(rounds):
+        start_time = time.perf_counter()
+        action()
+        times_s.append(time.perf_counter() - start_time)
+    return times_s
 
 
 class ControllerBenchmark:
-    def __init__(self, loadbalancers: int, each: int) -> None:
+    def __init__(self, loadbalancers: int, endpoints_per_lb: int) -> None:
         lbs = [
-            balancer(f"lb{i}.example.org", *[f"10.{i // 200}.{i % 200}.{j}" for j in range(each)])
+            balancer(
+                f"lb{i}.example.org",
+                *[f"10.{i // 200}.{i % 200}.{j}" for j in range(endpoints_per_lb)],
+            )
             for i in range(loadbalancers)
         ]
         self.sim = ControllerSim(settings(*lbs, agents=AGENTS)).start()
         self.monitors = self.sim.settings.monitors
-        self.up = bytes([UP]) * len(self.monitors)
+        self.all_up_votes = bytes([UP]) * len(self.monitors)
         for agent in AGENTS:
-            self.sim.feed(ReportArrived(self.report(agent, self.up)))
+            self.sim.feed(ReportArrived(self.report(agent, self.all_up_votes)))
         self.sim.wait(4, keep_fresh=False)
 
     def report(self, agent: str, votes: bytes) -> Report:
@@ -59,8 +62,8 @@ class ControllerBenchmark:
     def step(self, agent: str, votes: bytes) -> None:
         self.sim.controller.step(ReportArrived(self.report(agent, votes)), self.sim.now)
 
-    def turned(self, index: int) -> bytes:
-        votes = bytearray(self.up)
+    def flipped_votes(self, index: int) -> bytes:
+        votes = bytearray(self.all_up_votes)
         votes[index] = DOWN
         return bytes(votes)
 
@@ -68,40 +71,50 @@ class ControllerBenchmark:
         """Flip three agents' votes at once, and time each step until the controller is idle."""
         for agent in AGENTS[:2]:
             self.sim.feed(ReportArrived(self.report(agent, votes)))
-        taken = timed(lambda: self.step(AGENTS[2], votes))
+        times_s = time_calls(lambda: self.step(AGENTS[2], votes))
         while self.sim.controller.deadline() == self.sim.now.mono:
-            taken += timed(lambda: self.sim.controller.step(DeadlineReached(), self.sim.now))
-        return taken
+            times_s += time_calls(lambda: self.sim.controller.step(DeadlineReached(), self.sim.now))
+        return times_s
 
 
-def bare(monitors: int) -> list[float]:
+def measure_baseline(monitors: int) -> list[float]:
     """Count the votes of five reports in dictionaries, without deciding anything."""
     reports = [dict.fromkeys(range(monitors), True) for _ in AGENTS]
 
     def count() -> None:
-        ups: Counter[int] = Counter()
+        up_counts: Counter[int] = Counter()
         for report in reports:
-            ups.update(i for i, healthy in report.items() if healthy)
+            up_counts.update(i for i, healthy in report.items() if healthy)
 
-    return timed(count, 5)
+    return time_calls(count, 5)
 
 
 def measure(benchmark: ControllerBenchmark) -> None:
-    show("baseline: votes counted in dictionaries", bare(len(benchmark.monitors)))
-    show("an unchanged report", timed(lambda: benchmark.step("a1", benchmark.up), 100))
-    turns = iter([benchmark.turned(7), benchmark.up] * 25)
-    show("a report with one change", timed(lambda: benchmark.step("a1", next(turns)), 50))
-    for label, votes in (("all down", bytes([DOWN]) * len(benchmark.up)), ("all up", benchmark.up)):
+    print_timings(
+        "baseline: votes counted in dictionaries", measure_baseline(len(benchmark.monitors))
+    )
+    print_timings(
+        "an unchanged report", time_calls(lambda: benchmark.step("a1", benchmark.all_up_votes), 100)
+    )
+    vote_sequence = iter([benchmark.flipped_votes(7), benchmark.all_up_votes] * 25)
+    print_timings(
+        "a report with one change",
+        time_calls(lambda: benchmark.step("a1", next(vote_sequence)), 50),
+    )
+    for label, votes in (
+        ("all down", bytes([DOWN]) * len(benchmark.all_up_votes)),
+        ("all up", benchmark.all_up_votes),
+    ):
         steps = benchmark.recompute(votes)
-        show(f"full recompute, {label}: one step", steps, f"sum {sum(steps) * 1e3:.1f} ms")
+        print_timings(f"full recompute, {label}: one step", steps, f"sum {sum(steps) * 1e3:.1f} ms")
 
 
 def main() -> None:
-    for loadbalancers, each in ((100, 100), (2500, 4)):
-        print(f"{loadbalancers} load balancers of {each} endpoints, {len(AGENTS)} agents")
-        measure(ControllerBenchmark(loadbalancers, each))
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-        print(f"  peak memory so far {peak:.0f} MB")
+    for loadbalancers, lb_size in ((100, 100), (2500, 4)):
+        print(f"{loadbalancers} load balancers of {lb_size} endpoints, {len(AGENTS)} agents")
+        measure(ControllerBenchmark(loadbalancers, lb_size))
+        peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+        print(f"  peak memory so far {peak_mb:.0f} MB")
 
 
 if __name__ == "__main__":

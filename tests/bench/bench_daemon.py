@@ -17,14 +17,14 @@ CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
 RUNS = 5
 
 
-def configuration(directory: Path, names: int, each: int) -> Path:
+def write_config(directory: Path, names: int, endpoints_per_lb: int) -> Path:
     for part in ("zones", "state"):
         (directory / part).mkdir()
     zone = directory / "zones" / "example.org.zone"
     zone.write_text("$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\n")
-    rows = "\n".join(
+    lb_lines = "\n".join(
         f'"lb{i}.example.org" = ['
-        + ", ".join(f'"none://10.{i // 200}.{i % 200}.{j}:80"' for j in range(each))
+        + ", ".join(f'"none://10.{i // 200}.{i % 200}.{j}:80"' for j in range(endpoints_per_lb))
         + "]"
         for i in range(names)
     )
@@ -32,43 +32,43 @@ def configuration(directory: Path, names: int, each: int) -> Path:
     path.write_text(
         f'election = "singleton"\ninstance-identifier = "b"\nprovider = "file"\n'
         f'file-dir = "{zone.parent}"\nstate-dir = "{directory / "state"}"\n'
-        f'control-socket = "{directory / "s.sock"}"\n[lb]\n{rows}\n'
+        f'control-socket = "{directory / "s.sock"}"\n[lb]\n{lb_lines}\n'
     )
     return path
 
 
-def start(names: int, each: int, settle_s: float) -> tuple[float, float]:
+def start(names: int, endpoints_per_lb: int, settle_s: float) -> tuple[float, float]:
     """Seconds until ready, and resident MB after ``settle_s``."""
     with tempfile.TemporaryDirectory() as name:
-        command = [*CLI, "-cfg", str(configuration(Path(name), names, each))]
-        began = time.perf_counter()
+        command = [*CLI, "-cfg", str(write_config(Path(name), names, endpoints_per_lb))]
+        start_time = time.perf_counter()
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
             assert process.stderr is not None
             for line in process.stderr:
                 if " ready: " in line:
                     break
-            ready_s = time.perf_counter() - began
+            ready_s = time.perf_counter() - start_time
             time.sleep(settle_s)
             status = Path(f"/proc/{process.pid}/status").read_text()
-            resident = int(status.partition("VmRSS:")[2].split()[0]) / 1024
+            resident_mb = int(status.partition("VmRSS:")[2].split()[0]) / 1024
             process.terminate()
             process.stderr.read()
-    return ready_s, resident
+    return ready_s, resident_mb
 
 
 def main() -> None:
-    bare = []
+    baseline_times_s = []
     for _ in range(RUNS):
-        began = time.perf_counter()
+        start_time = time.perf_counter()
         subprocess.run([sys.executable, "-c", "pass"], check=True)
-        bare.append(time.perf_counter() - began)
-    print(f"python3 -c pass                    {statistics.median(bare) * 1e3:6.0f} ms")
-    for names, each, settle_s in ((1, 3, 1.0), (100, 100, 15.0)):
-        runs = [start(names, each, settle_s) for _ in range(RUNS if names == 1 else 2)]
-        ready = statistics.median(r for r, _ in runs)
-        resident = max(m for _, m in runs)
-        label = f"{names * each} endpoints"
-        print(f"{label:18} ready after {ready * 1e3:6.0f} ms   resident {resident:5.0f} MB")
+        baseline_times_s.append(time.perf_counter() - start_time)
+    print(f"python3 -c pass                    {statistics.median(baseline_times_s) * 1e3:6.0f} ms")
+    for names, endpoints_per_lb, settle_s in ((1, 3, 1.0), (100, 100, 15.0)):
+        runs = [start(names, endpoints_per_lb, settle_s) for _ in range(RUNS if names == 1 else 2)]
+        ready_s = statistics.median(r for r, _ in runs)
+        resident_mb = max(m for _, m in runs)
+        label = f"{names * endpoints_per_lb} endpoints"
+        print(f"{label:18} ready after {ready_s * 1e3:6.0f} ms   resident {resident_mb:5.0f} MB")
 
 
 if __name__ == "__main__":

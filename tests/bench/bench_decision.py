@@ -27,7 +27,7 @@ FLIPS = 200
 ZONE = "$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\nns IN A 127.0.0.1\n"
 
 
-class Told:
+class ScriptedSource:
     """A source that delivers the benchmark's reports."""
 
     def __init__(self) -> None:
@@ -39,12 +39,12 @@ class Told:
         await trio.sleep_forever()
 
 
-def config_in(directory: Path, records: int) -> Path:
+def write_config(directory: Path, records: int) -> Path:
     zones = directory / "zones"
     zones.mkdir()
     (directory / "state").mkdir()
-    more = "".join(f"host{i} IN A 192.0.2.{i % 250}\n" for i in range(records))
-    (zones / "example.org.zone").write_text(ZONE + more)
+    extra_records = "".join(f"host{i} IN A 192.0.2.{i % 250}\n" for i in range(records))
+    (zones / "example.org.zone").write_text(ZONE + extra_records)
     path = directory / "dnslb.toml"
     path.write_text(
         f'election = "singleton"\ninstance-identifier = "b"\nagents = ["a1", "a2", "a3"]\n'
@@ -59,22 +59,22 @@ def config_in(directory: Path, records: int) -> Path:
 
 async def measure(directory: Path, records: int) -> list[float]:
     config = replace(
-        load_config(["-cfg", str(config_in(directory, records))], {}), port_given=False
+        load_config(["-cfg", str(write_config(directory, records))], {}), is_port_explicit=False
     )
-    clock, told = Clock(), Told()
-    instance = Instance(config, clock=clock, more_sources=(told,))
-    taken: list[float] = []
+    clock, source = Clock(), ScriptedSource()
+    instance = Instance(config, clock=clock, extra_sources=(source,))
+    times_ms: list[float] = []
 
-    async def say(agent: str, vote: int) -> None:
+    async def send_vote(agent: str, vote: int) -> None:
         now = clock.now()
         votes = bytes([vote, UP, UP])
-        await told.deliver(Report(agent, told.monitors, votes, now.mono, now.wall))
+        await source.deliver(Report(agent, source.monitors, votes, now.mono, now.wall))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
-        await told.ready.wait()
+        await source.ready.wait()
         for agent in config.agents:
-            await say(agent, UP)
+            await send_vote(agent, UP)
         await instance.status.wait_value(
             lambda s: (
                 s.loadbalancers["www.example.org"].published is not None
@@ -86,20 +86,20 @@ async def measure(directory: Path, records: int) -> list[float]:
             await trio.sleep(0.01)
             vote = DOWN if vote == UP else UP
             # The third agent always votes up: the second "down" decides, or the first "up".
-            decides, other = ("a2", "a1") if vote == DOWN else ("a1", "a2")
+            deciding_agent, other_agent = ("a2", "a1") if vote == DOWN else ("a1", "a2")
             if vote == DOWN:
-                await say(other, vote)
+                await send_vote(other_agent, vote)
             await trio.sleep(0.005)
-            seen, began = instance.log.revision, time.perf_counter()
-            await say(decides, vote)
-            await _applied(instance, seen)
-            taken.append((time.perf_counter() - began) * 1e3)
-            await say(other, vote)
+            log_revision, start_time = instance.log.revision, time.perf_counter()
+            await send_vote(deciding_agent, vote)
+            await _wait_applied(instance, log_revision)
+            times_ms.append((time.perf_counter() - start_time) * 1e3)
+            await send_vote(other_agent, vote)
         instance.stop()
-    return taken
+    return times_ms
 
 
-async def _applied(instance: Instance, seen: int) -> None:
+async def _wait_applied(instance: Instance, log_revision: int) -> None:
     """Wait until the event log shows the write.
 
     Polling the file would take the interpreter from the threads that write it.
@@ -107,35 +107,36 @@ async def _applied(instance: Instance, seen: int) -> None:
     while True:
         entries = instance.log.value
         if any(
-            e.kind == "applied" for e in entries[len(entries) - (instance.log.revision - seen) :]
+            e.kind == "applied"
+            for e in entries[len(entries) - (instance.log.revision - log_revision) :]
         ):
             return
         await instance.log.wait_changed(instance.log.revision)
 
 
-def bare(directory: Path, text: bytes) -> list[float]:
+def measure_baseline(directory: Path, text: bytes) -> list[float]:
     """Two files written, synced and renamed, as one decision needs: state and zone."""
-    taken = []
+    times_ms = []
     for _ in range(FLIPS):
-        began = time.perf_counter()
+        start_time = time.perf_counter()
         for name in ("state", "zone"):
-            temporary = directory / f"{name}.tmp"
-            with temporary.open("wb") as file:
+            temp_path = directory / f"{name}.tmp"
+            with temp_path.open("wb") as file:
                 file.write(text)
                 file.flush()
                 os.fsync(file.fileno())
-            temporary.rename(directory / f"bare-{name}")
-            handle = os.open(directory, os.O_RDONLY)
-            os.fsync(handle)
-            os.close(handle)
-        taken.append((time.perf_counter() - began) * 1e3)
-    return taken
+            temp_path.rename(directory / f"bare-{name}")
+            directory_fd = os.open(directory, os.O_RDONLY)
+            os.fsync(directory_fd)
+            os.close(directory_fd)
+        times_ms.append((time.perf_counter() - start_time) * 1e3)
+    return times_ms
 
 
-def show(label: str, taken: list[float]) -> float:
-    taken.sort()
-    median, p99 = statistics.median(taken), taken[int(len(taken) * 0.99) - 1]
-    print(f"{label:46} median {median:6.2f} ms   p99 {p99:6.2f} ms   max {taken[-1]:6.2f} ms")
+def print_timings(label: str, times_ms: list[float]) -> float:
+    times_ms.sort()
+    median, p99 = statistics.median(times_ms), times_ms[int(len(times_ms) * 0.99) - 1]
+    print(f"{label:46} median {median:6.2f} ms   p99 {p99:6.2f} ms   max {times_ms[-1]:6.2f} ms")
     return median
 
 
@@ -143,13 +144,15 @@ def main() -> None:
     for records in (0, 1000):
         with tempfile.TemporaryDirectory() as name:
             directory = Path(name)
-            ours = show(
+            dnslb_ms = print_timings(
                 f"report -> zone file, {records} other records",
                 trio.run(measure, directory, records),
             )
             text = (directory / "zones" / "example.org.zone").read_bytes()
-            floor = show("bare: 2 x write, fsync, rename, fsync dir", bare(directory, text))
-            print(f"{'ratio of medians':46} {ours / floor:6.2f}")
+            baseline_ms = print_timings(
+                "bare: 2 x write, fsync, rename, fsync dir", measure_baseline(directory, text)
+            )
+            print(f"{'ratio of medians':46} {dnslb_ms / baseline_ms:6.2f}")
 
 
 if __name__ == "__main__":

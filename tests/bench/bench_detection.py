@@ -17,17 +17,17 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.bench.side_by_side.command import positive, run_round
+from tests.bench.side_by_side.command import positive_int, run_round
 from tests.bench.side_by_side.endpoints import CLOSED, SILENT
 from tests.bench.side_by_side.figures import Figures, as_text, rows
-from tests.bench.side_by_side.network import NoNetwork, OwnNetwork
-from tests.bench.side_by_side.programs import Bare, Dnslb, Program, Site
+from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
+from tests.bench.side_by_side.programs import Baseline, Dnslb, Program, Site
 
 TIMES = 5
-SHOWN = ("closed listener", "silent host", "answers that lack")
+SHOWN_ROW_PREFIXES = ("closed listener", "silent host", "answers that lack")
 
 
-class Quicker(Dnslb):
+class FasterDnslb(Dnslb):
     title = "interval = timeout = 0.5"
 
     def _balancer(self, site: Site) -> str:
@@ -36,23 +36,27 @@ class Quicker(Dnslb):
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--rounds", type=positive, default=2, help="of 45 s each (default 2)")
+    parser.add_argument("--rounds", type=positive_int, default=2, help="of 45 s each (default 2)")
     rounds = parser.parse_args().rounds
     network, kinds = None, [CLOSED]
     try:
-        network = OwnNetwork()
+        network = NetworkNamespace()
         kinds.append(SILENT)
-    except NoNetwork as why:
-        print(f"silent hosts are left out: {why}")
-    figures: dict[type[Program], Figures] = {one: Figures() for one in (Bare, Dnslb, Quicker)}
+    except NetworkSetupError as error:
+        print(f"silent hosts are left out: {error}")
+    figures: dict[type[Program], Figures] = {
+        program: Figures() for program in (Baseline, Dnslb, FasterDnslb)
+    }
     for seed in range(rounds):
         run_round(figures, 1, kinds * TIMES, network, seed)
     if network:
         network.close()
-    head, *table = rows({one.title: found.to_json() for one, found in figures.items()})
-    table = [row for row in table if row[0].startswith(SHOWN)]
-    noticed = (str(sum(map(len, found.left_s.values()))) for found in figures.values())
-    print(as_text([head, *table, ["deaths that were noticed", *noticed]]))
+    header, *table = rows({program.title: result.to_json() for program, result in figures.items()})
+    table = [row for row in table if row[0].startswith(SHOWN_ROW_PREFIXES)]
+    detection_counts = (
+        str(sum(map(len, result.withdrawal_times_s.values()))) for result in figures.values()
+    )
+    print(as_text([header, *table, ["deaths that were noticed", *detection_counts]]))
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 DOMAIN = "apps.example.org"
 ADDRESSES = ("127.1.0.1", "127.1.0.2")
 UP_AFTER_S, SETTLE_S, NEW_NAMES = 3, 15, 5
-CONFIGURED, WITH_CLIENT = "configured", "configured, one k8s:// source"
+CONFIGURED_CASE, WITH_CLIENT = "configured", "configured, one k8s:// source"
 FILE, INGRESSES = "targets file", "Ingresses"
 
 
@@ -99,20 +99,22 @@ class Names:
         kubeconfig = kube.kubeconfig([rule | {"verbs": ["list", "watch"]}])
         self._query = f"check=http:{port}/&kubeconfig={kubeconfig}"
 
-    def create_ingress(self, number: int) -> None:
+    def create_ingress(self, index: int) -> None:
         backend = {"service": {"name": "web", "port": {"number": 80}}}
         paths = [{"path": "/", "pathType": "Prefix", "backend": backend}]
-        rules = [{"host": f"n{number}.{DOMAIN}", "http": {"paths": paths}}]
-        ingress = {"metadata": {"name": f"n{number}"}, "spec": {"rules": rules}}
+        rules = [{"host": f"n{index}.{DOMAIN}", "http": {"paths": paths}}]
+        ingress = {"metadata": {"name": f"n{index}"}, "spec": {"rules": rules}}
         self._kube.admin.post(self._path, json=ingress).raise_for_status()
         self._kube.admin.patch(
-            f"{self._path}/n{number}/status",
-            json={"status": {"loadBalancer": {"ingress": [{"ip": one} for one in ADDRESSES]}}},
+            f"{self._path}/n{index}/status",
+            json={
+                "status": {"loadBalancer": {"ingress": [{"ip": address} for address in ADDRESSES]}}
+            },
             headers={"Content-Type": "application/merge-patch+json"},
         ).raise_for_status()
 
     def write_file(self, count: int) -> None:
-        targets = [f"http://{one}:{self._port}/" for one in ADDRESSES]
+        targets = [f"http://{address}:{self._port}/" for address in ADDRESSES]
         groups = [{"targets": targets, "labels": {"name": f"n{n}.{DOMAIN}"}} for n in range(count)]
         self._file.with_suffix(".new").write_text(json.dumps(groups))
         self._file.with_suffix(".new").replace(self._file)
@@ -137,26 +139,32 @@ class Names:
 def compare(daemons: dict[str, Daemon], count: int, seconds: float) -> dict[str, float]:
     """Print what each daemon uses while nothing changes, and return its share of a core."""
     time.sleep(SETTLE_S)
-    start_s = {kind: one.cpu_s for kind, one in daemons.items()}
+    start_s = {kind: daemon.cpu_s for kind, daemon in daemons.items()}
     time.sleep(seconds)
-    cores = {kind: (one.cpu_s - start_s[kind]) / seconds for kind, one in daemons.items()}
-    memory = {kind: one.resident_mb for kind, one in daemons.items()}
+    cores = {kind: (daemon.cpu_s - start_s[kind]) / seconds for kind, daemon in daemons.items()}
+    memory = {kind: daemon.resident_mb for kind, daemon in daemons.items()}
     rows = [
-        [kind, f"{cores[kind]:.2%}", f"{memory[kind]:.1f} MB", f"{one.start_cpu_s:.1f} s"]
-        for kind, one in daemons.items()
+        [kind, f"{cores[kind]:.2%}", f"{memory[kind]:.1f} MB", f"{daemon.start_cpu_s:.1f} s"]
+        for kind, daemon in daemons.items()
     ]
     print(as_text([[f"{count} names", "of a core", "memory", "CPU to start"], *rows]))
-    for kind, baseline in ((FILE, CONFIGURED), (INGRESSES, CONFIGURED), (INGRESSES, WITH_CLIENT)):
-        cpu, resident = cores[kind] / cores[baseline], memory[kind] / memory[baseline]
-        print(f"{kind} / {baseline}: CPU {cpu:.2f}, memory {resident:.2f}", flush=True)
+    for kind, baseline in (
+        (FILE, CONFIGURED_CASE),
+        (INGRESSES, CONFIGURED_CASE),
+        (INGRESSES, WITH_CLIENT),
+    ):
+        cpu_ratio, memory_ratio = cores[kind] / cores[baseline], memory[kind] / memory[baseline]
+        print(f"{kind} / {baseline}: CPU {cpu_ratio:.2f}, memory {memory_ratio:.2f}", flush=True)
     return cores
 
 
-def add_names(names: Names, daemons: dict[str, Daemon], count: int, idle: dict[str, float]) -> None:
+def add_names(
+    names: Names, daemons: dict[str, Daemon], count: int, idle_cores: dict[str, float]
+) -> None:
     """Add one name at a time to each daemon in turn, and print how long and how much that takes."""
     for kind, daemon in reversed(daemons.items()):
         times = []
-        used_s, began = daemon.cpu_s, time.monotonic()
+        used_s, start_time = daemon.cpu_s, time.monotonic()
         for total in range(count + 1, count + NEW_NAMES + 1):
             if kind == INGRESSES:
                 names.create_ingress(total - 1)
@@ -167,7 +175,7 @@ def add_names(names: Names, daemons: dict[str, Daemon], count: int, idle: dict[s
                 daemon.process.send_signal(signal.SIGHUP)
             times.append(daemon.wait_published(total))
             time.sleep(1)
-        used_s = daemon.cpu_s - used_s - idle[kind] * (time.monotonic() - began)
+        used_s = daemon.cpu_s - used_s - idle_cores[kind] * (time.monotonic() - start_time)
         print(
             f"a new name beside {count}, {kind}: median {median(times):.2f} s, maximum "
             f"{max(times):.2f} s (up-after is {UP_AFTER_S} s); {used_s / NEW_NAMES:.2f} s of CPU",
@@ -181,7 +189,7 @@ def main() -> None:
     parser.add_argument("--names", type=int, default=1000)
     parser.add_argument("--interval", type=int, default=30, help="of the checks (default 30)")
     parser.add_argument("--seconds", type=float, default=60, help="to measure (default 60)")
-    given = parser.parse_args()
+    options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     # Compiling at startup would add to the memory; an installed package is compiled too.
     compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
@@ -190,23 +198,23 @@ def main() -> None:
         server = KubeApiServer(directory)
         stack.callback(server.stop)
         web_server = Server(port := free_port(), ADDRESSES)
-        stack.callback(web_server.end)
-        web_server.tell("open")
+        stack.callback(web_server.stop)
+        web_server.send_command("open")
         server.wait_ready()
         kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
-        names = Names(kube, port, given.interval)
-        names.write_file(given.names)
+        names = Names(kube, port, options.interval)
+        names.write_file(options.names)
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(names.create_ingress, range(given.names)))
+            list(pool.map(names.create_ingress, range(options.names)))
         daemons = {}
-        for number, kind in enumerate((CONFIGURED, WITH_CLIENT, FILE, INGRESSES)):
-            daemons[kind] = Daemon(directory / str(number), names.tables(kind, given.names))
+        for index, kind in enumerate((CONFIGURED_CASE, WITH_CLIENT, FILE, INGRESSES)):
+            daemons[kind] = Daemon(directory / str(index), names.tables(kind, options.names))
             stack.callback(daemons[kind].close)
-            daemons[kind].wait_published(given.names)
+            daemons[kind].wait_published(options.names)
             daemons[kind].start_cpu_s = daemons[kind].cpu_s
-        idle = compare(daemons, given.names, given.seconds)
+        idle_cores = compare(daemons, options.names, options.seconds)
         daemons.pop(WITH_CLIENT).close()
-        add_names(names, daemons, given.names, idle)
+        add_names(names, daemons, options.names, idle_cores)
 
 
 if __name__ == "__main__":

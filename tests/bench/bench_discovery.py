@@ -3,7 +3,7 @@
     python tests/bench/bench_discovery.py [--seconds S]
 
 An SRV record has several targets, each with many addresses. dnslb rejects them as too many, but
-queries again whenever their TTL of 5 s expires. ``bare`` fetches the same responses as often,
+queries again whenever their TTL of 5 s expires. ``run_baseline`` fetches the same responses as often,
 without parsing them. The figure is the longest iteration of the event loop, whose CPU time is the
 same on a busy machine. Goal: 50 ms. The name server is on loopback.
 """
@@ -41,7 +41,7 @@ from tests.bench.side_by_side.observer import make_query
 from tests.decide.controller_sim import ControllerSim, endpoint, settings
 from tests.system.ports import HOST, free_port
 
-TTL_S, AT_ONCE, SECONDS_MAX = 5, 20, 25.0
+TTL_S, CONCURRENCY, SECONDS_MAX = 5, 20, 25.0
 A, AAAA, SRV = 1, 28, 33
 
 
@@ -64,21 +64,23 @@ def serve(port: int, shape: Shape) -> None:
         SRV: [struct.pack("!3H", 0, 0, 80) + b"\4h%03d\4test\0" % n for n in range(shape.targets)],
     }
     records = {
-        rtype: b"".join(struct.pack("!3HIH", 0xC00C, rtype, 1, TTL_S, len(r)) + r for r in some)
-        for rtype, some in rdatas.items()
+        rtype: b"".join(
+            struct.pack("!3HIH", 0xC00C, rtype, 1, TTL_S, len(r)) + r for r in type_rdatas
+        )
+        for rtype, type_rdatas in rdatas.items()
     }
 
-    def answer(query: bytes, *, is_whole: bool) -> bytes:
+    def build_response(query: bytes, *, is_complete: bool) -> bytes:
         question = query[12 : query.index(0, 12) + 5]
         rtype = int.from_bytes(question[-4:-2])
-        flags, count = (0x8180, len(rdatas[rtype])) if is_whole else (0x8380, 0)
+        flags, count = (0x8180, len(rdatas[rtype])) if is_complete else (0x8380, 0)
         head = query[:2] + struct.pack("!5H", flags, 1, count, 0, 0)
-        return head + question + (records[rtype] if is_whole else b"")
+        return head + question + (records[rtype] if is_complete else b"")
 
     class Stream(socketserver.StreamRequestHandler):
         def handle(self) -> None:
             if query := self.rfile.read(int.from_bytes(self.rfile.read(2))):
-                wire = answer(query, is_whole=True)
+                wire = build_response(query, is_complete=True)
                 self.wfile.write(len(wire).to_bytes(2) + wire)
 
     class Server(socketserver.ThreadingTCPServer):
@@ -89,10 +91,10 @@ def serve(port: int, shape: Shape) -> None:
         udp.bind((HOST, port))
         while True:
             query, client = udp.recvfrom(512)
-            udp.sendto(answer(query, is_whole=False), client)
+            udp.sendto(build_response(query, is_complete=False), client)
 
 
-class Turns(trio.abc.Instrument):
+class LoopTimer(trio.abc.Instrument):
     """Measures the longest time between two polls of the event loop."""
 
     def __init__(self) -> None:
@@ -100,14 +102,14 @@ class Turns(trio.abc.Instrument):
         self.after_io_wait(0.0)
 
     def after_io_wait(self, timeout: float) -> None:
-        self._began = time.perf_counter(), time.thread_time()
+        self._start_times = time.perf_counter(), time.thread_time()
 
     def before_io_wait(self, timeout: float) -> None:
-        self.longest_s = max(self.longest_s, time.perf_counter() - self._began[0])
-        self.longest_cpu_s = max(self.longest_cpu_s, time.thread_time() - self._began[1])
+        self.longest_s = max(self.longest_s, time.perf_counter() - self._start_times[0])
+        self.longest_cpu_s = max(self.longest_cpu_s, time.thread_time() - self._start_times[1])
 
 
-async def bare(port: int, shape: Shape, seconds: float) -> None:
+async def run_baseline(port: int, shape: Shape, seconds: float) -> None:
     async def fetch(count: int) -> None:
         query = make_query("h000.test", 0)
         for _ in range(count):
@@ -119,16 +121,18 @@ async def bare(port: int, shape: Shape, seconds: float) -> None:
     with trio.move_on_after(seconds):
         while True:
             async with trio.open_nursery() as nursery:
-                for first in range(AT_ONCE):
-                    nursery.start_soon(fetch, len(range(first, shape.targets, AT_ONCE)))
+                for worker_index in range(CONCURRENCY):
+                    nursery.start_soon(fetch, len(range(worker_index, shape.targets, CONCURRENCY)))
             await trio.sleep(TTL_S)
 
 
 async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
-    def tell(found: DiscoveredTargets) -> None:
+    def on_targets(targets: DiscoveredTargets) -> None:
         raise SystemExit("the addresses were accepted")
 
-    discovery = Discovery(Clock(), alerts, tell, lambda: SystemResolver(ResolvConf((HOST,)), port))
+    discovery = Discovery(
+        Clock(), alerts, on_targets, lambda: SystemResolver(ResolvConf((HOST,)), port)
+    )
     source = EndpointSource("srv://_x._tcp.web.test", (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     discovery.configure(Settings((LoadBalancer("www.example", (), sources=(source,)),)))
     discovery.set_leading(True)
@@ -137,11 +141,11 @@ async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
 
 
 def measure(title: str, work: Callable[[float], Awaitable[None]], seconds: float) -> None:
-    turns, cpu_s = Turns(), time.process_time()
-    trio.run(work, seconds, instruments=[turns])
+    loop_timer, cpu_s = LoopTimer(), time.process_time()
+    trio.run(work, seconds, instruments=[loop_timer])
     print(
-        f"  {title:6} longest turn {turns.longest_s * 1e3:5.0f} ms, "
-        f"{turns.longest_cpu_s * 1e3:4.0f} ms of CPU; "
+        f"  {title:6} longest turn {loop_timer.longest_s * 1e3:5.0f} ms, "
+        f"{loop_timer.longest_cpu_s * 1e3:4.0f} ms of CPU; "
         f"{(time.process_time() - cpu_s) / seconds:4.0%} of a core",
         flush=True,
     )
@@ -160,14 +164,16 @@ def main() -> None:
         server.start()
         try:
             time.sleep(0.5)
-            measure("bare", partial(bare, port, shape), TTL_S)
+            measure("bare", partial(run_baseline, port, shape), TTL_S)
             measure("dnslb", partial(discover, port, alerts), seconds)
         finally:
             server.kill()
             server.join()
-        rows = alerts.merge_into(ControllerSim(settings()).start().status).attention
-        if not any("100000 endpoints" in row.sentence for row in rows):
-            raise SystemExit(f"not all addresses were found: {[row.sentence for row in rows]}")
+        active_alerts = alerts.merge_into(ControllerSim(settings()).start().status).attention
+        if not any("100000 endpoints" in alert.sentence for alert in active_alerts):
+            raise SystemExit(
+                f"not all addresses were found: {[alert.sentence for alert in active_alerts]}"
+            )
 
 
 if __name__ == "__main__":

@@ -23,13 +23,21 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix
-from tests.doubles.operations import ALONE, INFO, FakeOperations, ep, lb, make_status, row
+from tests.doubles.operations import (
+    INSTANCE_INFO,
+    SINGLETON_CLUSTER,
+    FakeOperations,
+    ep,
+    lb,
+    make_alert,
+    make_status,
+)
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
 ROOT = Path(__file__).resolve().parents[2]
-BARE = """
+BASELINE_SCRIPT = """
 import argparse, json, socket, sys
 p = argparse.ArgumentParser()
 p.add_argument("--socket")
@@ -45,19 +53,22 @@ print(len(json.loads(data.split(b"\\r\\n\\r\\n", 1)[1])))
 """
 
 
-def serve(path: str, started: threading.Event) -> None:
+def serve(path: str, ready_event: threading.Event) -> None:
     """Serve a fixed status from a separate thread, whose work is not measured."""
 
     async def run() -> None:
-        rows = [lb(f"name-{i}.example.org", ep(f"tcp://192.0.2.{i}:80")) for i in range(1, 21)]
-        shown = FakeOperations(make_status(*rows, attention=(row(),)), members=ALONE)
+        balancers = [lb(f"name-{i}.example.org", ep(f"tcp://192.0.2.{i}:80")) for i in range(1, 21)]
+        operations = FakeOperations(
+            make_status(*balancers, attention=(make_alert(),)), members=SINGLETON_CLUSTER
+        )
         server = ControlServer(
-            ControlHandlers(shown, shown, INFO, FakeClock()), on_error=lambda error: None
+            ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock()),
+            on_error=lambda error: None,
         )
         listener = await open_unix(path)
         async with trio.open_nursery() as nursery:
             await nursery.start(lambda **k: server.serve([listener], **k))
-            started.set()
+            ready_event.set()
 
     trio.run(run)
 
@@ -68,29 +79,29 @@ def measure(
     times: dict[str, list[float]] = {name: [] for name in cases}
     for count in range(-1, rounds):
         for name, arguments in cases.items():
-            began = time.perf_counter()
-            done = subprocess.run(
+            start_time = time.perf_counter()
+            process = subprocess.run(
                 [sys.executable, *arguments], env=environ, capture_output=True, check=False
             )
             if count >= 0:  # the first round fills the cache of byte code
-                times[name].append(time.perf_counter() - began)
-            assert done.returncode == 0, done.stderr.decode()
+                times[name].append(time.perf_counter() - start_time)
+            assert process.returncode == 0, process.stderr.decode()
     return times
 
 
 def main(rounds: int) -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
-        started = threading.Event()
-        threading.Thread(target=serve, args=(path, started), daemon=True).start()
-        started.wait(10)
+        ready_event = threading.Event()
+        threading.Thread(target=serve, args=(path, ready_event), daemon=True).start()
+        ready_event.wait(10)
         start = f"import sys; sys.path.insert(0, {str(ROOT)!r}); import dnslbctl.__main__ as m; "
         environ = {**os.environ, "DNSLB_SOCKET": path, "PYTHONPYCACHEPREFIX": f"{directory}/cache"}
         environ.pop("PYTHONDONTWRITEBYTECODE", None)
         times = measure(
             {
                 "python3 -c pass": ["-c", "pass"],
-                "argparse + socket + json": ["-c", BARE, "--socket", path, "status"],
+                "argparse + socket + json": ["-c", BASELINE_SCRIPT, "--socket", path, "status"],
                 "dnslbctl status": ["-c", start + "sys.exit(m.main(['status']))"],
                 "dnslbctl --json status": ["-c", start + "sys.exit(m.main(['--json', 'status']))"],
                 "dnslbctl why": ["-c", start + "sys.exit(m.main(['why', 'name-1.example.org']))"],
@@ -99,11 +110,11 @@ def main(rounds: int) -> None:
             rounds,
             environ,
         )
-    base = statistics.median(times["python3 -c pass"])
+    baseline_s = statistics.median(times["python3 -c pass"])
     print(f"{'whole process':28}{'median':>9}{'p90':>9}{'ratio':>8}")
-    for name, found in times.items():
-        median, p90 = statistics.median(found), statistics.quantiles(found, n=10)[8]
-        print(f"{name:28}{median * 1e3:7.1f}ms{p90 * 1e3:7.1f}ms{median / base:7.2f}x")
+    for name, samples in times.items():
+        median, p90 = statistics.median(samples), statistics.quantiles(samples, n=10)[8]
+        print(f"{name:28}{median * 1e3:7.1f}ms{p90 * 1e3:7.1f}ms{median / baseline_s:7.2f}x")
 
 
 if __name__ == "__main__":

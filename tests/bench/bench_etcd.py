@@ -22,7 +22,7 @@ import trio
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.model.views.status import Status
-from tests.system.servers.etcd import Etcd, stored
+from tests.system.servers.etcd import Etcd, report_json
 
 FLIPS = 300
 AGENTS = ("a1", "a2", "a3")
@@ -35,31 +35,31 @@ def addresses(count: int) -> list[str]:
     return [f"10.{i // 60_000}.{i // 240 % 250}.{i % 240 + 1}:80" for i in range(count)]
 
 
-def configuration(directory: Path, url: str, api: str, count: int) -> Path:
+def write_config(directory: Path, url: str, api: str, count: int) -> Path:
     (directory / "state").mkdir()
     path = directory / "dnslb.toml"
-    names = [addresses(count)[at : at + 500] for at in range(0, count, 500)]
-    rows = [
+    names = [addresses(count)[start : start + 500] for start in range(0, count, 500)]
+    lb_tables = [
         f'[lb."{NAME if not i else f"lb{i}.example.org"}"]\nup-after = 0\nendpoints = '
-        + str([f"tcp://{address}" for address in some]).replace("'", '"')
-        for i, some in enumerate(names)
+        + str([f"tcp://{address}" for address in lb_addresses]).replace("'", '"')
+        for i, lb_addresses in enumerate(names)
     ]
     path.write_text(
         f'election = "singleton"\ninstance-identifier = "b"\nagents = ["a1", "a2", "a3"]\n'
         f'etcd = "{url}"\netcd-api = "{api}"\nstate-dir = "{directory / "state"}"\n'
-        f'control-socket = "{directory / "s.sock"}"\n' + "\n".join(rows)
+        f'control-socket = "{directory / "s.sock"}"\n' + "\n".join(lb_tables)
     )
     return path
 
 
 @asynccontextmanager
-async def putter(url: str, api: str) -> AsyncIterator[MakePut]:
+async def put_factory(url: str, api: str) -> AsyncIterator[MakePut]:
     """Send puts over one connection as a healthd does, encoded beforehand as if by
     another process.
     """
     async with httpx.AsyncClient(base_url=url, trust_env=False) as client:
 
-        def make(key: str, value: str) -> Put:
+        def make_put(key: str, value: str) -> Put:
             if api == "v2":
                 request = client.build_request("PUT", f"/v2/keys/{key}", data={"value": value})
             else:
@@ -71,59 +71,61 @@ async def putter(url: str, api: str) -> AsyncIterator[MakePut]:
 
             return put
 
-        yield make
+        yield make_put
 
 
-async def decisions(directory: Path, url: str, api: str, count: int) -> list[float]:
+async def measure_decisions(directory: Path, url: str, api: str, count: int) -> list[float]:
     config = replace(
-        load_config(["-cfg", str(configuration(directory, url, api, count))], {}),
-        port_given=False,
+        load_config(["-cfg", str(write_config(directory, url, api, count))], {}),
+        is_port_explicit=False,
     )
     instance = Instance(config)
-    taken: list[float] = []
-    every = addresses(count)
+    times_ms: list[float] = []
+    all_addresses = addresses(count)
 
-    def first_is(word: str) -> Callable[[Status], bool]:
-        return lambda s: s.loadbalancers[NAME].endpoints[0].counts_as == word
+    def first_endpoint_is(state: str) -> Callable[[Status], bool]:
+        return lambda s: s.loadbalancers[NAME].endpoints[0].counts_as == state
 
-    def value(up: bool) -> str:
-        return stored({**dict.fromkeys(every, True), every[0]: up}, at=time.time())
+    def value(is_up: bool) -> str:
+        return report_json(
+            {**dict.fromkeys(all_addresses, True), all_addresses[0]: is_up}, at=time.time()
+        )
 
-    async with putter(url, api) as make, trio.open_nursery() as nursery:
+    async with put_factory(url, api) as make_put, trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
         await instance.ready.wait()
         for agent in AGENTS:
-            await make(agent, value(True))()
-        await instance.status.wait_value(first_is("living"))
-        up = True
+            await make_put(agent, value(True))()
+        await instance.status.wait_value(first_endpoint_is("living"))
+        is_up = True
         for _ in range(FLIPS if count < 1000 else FLIPS // 10):
-            up = not up
+            is_up = not is_up
             # The third agent always votes up: the second "down" decides, or the first "up".
-            decides, other = ("a1", "a2") if up else ("a2", "a1")
-            if not up:
-                await make(other, value(up))()
+            deciding_agent, other_agent = ("a1", "a2") if is_up else ("a2", "a1")
+            if not is_up:
+                await make_put(other_agent, value(is_up))()
                 await trio.sleep(0.02)
-            put = make(decides, value(up))
+            put = make_put(deciding_agent, value(is_up))
             await trio.sleep(0.05)
-            began = time.perf_counter()
+            start_time = time.perf_counter()
             nursery.start_soon(put)
-            await instance.status.wait_value(first_is("living" if up else "dead"))
-            taken.append((time.perf_counter() - began) * 1e3)
+            await instance.status.wait_value(first_endpoint_is("living" if is_up else "dead"))
+            times_ms.append((time.perf_counter() - start_time) * 1e3)
             await trio.sleep(0.02)
-            if up:
-                await make(other, value(up))()
+            if is_up:
+                await make_put(other_agent, value(is_up))()
         instance.stop()
-    return taken
+    return times_ms
 
 
-async def bare(url: str, api: str, count: int) -> list[float]:
+async def measure_baseline(url: str, api: str, count: int) -> list[float]:
     """The same put, and a client that does nothing but watch one key."""
-    value = stored(dict.fromkeys(addresses(count), True), at=time.time())
-    taken: list[float] = []
-    seen = trio.Event()
+    value = report_json(dict.fromkeys(addresses(count), True), at=time.time())
+    times_ms: list[float] = []
+    change_event = trio.Event()
 
     async def watch() -> None:
-        nonlocal seen
+        nonlocal change_event
         async with httpx.AsyncClient(base_url=url, trust_env=False, timeout=None) as client:
             body = {"create_request": {"key": _b64("bare")}}
             while True:
@@ -132,35 +134,35 @@ async def bare(url: str, api: str, count: int) -> list[float]:
                     if api == "v2"
                     else client.stream("POST", "/v3/watch", json=body)
                 )
-                async with call as answer:
-                    watching.set()
-                    async for line in answer.aiter_lines():
+                async with call as response:
+                    watch_started.set()
+                    async for line in response.aiter_lines():
                         if '"value"' in line:
-                            seen.set()
+                            change_event.set()
 
-    watching = trio.Event()
-    async with putter(url, api) as make, trio.open_nursery() as nursery:
+    watch_started = trio.Event()
+    async with put_factory(url, api) as make_put, trio.open_nursery() as nursery:
         nursery.start_soon(watch)
-        await watching.wait()
+        await watch_started.wait()
         for _ in range(FLIPS if count < 1000 else FLIPS // 10):
-            put = make("bare", value)
+            put = make_put("bare", value)
             await trio.sleep(0.05)
-            seen, began = trio.Event(), time.perf_counter()
+            change_event, start_time = trio.Event(), time.perf_counter()
             nursery.start_soon(put)
-            await seen.wait()
-            taken.append((time.perf_counter() - began) * 1e3)
+            await change_event.wait()
+            times_ms.append((time.perf_counter() - start_time) * 1e3)
         nursery.cancel_scope.cancel()
-    return taken
+    return times_ms
 
 
 def _b64(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
-def show(label: str, taken: list[float]) -> float:
-    taken.sort()
-    median, p99 = statistics.median(taken), taken[int(len(taken) * 0.99) - 1]
-    print(f"{label:40} median {median:6.2f} ms   p99 {p99:6.2f} ms   max {taken[-1]:6.2f} ms")
+def print_timings(label: str, times_ms: list[float]) -> float:
+    times_ms.sort()
+    median, p99 = statistics.median(times_ms), times_ms[int(len(times_ms) * 0.99) - 1]
+    print(f"{label:40} median {median:6.2f} ms   p99 {p99:6.2f} ms   max {times_ms[-1]:6.2f} ms")
     return median
 
 
@@ -173,10 +175,14 @@ def main() -> None:
                     directory = Path(name) / str(count)
                     directory.mkdir()
                     label = f"{api}: put -> decision, {count} endpoints"
-                    ours = show(label, trio.run(decisions, directory, server.url, api, count))
+                    dnslb_ms = print_timings(
+                        label, trio.run(measure_decisions, directory, server.url, api, count)
+                    )
                     label = f"{api}: the same put -> bare watch"
-                    floor = show(label, trio.run(bare, server.url, api, count))
-                    print(f"{'ratio of medians':40} {ours / floor:6.2f}")
+                    baseline_ms = print_timings(
+                        label, trio.run(measure_baseline, server.url, api, count)
+                    )
+                    print(f"{'ratio of medians':40} {dnslb_ms / baseline_ms:6.2f}")
             finally:
                 server.close()
 

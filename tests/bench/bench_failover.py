@@ -21,48 +21,48 @@ from tests.system.harness import DaemonHarness
 ROUNDS = 12
 
 
-def show(label: str, taken: list[float], bound_s: float | None) -> None:
-    taken.sort()
-    middle = statistics.median(taken)
-    over = ""
+def print_timings(label: str, times_s: list[float], bound_s: float | None) -> None:
+    times_s.sort()
+    median_s = statistics.median(times_s)
+    note = ""
     if bound_s is not None:
-        over = f"   bound {bound_s:.2f} s, over it: {sum(t > bound_s for t in taken)}"
-    print(f"{label:10} n {len(taken)}   median {middle:.2f} s   max {taken[-1]:.2f} s{over}")
+        note = f"   bound {bound_s:.2f} s, over it: {sum(t > bound_s for t in times_s)}"
+    print(f"{label:10} n {len(times_s)}   median {median_s:.2f} s   max {times_s[-1]:.2f} s{note}")
 
 
 def main() -> None:
     interval, timeout = 1.0, 1.0
-    bound = 1.1 * interval + 0.2
+    bound_s = 1.1 * interval + 0.2
     with tempfile.TemporaryDirectory() as name:
         instance = DaemonHarness(Path(name), interval=interval, timeout=timeout)
         try:
             instance.start()
             instance.wait_answer("1", "2")
-            victim = instance.endpoints[1]
-            for hangs, limit in ((False, bound), (True, bound + 3 * timeout)):
-                lost, back = [], []
+            failing_endpoint = instance.endpoints[1]
+            for hangs, limit in ((False, bound_s), (True, bound_s + 3 * timeout)):
+                failover_times_s, recovery_times_s = [], []
                 for i in range(ROUNDS):
                     time.sleep(0.31 * (i % 4))
-                    began = time.monotonic()
+                    start_time = time.monotonic()
                     if hangs:
-                        victim.up(hangs=True)
+                        failing_endpoint.up(hangs=True)
                     else:
-                        victim.down()
+                        failing_endpoint.down()
                     instance.wait_answer("1")
-                    lost.append(time.monotonic() - began)
+                    failover_times_s.append(time.monotonic() - start_time)
                     time.sleep(0.17)
-                    began = time.monotonic()
-                    victim.up()
-                    instance.wait(lambda: instance.answer() == {"1", "2"}, 400)
-                    back.append(time.monotonic() - began)
+                    start_time = time.monotonic()
+                    failing_endpoint.up()
+                    instance.wait(lambda: instance.zone_octets() == {"1", "2"}, 400)
+                    recovery_times_s.append(time.monotonic() - start_time)
                     if i % 3 == 2:  # forgets flaps: their cooldown is not measured
                         instance.stop()
                         (instance.directory / "state" / "state.json").unlink()
                         instance.zone.write_text(instance.zone.read_text().replace("www", "; www"))
                         instance.start()
                         instance.wait_answer("1", "2")
-                show("hangs" if hangs else "refuses", lost, limit)
-                show("returns", back, None)
+                print_timings("hangs" if hangs else "refuses", failover_times_s, limit)
+                print_timings("returns", recovery_times_s, None)
         finally:
             instance.close()
 

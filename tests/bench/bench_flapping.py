@@ -24,104 +24,106 @@ from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.votes.health import VOTE_WORDS
+from dnslb.model.votes.health import VOTE_STATES
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from dnslb.sources.prober.scheduling.schedule import Schedule
 
 HOUR_S = 3600.0
-REFUSED = CheckResult(False, decode_reason("connection refused"))
-BROKEN = CheckResult(False, decode_reason("status 503"))
-Times = Callable[[random.Random], Iterator[tuple[float, float]]]
+REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
+HTTP_503_RESULT = CheckResult(False, decode_reason("status 503"))
+FlapPattern = Callable[[random.Random], Iterator[tuple[float, float]]]
 """The alternating durations for which a server is up and down."""
 
 
-def always(lives_s: float, away_s: float) -> Times:
-    return lambda _: repeat((lives_s, away_s))
+def fixed_pattern(up_s: float, down_s: float) -> FlapPattern:
+    return lambda _: repeat((up_s, down_s))
 
 
-def at_random(lives_s: float, away_s: float) -> Times:
+def random_pattern(up_s: float, down_s: float) -> FlapPattern:
     """Return random durations with these means; a change is equally likely at any instant."""
 
-    def times(rng: random.Random) -> Iterator[tuple[float, float]]:
+    def durations(rng: random.Random) -> Iterator[tuple[float, float]]:
         while True:
-            yield rng.expovariate(1 / lives_s), rng.expovariate(1 / away_s)
+            yield rng.expovariate(1 / up_s), rng.expovariate(1 / down_s)
 
-    return times
+    return durations
 
 
-def backing_off(lives_s: float) -> Times:
+def backoff_pattern(up_s: float) -> FlapPattern:
     """Return the times of a Kubernetes crash loop: 10 s, doubling up to 300 s."""
     return lambda _: iter(
-        [(lives_s, min(10.0 * 2**number, 300.0)) for number in range(round(HOUR_S / 10))]
+        [(up_s, min(10.0 * 2**attempt, 300.0)) for attempt in range(round(HOUR_S / 10))]
     )
 
 
-PATTERNS: dict[str, Times] = {
-    "lives 1 s, away 1 s": always(1, 1),
-    "lives 4 s, away 1 s": always(4, 1),
-    "lives 5 s, away 10 s": always(5, 10),
-    "lives 20 s, away 2 s": always(20, 2),
-    "lives 1 min, away 2 s": always(60, 2),
-    "lives 2 min, away 30 s": always(120, 30),
-    "lives 5 min, away 3 s": always(299, 3),
-    "lives 6 min, away 3 s": always(360, 3),
-    "lives 15 min, away 10 s": always(900, 10),
-    "a container that ends after 5 s": backing_off(5),
-    "a container that ends after 2 min": backing_off(120),
-    "at random: lives 1 min, away 10 s": at_random(60, 10),
-    "at random: lives 10 s, away 10 s": at_random(10, 10),
+PATTERNS: dict[str, FlapPattern] = {
+    "lives 1 s, away 1 s": fixed_pattern(1, 1),
+    "lives 4 s, away 1 s": fixed_pattern(4, 1),
+    "lives 5 s, away 10 s": fixed_pattern(5, 10),
+    "lives 20 s, away 2 s": fixed_pattern(20, 2),
+    "lives 1 min, away 2 s": fixed_pattern(60, 2),
+    "lives 2 min, away 30 s": fixed_pattern(120, 30),
+    "lives 5 min, away 3 s": fixed_pattern(299, 3),
+    "lives 6 min, away 3 s": fixed_pattern(360, 3),
+    "lives 15 min, away 10 s": fixed_pattern(900, 10),
+    "a container that ends after 5 s": backoff_pattern(5),
+    "a container that ends after 2 min": backoff_pattern(120),
+    "at random: lives 1 min, away 10 s": random_pattern(60, 10),
+    "at random: lives 10 s, away 10 s": random_pattern(10, 10),
 }
 
 
 def default_policy() -> Policy:
     """Return the policy of a configuration without `up-after`, which 0.2.0 does not have."""
-    is_known = "returns_at_once" in {one.name for one in fields(Policy)}
-    return replace(Policy(), returns_at_once=True) if is_known else Policy()
+    has_field = "returns_at_once" in {field.name for field in fields(Policy)}
+    return replace(Policy(), returns_at_once=True) if has_field else Policy()
 
 
-def changes(times: Times, policy: Policy | None = None) -> int:
+def changes(pattern: FlapPattern, policy: Policy | None = None) -> int:
     """Count how often a long-published address enters or leaves DNS in an hour."""
     policy, rng = policy or default_policy(), random.Random(1)
     monitor = Monitor("http", "192.0.2.1", 80)
     schedule, damper = Schedule(10), FlapDamper()
     schedule.set_monitors(MonitorList((monitor,), ()), 0.0)
     start_s = 2 * HOUR_S
-    turns = _turns(times(rng), start_s)
-    turn_at, lives = next(turns)
+    transitions = _transitions(pattern(rng), start_s)
+    transition_at, will_be_up = next(transitions)
     now_s, due_s, is_published, count = 0.0, None, True, 0
-    server_lives, last = True, None
+    is_server_up, last_check = True, None
     while now_s < start_s + HOUR_S:
-        while turn_at <= now_s:
-            server_lives = lives
-            if not lives and last is not None:
-                schedule.suspect(last.probe, now_s)
-            turn_at, lives = next(turns)
-        _, starting = schedule.process_due(now_s)
-        for last in starting:
-            last.sent_at = now_s
-            schedule.record_result(last, SUCCESS if server_lives else REFUSED, now_s)
+        while transition_at <= now_s:
+            is_server_up = will_be_up
+            if not will_be_up and last_check is not None:
+                schedule.recheck_suspect(last_check.probe, now_s)
+            transition_at, will_be_up = next(transitions)
+        _, due_checks = schedule.process_due(now_s)
+        for last_check in due_checks:
+            last_check.sent_at = now_s
+            schedule.record_result(last_check, SUCCESS if is_server_up else REFUSED_RESULT, now_s)
         now = Now(now_s, now_s, now_s)
-        damper.set_state(VOTE_WORDS[schedule.report.votes[0]], now)
+        damper.set_state(VOTE_STATES[schedule.report.votes[0]], now)
         due_s = damper.settle(policy, is_published, now)
         if damper.damped_state != "unknown" and is_published != (damper.damped_state == "healthy"):
             is_published = not is_published
             count += 1
-        now_s = max(now_s + 0.001, min(schedule.next_at(), turn_at, due_s or turn_at))
+        now_s = max(now_s + 0.001, min(schedule.next_at(), transition_at, due_s or transition_at))
     return count
 
 
-def _turns(times: Iterator[tuple[float, float]], at: float) -> Iterator[tuple[float, bool]]:
+def _transitions(
+    durations: Iterator[tuple[float, float]], time_s: float
+) -> Iterator[tuple[float, bool]]:
     """Return when the server fails or recovers, and whether it is up afterwards."""
-    for lives_s, away_s in times:
-        yield at, False
-        yield at + away_s, True
-        at += away_s + lives_s
+    for up_s, down_s in durations:
+        yield time_s, False
+        yield time_s + down_s, True
+        time_s += down_s + up_s
 
 
 def main() -> None:
     total = 0
-    for name, times in PATTERNS.items():
-        count = changes(times)
+    for name, pattern in PATTERNS.items():
+        count = changes(pattern)
         total += count
         print(f"{count:5} {name}")
     print(f"{total:5} changes of DNS in all")

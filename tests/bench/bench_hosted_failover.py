@@ -24,7 +24,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.bench.bench_shared_server import SHARED, Daemon, own, wait_until
+from tests.bench.bench_shared_server import SHARED_IP, Daemon, own_ip, wait_until
 from tests.doubles.hosted.api import SECRET, ZONE, Call, Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import NAMESPACE, MotoRoute53
@@ -36,7 +36,7 @@ WORKLOADS = ((20, 1), (2000, 1), (2000, 50))
 """The number of records in the zone, and the number of names that fail together."""
 SYNC_INTERVAL_S = 300.0
 """The default of ``zone-sync-interval-download``."""
-REST_S = 3.0
+QUIET_S = 3.0
 NO_HEALTH_CHECKS = (
     f'<ListHealthChecksResponse xmlns="{NAMESPACE}"><HealthChecks/><IsTruncated>false</IsTruncated>'
     "<MaxItems>100</MaxItems></ListHealthChecksResponse>"
@@ -44,8 +44,8 @@ NO_HEALTH_CHECKS = (
 
 
 class TimedCall(NamedTuple):
-    began: float
-    ended: float
+    began_at: float
+    ended_at: float
     is_write: bool
 
 
@@ -68,16 +68,20 @@ def make_double(service: str, records: int, names: int) -> tuple[HostedApi, list
         api.add_zone(ZONE)
         # Release 0.3.0 lists the account's health checks before each change.
         api.faults.append(Fault("GET", "/healthcheck", Reply(200, NO_HEALTH_CHECKS), math.inf))
-    hosts = [f"host{number:04}.{ZONE}" for number in range(records)]
-    managed = hosts[records // names - 1 :: records // names]
+    hosts = [f"host{index:04}.{ZONE}" for index in range(records)]
+    managed_names = hosts[records // names - 1 :: records // names]
     for host in hosts:
-        addresses = [own(managed.index(host)), SHARED] if host in managed else ["198.51.100.1"]
+        addresses = (
+            [own_ip(managed_names.index(host)), SHARED_IP]
+            if host in managed_names
+            else ["198.51.100.1"]
+        )
         if isinstance(api, MotoRoute53):
             api.add(host, "A", 60, addresses)
             continue
         for address in addresses:
             api.add(host, address, ttl=120)
-    return api, managed
+    return api, managed_names
 
 
 def provider_settings(service: str, url: str, *, is_native: bool) -> str:
@@ -89,7 +93,7 @@ def provider_settings(service: str, url: str, *, is_native: bool) -> str:
     return f'provider = "octodns"\noctodns-class = "{name}"\noctodns = {{ {table} }}\n'
 
 
-class Row:
+class BenchmarkCase:
     """One daemon, its double of the API, and the endpoint that all of its names share.
 
     ``environment`` has more variables for the daemon, which can select another release.
@@ -111,13 +115,13 @@ class Row:
         stack.enter_context(self.api.serving())
         self.endpoint = Endpoint()
         stack.callback(self.endpoint.down)
-        shared = f'{{ monitor = "tcp://127.0.0.1:{self.endpoint.port}", address = "{SHARED}" }}'
+        shared = f'{{ monitor = "tcp://127.0.0.1:{self.endpoint.port}", address = "{SHARED_IP}" }}'
         self.daemon = Daemon(
             Path(stack.enter_context(tempfile.TemporaryDirectory())),
             'owner-id = "bench"\njson-logging = true\nverify-servers = "off"\n'
             + provider_settings(service, self.api.url, is_native=path == "native"),
             "\n".join(
-                f'"{name}" = {{ up-after = "0s", endpoints = ["none://{own(i)}:80", {shared}] }}'
+                f'"{name}" = {{ up-after = "0s", endpoints = ["none://{own_ip(i)}:80", {shared}] }}'
                 for i, name in enumerate(self.names)
             ),
         )
@@ -129,61 +133,65 @@ class Row:
         """Record each call, and make it take `CALL_S`, including the double's own work."""
         reply_to = self.api.reply_to
 
-        def timed(call: Call) -> Reply:
-            began = time.time()
+        def timed_handler(call: Call) -> Reply:
+            start_time = time.time()
             reply = reply_to(call)
-            time.sleep(max(0.0, began + CALL_S - time.time()))
-            self.calls.append(TimedCall(began, time.time(), call.method != "GET"))
+            time.sleep(max(0.0, start_time + CALL_S - time.time()))
+            self.calls.append(TimedCall(start_time, time.time(), call.method != "GET"))
             return reply
 
-        self.api.reply_to = timed  # type: ignore[method-assign]
+        self.api.reply_to = timed_handler  # type: ignore[method-assign]
 
-    def _logged(self, event: str, since: float) -> list[float]:
+    def _log_times(self, event: str, start_time: float) -> list[float]:
         """Return the times at which the daemon has logged ``event`` since that time."""
         lines = (self.daemon.directory / "log").read_text().split("\n")[:-1]
         entries = (json.loads(line) for line in lines if f'"event": "{event}"' in line)
         times = (datetime.fromisoformat(entry["time"]).timestamp() for entry in entries)
-        return [one for one in times if one >= since]
+        return [logged_at for logged_at in times if logged_at >= start_time]
 
     def _publishes_shared(self) -> set[bool]:
         zone = self.api.history[-1]
-        return {SHARED in zone.get((name, "A"), (0, []))[1] for name in self.names}
+        return {SHARED_IP in zone.get((name, "A"), (0, []))[1] for name in self.names}
 
     def is_idle(self) -> bool:
         """Return whether all names have both addresses, and the last call was a while ago."""
         is_restored = bool(self.api.history) and self._publishes_shared() == {True}
-        return is_restored and bool(self.calls) and time.time() > self.calls[-1].ended + REST_S
+        return is_restored and bool(self.calls) and time.time() > self.calls[-1].ended_at + QUIET_S
 
     def fail_over(self) -> Failover:
-        since = time.time()
+        start_time = time.time()
         self.endpoint.down()
         wait_until(lambda: self._publishes_shared() == {False})
         wait_until(lambda: len(self.calls) == len(self.api.calls))
-        written = max(one.ended for one in self.calls if one.is_write)
-        wait_until(lambda: bool(self._logged("applied", written - CALL_S)))
-        decided = self._logged("verdict", since)[0]
-        confirmed = self._logged("applied", written - CALL_S)[0]
-        calls = [one for one in self.calls if decided <= one.began <= confirmed]
-        steps = (calls[0].began, written, confirmed)
-        return Failover(len(calls), *(step - decided for step in steps))
+        written_at = max(call.ended_at for call in self.calls if call.is_write)
+        wait_until(lambda: bool(self._log_times("applied", written_at - CALL_S)))
+        decided_at = self._log_times("verdict", start_time)[0]
+        confirmed_at = self._log_times("applied", written_at - CALL_S)[0]
+        calls = [call for call in self.calls if decided_at <= call.began_at <= confirmed_at]
+        steps = (calls[0].began_at, written_at, confirmed_at)
+        return Failover(len(calls), *(step - decided_at for step in steps))
 
 
-def report(rows: list[Row], idle_since: float | None) -> None:
+def report(cases: list[BenchmarkCase], idle_since: float | None) -> None:
     print(
         "records names  path            calls  first call  written  confirmed (range)  idle calls"
     )
-    for row in rows:
-        calls, first, written, confirmed = map(statistics.median, zip(*row.results, strict=True))
-        spread = sorted(one.confirmed_s for one in row.results)
-        idle = "-"
+    for case in cases:
+        calls, first, written_s, confirmed_s = map(
+            statistics.median, zip(*case.results, strict=True)
+        )
+        spread = sorted(result.confirmed_s for result in case.results)
+        idle_calls = "-"
         if idle_since is not None:
-            idle = str(sum(0 <= one.began - idle_since < SYNC_INTERVAL_S for one in row.calls))
+            idle_calls = str(
+                sum(0 <= call.began_at - idle_since < SYNC_INTERVAL_S for call in case.calls)
+            )
         print(
-            f"{row.label} {calls:5g} {first:9.3f} s {written:6.2f} s {confirmed:6.2f} s "
-            f"({spread[0]:.2f}-{spread[-1]:.2f}) {idle:>6}",
+            f"{case.label} {calls:5g} {first:9.3f} s {written_s:6.2f} s {confirmed_s:6.2f} s "
+            f"({spread[0]:.2f}-{spread[-1]:.2f}) {idle_calls:>6}",
             flush=True,
         )
-    print(f"medians of {len(rows[0].results)}; load average {os.getloadavg()[1]:.1f}", flush=True)
+    print(f"medians of {len(cases[0].results)}; load average {os.getloadavg()[1]:.1f}", flush=True)
 
 
 def main() -> None:
@@ -197,35 +205,35 @@ def main() -> None:
         del os.environ[name]
     os.environ |= {**AWS_ENVIRONMENT, "AWS_DEFAULT_REGION": "us-east-1"}
     with ExitStack() as stack:
-        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        common = {"PYTHONPYCACHEPREFIX": str(scratch / "compiled")}
-        paths = {"native": common, "octoDNS": common}
+        temp_dir = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        common_env = {"PYTHONPYCACHEPREFIX": str(temp_dir / "compiled")}
+        paths = {"native": common_env, "octoDNS": common_env}
         if options.release is not None:
             with zipfile.ZipFile(options.release) as wheel:
-                wheel.extractall(scratch / "release")
-            older = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(scratch / "release")}
-            paths[f"octoDNS, {options.release.name.split('-')[1]}"] = common | older
-        rows = [
-            Row(stack, options.service, path, size, environment)
+                wheel.extractall(temp_dir / "release")
+            release_env = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(temp_dir / "release")}
+            paths[f"octoDNS, {options.release.name.split('-')[1]}"] = common_env | release_env
+        cases = [
+            BenchmarkCase(stack, options.service, path, size, environment)
             for size in WORKLOADS
             for path, environment in paths.items()
         ]
-        for row in rows:
-            wait_until(row.is_idle)
+        for case in cases:
+            wait_until(case.is_idle)
         time.sleep(30)  # A new leader waits up to 20 s before its first write.
         for _ in range(options.runs):
-            for row in rows:
-                row.results.append(row.fail_over())
-            for row in rows:
-                row.endpoint.up()
-            for row in rows:
-                wait_until(row.is_idle)
-        report(rows, None)
+            for case in cases:
+                case.results.append(case.fail_over())
+            for case in cases:
+                case.endpoint.up()
+            for case in cases:
+                wait_until(case.is_idle)
+        report(cases, None)
         if options.idle:
             time.sleep(30)
             idle_since = time.time()
             time.sleep(SYNC_INTERVAL_S)
-            report(rows, idle_since)
+            report(cases, idle_since)
 
 
 if __name__ == "__main__":

@@ -24,25 +24,25 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import dnslb
 from tests.bench.side_by_side.command import (
-    Failed,
+    ProgramError,
     Round,
     describe_machine,
-    installed,
-    positive,
-    say,
+    find_installed,
+    positive_int,
+    print_progress,
 )
 from tests.bench.side_by_side.endpoints import CLOSED
 from tests.bench.side_by_side.figures import as_text
 from tests.bench.side_by_side.programs import (
     RUN_DNSLB,
-    Bare,
+    Baseline,
     Cluster,
     Dnslb,
     PowerDns,
     Program,
     Task,
 )
-from tests.bench.side_by_side.watch import Watch
+from tests.bench.side_by_side.watch import DnsWatcher
 
 SETTLE_S = 10.0
 """How long to let the programs finish their startup work, such as verifying the first writes."""
@@ -57,12 +57,12 @@ def baselines(wheel: Path, directory: Path) -> Iterator[type[Program]]:
         archive.extractall(directory)
     compileall.compile_dir(directory, quiet=1)
     script = f"import sys; sys.path.insert(0, {str(directory)!r}); {RUN_DNSLB}"
-    for current in (Dnslb, Cluster):
-        yield type("Baseline", (current,), {"title": baseline_title(current), "script": script})
+    for program in (Dnslb, Cluster):
+        yield type("Baseline", (program,), {"title": baseline_title(program), "script": script})
 
 
-def baseline_title(current: type[Program]) -> str:
-    return f"{current.title} (baseline)"
+def baseline_title(program: type[Program]) -> str:
+    return f"{program.title} (baseline)"
 
 
 def run_round(classes: Sequence[type[Program]], seconds: float) -> list[Sample]:
@@ -74,34 +74,34 @@ def run_round(classes: Sequence[type[Program]], seconds: float) -> list[Sample]:
         for program in programs:
             stack.callback(program.stop)
             program.start()
-        with closing(Watch(programs, servers.sites)) as watch:
+        with closing(DnsWatcher(programs, servers.sites)) as watch:
             servers.wait_until_ready(watch, programs)
         time.sleep(SETTLE_S)
-        before = [program.cpu_s for program in programs]
+        start_cpu_s = [program.cpu_s for program in programs]
         time.sleep(seconds)
         for program in programs:
-            if program.has_ended:
-                raise Failed(program, "exited during the measurement")
+            if program.has_exited:
+                raise ProgramError(program, "exited during the measurement")
         return [
             ((program.cpu_s - used_s) / seconds, program.resident_mb)
-            for program, used_s in zip(programs, before, strict=True)
+            for program, used_s in zip(programs, start_cpu_s, strict=True)
         ]
 
 
 def report(samples: dict[str, Sequence[Sample]]) -> str:
     """Return a table of the means, followed by dnslb's CPU use relative to the others."""
-    cores = {title: statistics.mean(c for c, _ in found) for title, found in samples.items()}
+    cores = {title: statistics.mean(c for c, _ in runs) for title, runs in samples.items()}
     table = [["", "% of a core", "in each round", "memory"]]
-    for title, found in samples.items():
-        each = ", ".join(f"{used * 100:.2f}" for used, _ in found)
-        memory_mb = statistics.mean(mb for _, mb in found)
-        table.append([title, f"{cores[title] * 100:.2f}", each, f"{memory_mb:.1f} MB"])
+    for title, runs in samples.items():
+        per_round_text = ", ".join(f"{core_share * 100:.2f}" for core_share, _ in runs)
+        memory_mb = statistics.mean(mb for _, mb in runs)
+        table.append([title, f"{cores[title] * 100:.2f}", per_round_text, f"{memory_mb:.1f} MB"])
     pairs = [(Dnslb.title, PowerDns.title)]
-    pairs += [(current.title, baseline_title(current)) for current in (Dnslb, Cluster)]
+    pairs += [(program.title, baseline_title(program)) for program in (Dnslb, Cluster)]
     ratios = [
-        f"{ours} uses {cores[ours] / cores[theirs]:.2f} × the CPU of {theirs}."
-        for ours, theirs in pairs
-        if {ours, theirs} <= cores.keys()
+        f"{subject} uses {cores[subject] / cores[baseline]:.2f} × the CPU of {baseline}."
+        for subject, baseline in pairs
+        if {subject, baseline} <= cores.keys()
     ]
     return "\n".join([as_text(table), "", *ratios])
 
@@ -109,33 +109,33 @@ def report(samples: dict[str, Sequence[Sample]]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", type=Path, metavar="WHEEL", help="another release of dnslb")
-    parser.add_argument("--rounds", type=positive, default=3, help="fresh starts (default 3)")
+    parser.add_argument("--rounds", type=positive_int, default=3, help="fresh starts (default 3)")
     parser.add_argument(
         "--seconds", type=int, default=45, help="to measure in each round (default 45)"
     )
-    wanted = parser.parse_args()
-    if not 1 <= wanted.seconds <= 600:
+    options = parser.parse_args()
+    if not 1 <= options.seconds <= 600:
         parser.error("--seconds must be between 1 and 600")
-    if wanted.baseline and not zipfile.is_zipfile(wanted.baseline):
-        parser.error(f"{wanted.baseline} is not a wheel")
+    if options.baseline and not zipfile.is_zipfile(options.baseline):
+        parser.error(f"{options.baseline} is not a wheel")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    classes, versions, notes = installed([Dnslb, Cluster, PowerDns])
+    classes, versions, notes = find_installed([Dnslb, Cluster, PowerDns])
     if Dnslb not in classes:
         raise SystemExit("\n".join(notes))
-    classes.append(Bare)
+    classes.append(Baseline)
     # Compiling at startup would add to the memory; an installed package is compiled too.
     compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
     rounds = []
     with tempfile.TemporaryDirectory(prefix="dnslb-baseline-") as name:
-        classes += baselines(wanted.baseline, Path(name)) if wanted.baseline else ()
-        for number in range(wanted.rounds):
-            say(f"round {number + 1} of {wanted.rounds}")
+        classes += baselines(options.baseline, Path(name)) if options.baseline else ()
+        for index in range(options.rounds):
+            print_progress(f"round {index + 1} of {options.rounds}")
             try:
-                rounds.append(run_round(classes, wanted.seconds))
-            except Failed as failure:
+                rounds.append(run_round(classes, options.seconds))
+            except ProgramError as failure:
                 raise SystemExit(f"{failure}:\n{failure.log}") from None
     print(f"{describe_machine()}. {'; '.join(versions)}.", *notes, "", sep="\n")
-    print(report({c.title: [found[n] for found in rounds] for n, c in enumerate(classes)}))
+    print(report({c.title: [samples[n] for samples in rounds] for n, c in enumerate(classes)}))
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ from dnslb.decide.events_and_actions import Event, ReportArrived
 from dnslb.journal.codec.line_format import to_bytes
 from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter
-from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
+from dnslb.journal.recorder import SYNC_INTERVAL_S, WRITE_INTERVAL_S
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
@@ -33,10 +33,10 @@ class JournalBenchmark:
             for i in range(ENDPOINTS // 4)
         ]
         self.sim = ControllerSim(settings(*lbs, agents=AGENTS)).start()
-        self.transcript = StepEncoder()
+        self.encoder = StepEncoder()
         self.step(ReportArrived(self.report("a1", bytes([UP]) * ENDPOINTS)))
         self.deciding_s = self.recording_s = 0.0
-        self.written: list[bytes] = []
+        self.written_lines: list[bytes] = []
 
     def report(self, agent: str, votes: bytes) -> Report:
         now, monitors = self.sim.now, self.sim.settings.monitors
@@ -45,17 +45,17 @@ class JournalBenchmark:
 
     def step(self, event: Event) -> None:
         now = self.sim.now
-        began = time.process_time()
+        start_cpu_s = time.process_time()
         actions = self.sim.controller.step(event, now)
-        decided = time.process_time()
-        lines = [to_bytes(line) for line in self.transcript.lines(event, now, actions)]
-        if hasattr(self, "written"):
-            self.deciding_s += decided - began
-            self.recording_s += time.process_time() - decided
-            self.written += lines
+        decided_cpu_s = time.process_time()
+        lines = [to_bytes(line) for line in self.encoder.lines(event, now, actions)]
+        if hasattr(self, "written_lines"):
+            self.deciding_s += decided_cpu_s - start_cpu_s
+            self.recording_s += time.process_time() - decided_cpu_s
+            self.written_lines += lines
 
     def run(self, votes_at: Callable[[int], bytes]) -> None:
-        self.deciding_s, self.recording_s, self.written = 0.0, 0.0, []
+        self.deciding_s, self.recording_s, self.written_lines = 0.0, 0.0, []
         for second in range(SECONDS):
             votes = votes_at(second)
             for agent in AGENTS:
@@ -63,46 +63,51 @@ class JournalBenchmark:
                 self.step(ReportArrived(self.report(agent, votes)))
 
 
-def writing_s(written: list[bytes]) -> float:
+def writing_s(all_lines: list[bytes]) -> float:
     """CPU seconds for the files: as often as `JournalRecorder` writes and syncs them, and
     compressed at the end.
     """
-    turns = round(SECONDS / WRITE_EVERY_S)
+    batches = round(SECONDS / WRITE_INTERVAL_S)
     with tempfile.TemporaryDirectory() as directory:
         files = JournalFileWriter(Path(directory), 1 << 30, 1e9)
         files.rotate(time.time())
-        began = time.process_time()
-        for turn in range(turns):
-            lines = written[len(written) * turn // turns : len(written) * (turn + 1) // turns]
+        start_cpu_s = time.process_time()
+        for batch in range(batches):
+            lines = all_lines[
+                len(all_lines) * batch // batches : len(all_lines) * (batch + 1) // batches
+            ]
             files.put(b"".join(line + b"\n" for line in lines))
             files.flush()
-            if turn % round(SYNC_EVERY_S / WRITE_EVERY_S) == 0:
+            if batch % round(SYNC_INTERVAL_S / WRITE_INTERVAL_S) == 0:
                 files.sync()
         files.rotate(time.time())
-        return time.process_time() - began
+        return time.process_time() - start_cpu_s
 
 
 def main() -> None:
     benchmark = JournalBenchmark()
-    chance = random.Random(1)
-    up = bytes([UP]) * ENDPOINTS
+    rng = random.Random(1)
+    all_up_votes = bytes([UP]) * ENDPOINTS
 
-    def some_down(second: int) -> bytes:
-        votes = bytearray(up)
-        for index in chance.sample(range(ENDPOINTS), 10):
+    def votes_with_failures(second: int) -> bytes:
+        votes = bytearray(all_up_votes)
+        for index in rng.sample(range(ENDPOINTS), 10):
             votes[index] = DOWN
         return bytes(votes)
 
-    cases = {"nothing changes": lambda second: up, "ten fail a second": some_down}
+    cases = {
+        "nothing changes": lambda second: all_up_votes,
+        "ten fail a second": votes_with_failures,
+    }
     benchmark.run(cases["nothing changes"])  # until all is published
     for label, votes_at in cases.items():
         benchmark.run(votes_at)
-        data = b"\n".join(benchmark.written)
-        packed_mb = len(gzip.compress(data)) / SECONDS * 86400 / 1e6
-        recording_s = benchmark.recording_s + writing_s(benchmark.written)
+        data = b"\n".join(benchmark.written_lines)
+        gzip_mb = len(gzip.compress(data)) / SECONDS * 86400 / 1e6
+        recording_s = benchmark.recording_s + writing_s(benchmark.written_lines)
         print(
             f"{label:20} deciding {benchmark.deciding_s / SECONDS:7.2%} of a core, "
-            f"recording {recording_s / SECONDS:7.2%}, {packed_mb:6.0f} MB a day"
+            f"recording {recording_s / SECONDS:7.2%}, {gzip_mb:6.0f} MB a day"
         )
 
 

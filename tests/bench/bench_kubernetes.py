@@ -32,51 +32,53 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 ROUNDS = 10
 IDLE_S = 20.0
 STARTS = 10
-MAY_WRITE = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
+LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
 
 
-def show(label: str, taken_s: list[float]) -> None:
-    taken = sorted(taken_s)
+def print_timings(label: str, durations_s: list[float]) -> None:
+    times_s = sorted(durations_s)
     print(
-        f"{label:52} n {len(taken):3}  median {statistics.median(taken):7.3f} s  "
-        f"worst {taken[-1]:7.3f} s",
+        f"{label:52} n {len(times_s):3}  median {statistics.median(times_s):7.3f} s  "
+        f"worst {times_s[-1]:7.3f} s",
         flush=True,
     )
 
 
 def newest_term(fleet: Fleet) -> int:
-    found = [int(t) for one in fleet.replicas.values() for _, t in MAY_WRITE.findall(one.log)]
-    return max(found, default=-1)
+    terms = [
+        int(t) for replica in fleet.replicas.values() for _, t in LEASE_LOG.findall(replica.log)
+    ]
+    return max(terms, default=-1)
 
 
-def wait_permitted(fleet: Fleet, term: int) -> datetime:
+def wait_for_lease(fleet: Fleet, term: int) -> datetime:
     """Wait until a replica logs that it may write in a newer term, and return that time."""
     while True:
         for replica in fleet.replicas.values():
-            for at, found in MAY_WRITE.findall(replica.log):
-                if int(found) > term:
-                    return datetime.fromisoformat(at)
+            for timestamp, logged_term in LEASE_LOG.findall(replica.log):
+                if int(logged_term) > term:
+                    return datetime.fromisoformat(timestamp)
         time.sleep(0.005)
 
 
-def take_overs(fleet: Fleet, number: int, rounds: int) -> list[float]:
+def time_takeovers(fleet: Fleet, signum: int, rounds: int) -> list[float]:
     """Seconds from the signal to the holder until another one may write."""
-    taken = []
+    durations_s = []
     for _ in range(rounds):
         holder, term = fleet.holder(), newest_term(fleet)
-        began = datetime.now(UTC)
-        fleet.send_signal(holder, number)
-        taken.append((wait_permitted(fleet, term) - began).total_seconds())
+        started_at = datetime.now(UTC)
+        fleet.send_signal(holder, signum)
+        durations_s.append((wait_for_lease(fleet, term) - started_at).total_seconds())
         process = fleet[holder].process
         assert process is not None
         process.wait()
         fleet[holder].process = None
         fleet.start(holder)
-        wait_follows(fleet, holder)
-    return taken
+        wait_until_follower(fleet, holder)
+    return durations_s
 
 
-def wait_follows(fleet: Fleet, name: str) -> None:
+def wait_until_follower(fleet: Fleet, name: str) -> None:
     fleet.wait(lambda: fleet.status(name)["role"] == "follower")
 
 
@@ -85,31 +87,31 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def idle(fleet: Fleet) -> None:
+def measure_idle(fleet: Fleet) -> None:
     holder = fleet.holder()
-    before = {}
+    cpu_before = {}
     for name, replica in fleet.replicas.items():
         assert replica.process is not None
-        before[name] = cpu_s(replica.process.pid)
+        cpu_before[name] = cpu_s(replica.process.pid)
     time.sleep(IDLE_S)
     for name, replica in fleet.replicas.items():
         assert replica.process is not None
-        share = (cpu_s(replica.process.pid) - before[name]) / IDLE_S * 100
+        cpu_percent = (cpu_s(replica.process.pid) - cpu_before[name]) / IDLE_S * 100
         status = Path(f"/proc/{replica.process.pid}/status").read_text()
         rss = int(status.partition("VmRSS:")[2].split()[0]) // 1024
         role = "holder" if name == holder else "waiting"
-        print(f"idle, {role:46} {share:5.2f} % of a core, {rss} MB", flush=True)
+        print(f"idle, {role:46} {cpu_percent:5.2f} % of a core, {rss} MB", flush=True)
 
 
-def starts(directory: Path, fleet: Fleet) -> None:
+def measure_startup(directory: Path, fleet: Fleet) -> None:
     """Measure wall and CPU seconds from the process's start until /readyz succeeds."""
-    singleton = (
+    singleton_toml = (
         f'election = "singleton"\ninstance-identifier = "s"\nstate-dir = "{directory / "s"}"\n'
         f'control-socket = "{directory / "s.sock"}"\n{fleet.publisher}\n'
     )
-    k8s = fleet.configure(fleet["r1"]).read_text()
-    for label, text in (("-election singleton", singleton), ("-election k8s", k8s)):
-        wall, cpu = [], []
+    k8s_toml = fleet.configure(fleet["r1"]).read_text()
+    for label, text in (("-election singleton", singleton_toml), ("-election k8s", k8s_toml)):
+        wall_times, cpu_times = [], []
         for _ in range(STARTS):
             port = free_port()
             path = directory / "start.toml"
@@ -118,18 +120,18 @@ def starts(directory: Path, fleet: Fleet) -> None:
                     "instance-identifier", f"port = {port}\ninstance-identifier", 1
                 )
             )
-            began = time.monotonic()
+            started_at = time.monotonic()
             with (directory / "start.log").open("wb") as log:
                 process = subprocess.Popen([*CLI, "-cfg", str(path)], stderr=log)
             while not is_ready(port):
                 assert process.poll() is None, (directory / "start.log").read_text()
                 time.sleep(0.005)
-            wall.append(time.monotonic() - began)
-            cpu.append(cpu_s(process.pid))
+            wall_times.append(time.monotonic() - started_at)
+            cpu_times.append(cpu_s(process.pid))
             process.terminate()
             process.wait()
-        show(f"ready, {label}", wall)
-        show(f"ready, {label}, CPU", cpu)
+        print_timings(f"ready, {label}", wall_times)
+        print_timings(f"ready, {label}, CPU", cpu_times)
 
 
 def is_ready(port: int) -> bool:
@@ -145,8 +147,8 @@ def is_ready(port: int) -> bool:
 
 def main() -> None:
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else ROUNDS
-    with tempfile.TemporaryDirectory() as place:
-        directory = Path(place)
+    with tempfile.TemporaryDirectory() as temp_dir:
+        directory = Path(temp_dir)
         (directory / "api").mkdir()
         files = directory / "zones"
         files.mkdir()
@@ -154,31 +156,31 @@ def main() -> None:
             "$ORIGIN example.org.\n$TTL 60\n@ IN SOA ns hostmaster 1 60 60 60 60\n@ IN NS ns\n"
             "ns IN A 127.0.0.1\n"
         )
-        publisher = f'provider = "file"\nfile-dir = "{files}"\nfile-shared = true\n'
+        provider_toml = f'provider = "file"\nfile-dir = "{files}"\nfile-shared = true\n'
         api = KubeApiServer(directory / "api")
         api.wait_ready()
         kube = Namespace(api, api.client(api.admin_token), directory)
-        fleet = Fleet(directory, Server(kube), publisher=publisher)
+        fleet = Fleet(directory, Server(kube), publisher=provider_toml)
         try:
-            starts(directory, fleet)
+            measure_startup(directory, fleet)
             fleet.start(*fleet.replicas)
             fleet.holder()
             calls = []
             for _ in range(100):
-                began = time.monotonic()
+                started_at = time.monotonic()
                 assert fleet.server.lease() is not None
-                calls.append(time.monotonic() - began)
-            show("a bare read of the Lease", calls)
+                calls.append(time.monotonic() - started_at)
+            print_timings("a bare read of the Lease", calls)
             print(json.dumps({"lease": LEASE_S, "deadline": DEADLINE_S, "retry": RETRY_S}))
-            show(
+            print_timings(
                 "kill -9 of the holder, until another may write",
-                take_overs(fleet, signal.SIGKILL, rounds),
+                time_takeovers(fleet, signal.SIGKILL, rounds),
             )
-            show(
+            print_timings(
                 "SIGTERM of the holder, until another may write",
-                take_overs(fleet, signal.SIGTERM, rounds),
+                time_takeovers(fleet, signal.SIGTERM, rounds),
             )
-            idle(fleet)
+            measure_idle(fleet)
         finally:
             fleet.close()
             api.stop()

@@ -45,13 +45,13 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.journal import recorder
-from dnslb.journal.codec.line_format import FORMAT, HeaderLine, to_bytes
+from dnslb.journal.codec.line_format import FORMAT_VERSION, HeaderLine, to_bytes
 from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.bench.bench_shared_server import Daemon, Files, own, wait_until
+from tests.bench.bench_shared_server import Daemon, Files, own_ip, wait_until
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.system.harness import CLI, Endpoint
 
@@ -59,22 +59,24 @@ ENDPOINTS = 20_000
 SHAPES = {"zones": (2000, 1, 10), "names": (1, 5000, 4), "both": (2000, 5, 2)}
 SHAPES["refused"] = SHAPES["names"]
 """Zones, names in each, addresses of each."""
-DEATHS_MAX, DEATHS_APART_S = 8, 1.5
-HEAD = "$TTL 300\n@ IN SOA ns hostmaster ( 1 3600 600 86400 300 )\n  IN NS ns\nns IN A 127.0.0.1\n"
+FAILURES_MAX, FAILURE_GAP_S = 8, 1.5
+ZONE_HEADER = (
+    "$TTL 300\n@ IN SOA ns hostmaster ( 1 3600 600 86400 300 )\n  IN NS ns\nns IN A 127.0.0.1\n"
+)
 
 
-def show(label: str, figure: float, unit: str, bare: float, bare_label: str) -> None:
+def print_result(label: str, value: float, unit: str, baseline: float, baseline_label: str) -> None:
     print(
-        f"  {label:34} {figure:7.2f} {unit:2} {figure / bare:6.1f} times {bare_label} "
-        f"({bare:.3g} {unit})",
+        f"  {label:34} {value:7.2f} {unit:2} {value / baseline:6.1f} times {baseline_label} "
+        f"({baseline:.3g} {unit})",
         flush=True,
     )
 
 
 def addresses_by_name(shape: str) -> dict[str, list[str]]:
-    zones, names, each = SHAPES[shape]
+    zones, names, per_name = SHAPES[shape]
     return {
-        f"n{n}.z{z}.example": [own((z * names + n) * each + a) for a in range(each)]
+        f"n{n}.z{z}.example": [own_ip((z * names + n) * per_name + a) for a in range(per_name)]
         for z in range(zones)
         for n in range(names)
     }
@@ -90,55 +92,55 @@ class Installation:
         zones = SHAPES[shape][0]
         self.files = Files(directory, zones)
         for path in self.files.paths:
-            path.write_text(HEAD)
-        self.wanted = addresses_by_name(shape)
+            path.write_text(ZONE_HEADER)
+        self.addresses_by_name = addresses_by_name(shape)
         lines = [
             f'"{name}" = {[f"none://{address}:80" for address in addresses]}'
-            for name, addresses in self.wanted.items()
+            for name, addresses in self.addresses_by_name.items()
         ]
-        self.mortal = {}
-        for i in range(DEATHS_MAX):
+        self.endpoints_to_fail = {}
+        for i in range(FAILURES_MAX):
             path, endpoint = self.files.directory / f"old{i}.example.zone", Endpoint()
-            path.write_text(f"{HEAD}www 60 IN A 192.0.2.1\nwww 60 IN A 192.0.2.2\n")
-            self.mortal[path] = endpoint
+            path.write_text(f"{ZONE_HEADER}www 60 IN A 192.0.2.1\nwww 60 IN A 192.0.2.2\n")
+            self.endpoints_to_fail[path] = endpoint
             monitor = f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "192.0.2.2" }}'
             # Checked often, so that the figure is not the wait for the next check.
             table = f'{{ interval = 0.1, endpoints = ["none://192.0.2.1:80", {monitor}] }}'
             lines.append(f'"www.old{i}.example" = {table}')
         # Their endpoints count for the limit, too.
-        for name in list(self.wanted)[: math.ceil(2 * DEATHS_MAX / SHAPES[shape][2])]:
-            del self.wanted[name], lines[0]
+        for name in list(self.addresses_by_name)[: math.ceil(2 * FAILURES_MAX / SHAPES[shape][2])]:
+            del self.addresses_by_name[name], lines[0]
         if shape == "refused":
-            name = list(self.wanted)[len(lines) // 3]
-            del self.wanted[name]
+            name = list(self.addresses_by_name)[len(lines) // 3]
+            del self.addresses_by_name[name]
             lines = [line.replace(f'"{name}"', f'"{name[:3]}_{name[3:]}"') for line in lines]
-        top = f"{self.files.settings}adopt-existing = true\n"
-        self.daemon = Daemon(directory, top, "\n".join(lines))
+        global_settings = f"{self.files.settings}adopt-existing = true\n"
+        self.daemon = Daemon(directory, global_settings, "\n".join(lines))
         self.config = directory / "dnslb.toml"
 
     def wait_published(self) -> None:
         count: dict[str, int] = {}
-        for name, addresses in self.wanted.items():
+        for name, addresses in self.addresses_by_name.items():
             zone = name.partition(".")[2]
             count[zone] = count.get(zone, 0) + len(addresses)
-        for zone, wanted in count.items():
+        for zone, expected_count in count.items():
             path = self.files.directory / f"{zone}.zone"
-            wait_until(lambda p=path, n=wanted: p.read_bytes().count(b"198.18.") == n)
+            wait_until(lambda p=path, n=expected_count: p.read_bytes().count(b"198.18.") == n)
 
-    def kill_until(self, is_over: threading.Event, taken: list[float]) -> None:
-        for path, endpoint in self.mortal.items():
-            if is_over.wait(DEATHS_APART_S):
+    def kill_until(self, stop_event: threading.Event, durations_s: list[float]) -> None:
+        for path, endpoint in self.endpoints_to_fail.items():
+            if stop_event.wait(FAILURE_GAP_S):
                 return
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             endpoint.down()
             wait_until(lambda path=path: b"192.0.2.2" not in path.read_bytes(), 60)
-            taken.append(time.perf_counter() - began)
+            durations_s.append(time.perf_counter() - started_at)
 
     def close(self) -> None:
         if self.daemon.process is not None:
             self.daemon.process.kill()
             self.daemon.process.wait()
-        for endpoint in self.mortal.values():
+        for endpoint in self.endpoints_to_fail.values():
             endpoint.down()
 
 
@@ -147,9 +149,9 @@ def memory_mb(pid: int) -> float:
 
 
 def cpu_s(work: Callable[[], object]) -> float:
-    began = time.process_time()
+    start_cpu_s = time.process_time()
     work()
-    return time.process_time() - began
+    return time.process_time() - start_cpu_s
 
 
 def parsed_mb(config: Path) -> float:
@@ -158,103 +160,111 @@ def parsed_mb(config: Path) -> float:
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", code, config], **pipes) as process:
         process.stdout.readline()
-        taken_mb = memory_mb(process.pid)
+        used_mb = memory_mb(process.pid)
         process.communicate(b"\n")
-    return taken_mb
+    return used_mb
 
 
-def publish(installation: Installation) -> None:
-    daemon, taken, is_over = installation.daemon, [], threading.Event()
+def measure_publish(installation: Installation) -> None:
+    daemon, failover_times, stop_event = installation.daemon, [], threading.Event()
     ready_s = daemon.start()
-    killer = threading.Thread(target=installation.kill_until, args=(is_over, taken))
-    began = time.perf_counter()
+    killer = threading.Thread(target=installation.kill_until, args=(stop_event, failover_times))
+    started_at = time.perf_counter()
     killer.start()
     try:
         installation.wait_published()
-        published_s = time.perf_counter() - began
+        published_s = time.perf_counter() - started_at
     finally:
-        is_over.set()
+        stop_event.set()
         killer.join()
-    _, used_s = daemon.rest()
+    _, used_s = daemon.wait_until_idle()
     used_mb = memory_mb(daemon.process.pid)
     text = installation.config.read_text()
-    installation.config.write_text(text.replace(f"//{own(ENDPOINTS - 1)}:", "//192.0.2.77:"))
+    installation.config.write_text(text.replace(f"//{own_ip(ENDPOINTS - 1)}:", "//192.0.2.77:"))
     daemon.process.send_signal(signal.SIGHUP)
     wait_until(lambda: b"192.0.2.77" in installation.files.paths[-1].read_bytes())
-    reload_s = daemon.rest()[1] - used_s
+    reload_s = daemon.wait_until_idle()[1] - used_s
     daemon.stop()
     files_s = installation.files.bare()
     print(f"  ready after {ready_s:.1f} s; {used_s:.1f} s of CPU until it is at rest")
-    show("first publication", published_s, "s", files_s, "replacing the files")
-    one_s = files_s / len(installation.files.paths)
-    for label, pick in (("median", statistics.median), ("longest", max)):
-        if taken:
-            show(f"{len(taken)} deaths meanwhile, {label}", pick(taken), "s", one_s, "one file")
-    show("memory", used_mb, "MB", parsed_mb(installation.config), "the parsed configuration")
-    show("reload, CPU", reload_s, "s", cpu_s(lambda: tomllib.loads(text)), "parsing it")
+    print_result("first publication", published_s, "s", files_s, "replacing the files")
+    per_file_s = files_s / len(installation.files.paths)
+    for label, statistic in (("median", statistics.median), ("longest", max)):
+        if failover_times:
+            print_result(
+                f"{len(failover_times)} deaths meanwhile, {label}",
+                statistic(failover_times),
+                "s",
+                per_file_s,
+                "one file",
+            )
+    print_result(
+        "memory", used_mb, "MB", parsed_mb(installation.config), "the parsed configuration"
+    )
+    print_result("reload, CPU", reload_s, "s", cpu_s(lambda: tomllib.loads(text)), "parsing it")
 
 
-def verb_cpu_s(directory: Path, *words: str | Path, code: int) -> tuple[float, bytes]:
+def command_cpu_s(directory: Path, *args: str | Path, code: int) -> tuple[float, bytes]:
     """Return a command's CPU time and output, with precompiled bytecode as in an installation."""
     environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    subprocess.run([*CLI, words[0], "--help"], env=environment, capture_output=True, check=True)
-    before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    done = subprocess.run([*CLI, *words], env=environment, capture_output=True, check=False)
-    assert done.returncode == code, (done.stdout[-1000:], done.stderr[-1000:])
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before, done.stdout
+    subprocess.run([*CLI, args[0], "--help"], env=environment, capture_output=True, check=True)
+    cpu_before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    result = subprocess.run([*CLI, *args], env=environment, capture_output=True, check=False)
+    assert result.returncode == code, (result.stdout[-1000:], result.stderr[-1000:])
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - cpu_before, result.stdout
 
 
 def plan(installation: Installation) -> None:
     config = installation.config
-    used_s, told = verb_cpu_s(config.parent, "plan", "-cfg", config, code=2)
-    assert told.count(b"  + 198.18.") == sum(map(len, installation.wanted.values()))
-    bare_s = cpu_s(lambda: tomllib.loads(config.read_text()))
-    bare_s += cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
-    show("dnslb plan, CPU", used_s, "s", bare_s, "reading the files")
+    used_s, output = command_cpu_s(config.parent, "plan", "-cfg", config, code=2)
+    assert output.count(b"  + 198.18.") == sum(map(len, installation.addresses_by_name.values()))
+    baseline_s = cpu_s(lambda: tomllib.loads(config.read_text()))
+    baseline_s += cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
+    print_result("dnslb plan, CPU", used_s, "s", baseline_s, "reading the files")
 
 
-class Recorded(ControllerSim):
+class RecordingSim(ControllerSim):
     """Writes a journal as the daemon does. Finds and reads a zone without a look at the others."""
 
     def record(self, directory: Path) -> None:
         self.files = JournalFileWriter(directory, 1 << 30, 1e9)
-        self.transcript = StepEncoder()
-        self.begin_file(first=True)
+        self.encoder = StepEncoder()
+        self.begin_file(is_first=True)
 
-    def begin_file(self, *, first: bool) -> None:
+    def begin_file(self, *, is_first: bool) -> None:
         self.files.rotate(self.now.wall)
-        began = HeaderLine(FORMAT, "run", "here", "bench", self.now.wall, first)
-        size = self.put([began] if first else [began, *self.transcript.snapshot_lines()])
-        self.room = max(recorder.FILE_BYTES_MIN, recorder.FILE_BYTES_FACTOR * size) - size
+        header = HeaderLine(FORMAT_VERSION, "run", "here", "bench", self.now.wall, is_first)
+        size = self.write_lines([header] if is_first else [header, *self.encoder.snapshot_lines()])
+        self.bytes_left = max(recorder.FILE_BYTES_MIN, recorder.FILE_BYTES_FACTOR * size) - size
 
-    def put(self, lines: Iterable[object]) -> int:
+    def write_lines(self, lines: Iterable[object]) -> int:
         data = b"".join(to_bytes(line) + b"\n" for line in lines)
         self.files.put(data)
         return len(data)
 
     def feed(self, event: Event) -> list[Action]:
-        waiting = deque([event])
-        while waiting or (self.controller.deadline() or math.inf) <= self.now.mono:
-            answers = []
-            while waiting and len(answers) < 50 and isinstance(waiting[0], ZoneResult):
-                answers.append(waiting.popleft())
-            if answers:
-                event = ZoneResultBatch(tuple(answers))
+        queue = deque([event])
+        while queue or (self.controller.deadline() or math.inf) <= self.now.mono:
+            results = []
+            while queue and len(results) < 50 and isinstance(queue[0], ZoneResult):
+                results.append(queue.popleft())
+            if results:
+                event = ZoneResultBatch(tuple(results))
             else:
-                event = waiting.popleft() if waiting else DeadlineReached()
+                event = queue.popleft() if queue else DeadlineReached()
             actions = self.controller.step(event, self.now)
-            self.room -= self.put(self.transcript.lines(event, self.now, actions))
+            self.bytes_left -= self.write_lines(self.encoder.lines(event, self.now, actions))
             for action in actions:
                 if isinstance(action, FindZones):
-                    waiting += [
+                    queue += [
                         ZoneLookupEnded(name, name.partition(".")[2]) for name in action.names
                     ]
                 elif not isinstance(action, PublishStatus):
-                    waiting += self._carry_out(action)
-        if self.room <= 0:
+                    queue += self._carry_out(action)
+        if self.bytes_left <= 0:
             self.files.flush()
-            self.begin_file(first=False)
+            self.begin_file(is_first=False)
         return []
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading:
@@ -263,17 +273,17 @@ class Recorded(ControllerSim):
 
 
 def record_a_day(directory: Path) -> None:
-    wanted = addresses_by_name("zones")
-    lbs = [balancer(name, *addresses) for name, addresses in wanted.items()]
-    records = {RRsetKey(name, "A"): (60, tuple(sorted(one))) for name, one in wanted.items()}
-    sim = Recorded(settings(*lbs, agents=("a1",)), records=records)
+    name_ips = addresses_by_name("zones")
+    lbs = [balancer(name, *addresses) for name, addresses in name_ips.items()]
+    records = {RRsetKey(name, "A"): (60, tuple(sorted(ips))) for name, ips in name_ips.items()}
+    sim = RecordingSim(settings(*lbs, agents=("a1",)), records=records)
     sim.record(directory)
     sim.start()
     monitors = sim.settings.monitors
-    for turn in range(24 * 360):  # An agent without news reports every ten seconds.
+    for tick in range(24 * 360):  # An agent without news reports every ten seconds.
         votes, reasons = bytearray([UP]) * ENDPOINTS, {}
-        if turn % 60 in range(30, 36):
-            votes[turn // 60 * 100], reasons[turn // 60 * 100] = DOWN, Reason("refused")
+        if tick % 60 in range(30, 36):
+            votes[tick // 60 * 100], reasons[tick // 60 * 100] = DOWN, Reason("refused")
         now = sim.now
         sim.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, reasons)))
         ends_mono = now.mono + 10
@@ -288,7 +298,7 @@ def record_a_day(directory: Path) -> None:
 def replay(directory: Path) -> None:
     journal = directory / "journal"
     record_a_day(journal)
-    used_s, _ = verb_cpu_s(directory, "replay", "--journal", journal, code=0)
+    used_s, _ = command_cpu_s(directory, "replay", "--journal", journal, code=0)
 
     def read() -> None:
         for path in list_journal_files(journal):
@@ -296,7 +306,7 @@ def replay(directory: Path) -> None:
                 for line in file:
                     json.loads(line)
 
-    show("dnslb replay, CPU", used_s, "s", cpu_s(read), "parsing its lines")
+    print_result("dnslb replay, CPU", used_s, "s", cpu_s(read), "parsing its lines")
 
 
 def main() -> None:
@@ -308,7 +318,7 @@ def main() -> None:
                 continue
             installation = Installation(Path(name), "zones" if case == "plan" else case)
             try:
-                plan(installation) if case == "plan" else publish(installation)
+                plan(installation) if case == "plan" else measure_publish(installation)
             finally:
                 installation.close()
 

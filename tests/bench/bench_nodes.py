@@ -38,22 +38,22 @@ WAIT_S_MAX = 120.0
 CORDONS = 10
 
 
-def address(prefix: str, number: int) -> str:
-    return f"{prefix}.{number // 250}.{number % 250 + 1}"
+def address(prefix: str, index: int) -> str:
+    return f"{prefix}.{index // 250}.{index % 250 + 1}"
 
 
-def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected: int) -> None:
-    """Create the nodes; the selected ones are the first ``selected`` and have the label edge."""
+def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected_count: int) -> None:
+    """Create the nodes; the selected ones are the first ``selected_count`` and have the label edge."""
 
-    def create(number: int) -> None:
+    def create(index: int) -> None:
         labels = {f"feature.example.org/label-{i}": "true" for i in range(20)}
-        labels |= {"topology.kubernetes.io/zone": f"zone-{number % 3}", "number": str(number)}
-        labels |= {"edge": "yes"} if number < selected else {}
+        labels |= {"topology.kubernetes.io/zone": f"zone-{index % 3}", "number": str(index)}
+        labels |= {"edge": "yes"} if index < selected_count else {}
         addresses = [
-            ("InternalIP", address("127.1", number)),
-            ("ExternalIP", address("198.18", number)),
+            ("InternalIP", address("127.1", index)),
+            ("ExternalIP", address("198.18", index)),
         ]
-        metadata = {"name": nodes.name(number), "labels": labels}
+        metadata = {"name": nodes.name(index), "labels": labels}
         node = {"metadata": metadata, "status": node_status(addresses, images=50)}
         kube.admin.post(NODES, json=node).raise_for_status()
 
@@ -65,46 +65,46 @@ def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected: int) -> No
 def health_port(count: int) -> Iterator[int]:
     """Accept and close connections on the internal addresses of the first ``count`` nodes."""
     selector = selectors.DefaultSelector()
-    stopped, port = threading.Event(), 0
+    stop_event, port = threading.Event(), 0
 
     def serve() -> None:
-        while not stopped.is_set():
+        while not stop_event.is_set():
             for key, _ in selector.select(0.2):
                 key.data.accept()[0].close()
 
     with ExitStack() as stack:
-        for number in range(count):
-            listener = stack.enter_context(socket.create_server((address("127.1", number), port)))
+        for index in range(count):
+            listener = stack.enter_context(socket.create_server((address("127.1", index), port)))
             port = listener.getsockname()[1]
             selector.register(listener, selectors.EVENT_READ, listener)
         thread = threading.Thread(target=serve)
         thread.start()
         stack.callback(thread.join)
-        stack.callback(stopped.set)
+        stack.callback(stop_event.set)
         yield port
 
 
 def seconds_until(condition: Callable[[], bool]) -> float:
-    began = time.monotonic()
+    started_at = time.monotonic()
     while not condition():
-        if time.monotonic() > began + WAIT_S_MAX:
+        if time.monotonic() > started_at + WAIT_S_MAX:
             raise TimeoutError("the daemon did not publish the expected addresses")
         time.sleep(0.02)
-    return time.monotonic() - began
+    return time.monotonic() - started_at
 
 
 class Daemon:
     """A daemon that publishes one name, whose table contains the line ``endpoints``.
 
-    The zone file starts with the addresses of the first ``existing`` nodes.
+    The zone file starts with the addresses of the first ``record_count`` nodes.
     """
 
-    def __init__(self, directory: Path, endpoints: str, existing: int = 0) -> None:
+    def __init__(self, directory: Path, endpoints: str, record_count: int = 0) -> None:
         (directory / "zones").mkdir(parents=True)
         self._directory = directory
         self._zone = directory / "zones/example.org.zone"
         self._zone.write_text(
-            ZONE + "".join(f"edge A {address('198.18', i)}\n" for i in range(existing))
+            ZONE + "".join(f"edge A {address('198.18', i)}\n" for i in range(record_count))
         )
         (directory / "dnslb.toml").write_text(
             'election = "singleton"\nprovider = "file"\nfile-dir = "zones"\nstate-dir = "state"\n'
@@ -137,48 +137,48 @@ class Daemon:
         self._process.wait()
 
 
-def measure(kube: Namespace, nodes: Nodes, port: int, selected: int) -> None:
+def measure(kube: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
     kubeconfig = kube.kubeconfig([])
     nodes.allow("list", "watch")
     source = f'endpoints-from = "k8s://nodes?check=tcp:{port}&kubeconfig={kubeconfig}&selector='
-    listed = f'endpoints = [{{ monitor = "tcp://127.1.0.1:{port}", address = "198.18.0.1" }}]'
-    for title, line in (("one listed endpoint", listed), ("one node", f'{source}number=0"')):
+    static_toml = f'endpoints = [{{ monitor = "tcp://127.1.0.1:{port}", address = "198.18.0.1" }}]'
+    for title, line in (("one listed endpoint", static_toml), ("one node", f'{source}number=0"')):
         with closing(Daemon(kube.directory / title[4:8], line)) as daemon:
             daemon.wait_published(1)
             print(f"memory with {title}: {daemon.peak_mb():.1f} MB", flush=True)
     # dnslb writes more than 100 records in one RRset only if the zone file already has as many.
     with closing(
-        Daemon(kube.directory / "all", f'{source}edge=yes"', min(101, selected - 1))
+        Daemon(kube.directory / "all", f'{source}edge=yes"', min(101, edge_count - 1))
     ) as daemon:
-        print(f"{selected} nodes published after {daemon.wait_published(selected):.1f} s")
+        print(f"{edge_count} nodes published after {daemon.wait_published(edge_count):.1f} s")
         print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)
         before = daemon.discovery_events()
-        for number in range(selected):
-            nodes.heartbeat(number)
+        for index in range(edge_count):
+            nodes.heartbeat(index)
         time.sleep(3)
         cpu_s = daemon.cpu_s()
         time.sleep(10)
         idle_share = (daemon.cpu_s() - cpu_s) / 10
         print(f"controller events: {before} before, {daemon.discovery_events()} after heartbeats")
-        times, cpu_s, began = [], daemon.cpu_s(), time.monotonic()
-        for number in range(CORDONS):
-            nodes.cordon(number)
-            times.append(daemon.wait_published(selected - number - 1))
+        times, cpu_s, started_at = [], daemon.cpu_s(), time.monotonic()
+        for index in range(CORDONS):
+            nodes.cordon(index)
+            times.append(daemon.wait_published(edge_count - index - 1))
             time.sleep(2)
-        cpu_s = daemon.cpu_s() - cpu_s - idle_share * (time.monotonic() - began)
+        cpu_s = daemon.cpu_s() - cpu_s - idle_share * (time.monotonic() - started_at)
         print(f"CPU: {idle_share:.0%} of a core when idle, and {cpu_s / CORDONS:.2f} s per cordon")
         print(f"cordon to zone file: median {median(times):.2f} s, maximum {max(times):.2f} s")
-        print(f"memory with {selected} nodes: {daemon.peak_mb():.1f} MB")
+        print(f"memory with {edge_count} nodes: {daemon.peak_mb():.1f} MB")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--nodes", type=int, default=5000)
     parser.add_argument("--selected", type=int, default=1000)
-    given = parser.parse_args()
+    args = parser.parse_args()
     # Each selected node takes one listening socket.
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         server = KubeApiServer(directory)
@@ -186,10 +186,10 @@ def main() -> None:
         server.wait_ready()
         kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
         nodes = Nodes(kube)
-        create_nodes(kube, nodes, given.nodes, given.selected)
+        create_nodes(kube, nodes, args.nodes, args.selected)
         size = len(kube.admin.get(f"{NODES}/{nodes.name(0)}").content)
-        print(f"{given.nodes} nodes of {size / 1000:.1f} kB each", flush=True)
-        measure(kube, nodes, stack.enter_context(health_port(given.selected)), given.selected)
+        print(f"{args.nodes} nodes of {size / 1000:.1f} kB each", flush=True)
+        measure(kube, nodes, stack.enter_context(health_port(args.selected)), args.selected)
 
 
 if __name__ == "__main__":

@@ -51,36 +51,38 @@ def server(records: int) -> Iterator[dict[str, Any]]:
             named.stop()
 
 
-def median_ms(act: Callable[[int], object]) -> float:
-    took = []
+def median_ms(operation: Callable[[int], object]) -> float:
+    durations_s = []
     for n in range(RUNS):
-        began = time.perf_counter()
-        act(n)
-        took.append(time.perf_counter() - began)
-    return statistics.median(took) * 1e3
+        started_at = time.perf_counter()
+        operation(n)
+        durations_s.append(time.perf_counter() - started_at)
+    return statistics.median(durations_s) * 1e3
 
 
-def bare_read(provider: Any) -> Any:
+def baseline_read(provider: Any) -> Any:
     zone = Zone(f"{ZONE}.", [])
     provider.populate(zone, target=True, lenient=True)
     return zone
 
 
-def bare_change(provider: Any, n: int) -> None:
-    wanted = bare_read(provider).copy()
+def baseline_change(provider: Any, n: int) -> None:
+    desired_zone = baseline_read(provider).copy()
     data = {"type": "A", "ttl": 60, "value": f"192.0.2.{100 + n}"}
-    wanted.add_record(Record.new(wanted, "www", data, lenient=True), replace=True, lenient=True)
-    plan = provider.plan(wanted)
-    ours = [change for change in plan.changes if change.record.name == "www"]
-    provider.apply(OctodnsPlan(plan.existing, plan.desired, ours, plan.exists))
+    desired_zone.add_record(
+        Record.new(desired_zone, "www", data, lenient=True), replace=True, lenient=True
+    )
+    plan = provider.plan(desired_zone)
+    www_changes = [change for change in plan.changes if change.record.name == "www"]
+    provider.apply(OctodnsPlan(plan.existing, plan.desired, www_changes, plan.exists))
 
 
 async def change(provider: OctodnsProvider, n: int) -> None:
-    before = (await provider.read(ZONE, frozenset({WWW.name}))).rrsets[WWW]
-    after = RRset(WWW, 60, (f"192.0.2.{n + 1}",))
-    if before == after:
-        after = RRset(WWW, 60, ("192.0.2.99",))
-    plan = Plan(ZONE, (Change(WWW, before, after, "a bench", "health"),), TOKEN.term)
+    old_rrset = (await provider.read(ZONE, frozenset({WWW.name}))).rrsets[WWW]
+    new_rrset = RRset(WWW, 60, (f"192.0.2.{n + 1}",))
+    if old_rrset == new_rrset:
+        new_rrset = RRset(WWW, 60, ("192.0.2.99",))
+    plan = Plan(ZONE, (Change(WWW, old_rrset, new_rrset, "a bench", "health"),), TOKEN.term)
     write = await provider.prepare(plan, TOKEN)
     try:
         await write.send()
@@ -94,16 +96,16 @@ async def read(provider: OctodnsProvider) -> None:
 
 def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
     """Return the times of the baseline and of dnslb, in milliseconds."""
-    theirs = Rfc2136Provider("bench", **settings)
-    ours = OctodnsProvider("octodns_bind.Rfc2136Provider", settings, TOKEN.owner_id)
+    baseline_provider = Rfc2136Provider("bench", **settings)
+    dnslb_provider = OctodnsProvider("octodns_bind.Rfc2136Provider", settings, TOKEN.owner_id)
     return {
         "read": (
-            median_ms(lambda n: bare_read(theirs)),
-            median_ms(lambda n: trio.run(read, ours)),
+            median_ms(lambda n: baseline_read(baseline_provider)),
+            median_ms(lambda n: trio.run(read, dnslb_provider)),
         ),
         "read, then change": (
-            median_ms(lambda n: bare_change(theirs, n)),
-            median_ms(lambda n: trio.run(change, ours, n)),
+            median_ms(lambda n: baseline_change(baseline_provider, n)),
+            median_ms(lambda n: trio.run(change, dnslb_provider, n)),
         ),
     }
 
@@ -113,11 +115,13 @@ def main() -> None:
     for size in SIZES:
         with server(size) as settings:
             rows = measure(settings)
-        for what, (bare, ours) in rows.items():
-            label = f"{size} records: {what}"
-            print(f"{label:34} {bare:7.0f} ms {ours:7.0f} ms  {ours / bare:5.1f}")
-        largest = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
-        print(f"{size} records: largest process so far, named included: {largest:.0f} MB")
+        for operation, (baseline_ms, dnslb_ms) in rows.items():
+            label = f"{size} records: {operation}"
+            print(
+                f"{label:34} {baseline_ms:7.0f} ms {dnslb_ms:7.0f} ms  {dnslb_ms / baseline_ms:5.1f}"
+            )
+        peak_rss_mb = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
+        print(f"{size} records: largest process so far, named included: {peak_rss_mb:.0f} MB")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 
     python tests/bench/bench_prober.py [--http|--held] [--seconds S] [--interval S] [--rates R ...]
 
-``bare`` is one task that connects, waits until writable and closes, sequentially at the given rate;
+``trio_baseline`` is one task that connects, waits until writable and closes, sequentially at the given rate;
 with ``--http`` it also sends a request and reads the response. ``task`` starts a task with a
 timeout for each check. ``epoll`` makes the same calls concurrently without trio, which is nearly
 all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of them),
@@ -52,7 +52,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 SECONDS_MAX = 60.0
 RATE_MAX = 30_000
 WARM_UP_S = 2.5
-BATCH = 50
+BATCH_SIZE = 50
 Protocol = Literal["tcp", "http"]
 
 LISTENER = r"""
@@ -76,7 +76,7 @@ while True:
         connection.close()
 """
 
-KEEPING_SERVER = r"""
+KEEPALIVE_SERVER = r"""
 import os, select, socket
 listener = socket.socket()
 listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")  # all of 127/8, nothing else
@@ -114,22 +114,22 @@ class Cost(NamedTuple):
     wall_s: float
 
     @property
-    def us_each(self) -> float:
+    def us_per_check(self) -> float:
         return self.cpu_s / self.checks * 1e6
 
     @property
-    def core(self) -> float:
+    def core_share(self) -> float:
         return self.cpu_s / self.wall_s
 
 
 @contextlib.contextmanager
-def target(does: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
+def target(mode: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
     """Start a target process, and provide its port.
 
-    By default it accepts and closes. ``does`` is "keep" to keep connections open, "http" to respond
+    By default it accepts and closes. ``mode`` is "keep" to keep connections open, "http" to respond
     before closing, or "held" to respond and keep them open.
     """
-    command = [sys.executable, "-S", "-c", KEEPING_SERVER if does == "held" else LISTENER, does]
+    command = [sys.executable, "-S", "-c", KEEPALIVE_SERVER if mode == "held" else LISTENER, mode]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -157,32 +157,34 @@ async def connect_bare(port: int, protocol: str) -> None:
         sock.close()
 
 
-async def connect_timed(port: int, protocol: str) -> None:
+async def connect_with_timeout(port: int, protocol: str) -> None:
     with trio.fail_after(1):
         await connect_bare(port, protocol)
 
 
-async def bare(port: int, protocol: str, rate: int, seconds: float, *, tasks: bool) -> Cost:
+async def trio_baseline(
+    port: int, protocol: str, rate: int, seconds: float, *, use_tasks: bool
+) -> Cost:
     count = int(rate * seconds)
     start_at, cpu_s = trio.current_time(), time.process_time()
     async with trio.open_nursery() as nursery:
-        for number in range(count):
-            await trio.sleep_until(start_at + number / rate)
-            if tasks:
-                nursery.start_soon(connect_timed, port, protocol)
+        for index in range(count):
+            await trio.sleep_until(start_at + index / rate)
+            if use_tasks:
+                nursery.start_soon(connect_with_timeout, port, protocol)
             else:
                 await connect_bare(port, protocol)
     return Cost(count, time.process_time() - cpu_s, trio.current_time() - start_at)
 
 
-def bare_epoll(port: int, protocol: str, rate: int, seconds: float) -> Cost:
-    count = int(rate * seconds) // BATCH * BATCH
+def epoll_baseline(port: int, protocol: str, rate: int, seconds: float) -> Cost:
+    count = int(rate * seconds) // BATCH_SIZE * BATCH_SIZE
     start_at, cpu_s = time.monotonic(), time.process_time()
     with select.epoll() as epoll:
-        for number in range(0, count, BATCH):
-            time.sleep(max(0.0, start_at + number / rate - time.monotonic()))
+        for index in range(0, count, BATCH_SIZE):
+            time.sleep(max(0.0, start_at + index / rate - time.monotonic()))
             socks = {}
-            for _ in range(BATCH):
+            for _ in range(BATCH_SIZE):
                 sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 sock.connect_ex(("127.0.0.1", port))
@@ -199,46 +201,55 @@ def bare_epoll(port: int, protocol: str, rate: int, seconds: float) -> Cost:
     return Cost(count, time.process_time() - cpu_s, time.monotonic() - start_at)
 
 
-class Noting(CheckRunner[Check]):
+class TimingCheckRunner(CheckRunner[Check]):
     """Checks that note when each starts."""
 
-    started: dict[Check, float]
+    start_times: dict[Check, float]
     gaps: list[float]
 
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
-        now, started = time.monotonic(), self.started
-        if key in started:
-            self.gaps.append((now - started[key]) / monitor.interval_s)
-        started[key] = now
+        now, start_times = time.monotonic(), self.start_times
+        if key in start_times:
+            self.gaps.append((now - start_times[key]) / monitor.interval_s)
+        start_times[key] = now
         return super().start(key, monitor, names)
 
 
 def endpoints(
-    port: int, count: int, interval_s: float, protocol: Protocol = "tcp", *, apart: bool = False
+    port: int,
+    count: int,
+    interval_s: float,
+    protocol: Protocol = "tcp",
+    *,
+    distinct_hosts: bool = False,
 ) -> MonitorList:
-    """Return ``count`` monitors of one listener; with ``apart``, each has its own address."""
-    hosts = (f"127.1.{n // 250}.{n % 250 + 1}" if apart else "127.0.0.1" for n in range(count))
+    """Return ``count`` monitors of one listener; with ``distinct_hosts``, each has its own address."""
+    hosts = (
+        f"127.1.{n // 250}.{n % 250 + 1}" if distinct_hosts else "127.0.0.1" for n in range(count)
+    )
     return MonitorList(
         tuple(
-            Monitor(protocol, host, port, interval_s=interval_s, host_header=f"n{number}")
-            for number, host in enumerate(hosts)
+            Monitor(protocol, host, port, interval_s=interval_s, host_header=f"n{index}")
+            for index, host in enumerate(hosts)
         ),
         (),
     )
 
 
-async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
+async def measure_prober(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
     gaps: list[float] = []
 
-    def noting(nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]) -> Noting:
-        checks = Noting(nursery, trust, wake)
-        checks.started, checks.gaps = {}, gaps
+    def make_runner(
+        nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
+    ) -> TimingCheckRunner:
+        checks = TimingCheckRunner(nursery, trust, wake)
+        checks.start_times, checks.gaps = {}, gaps
         return checks
 
-    prober = Prober("bench", open_checks=noting)
-    watched = Watchable(monitors)
+    prober = Prober("bench", open_checks=make_runner)
+    watched_monitors = Watchable(monitors)
     has_checked_all = trio.Event()
 
     async def deliver(report: Report) -> None:
@@ -246,11 +257,11 @@ async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
             has_checked_all.set()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(prober.run, deliver, watched)
+        nursery.start_soon(prober.run, deliver, watched_monitors)
         await has_checked_all.wait()
         await trio.sleep(WARM_UP_S)
         gaps.clear()
-        checks, skipped = prober.counts.started, prober.counts.skipped
+        checks, skip_count = prober.counts.started, prober.counts.skipped
         start_at, cpu_s = trio.current_time(), time.process_time()
         await trio.sleep(seconds)
         cost = Cost(
@@ -258,14 +269,14 @@ async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
             time.process_time() - cpu_s,
             trio.current_time() - start_at,
         )
-        held = prober.idle_count
+        idle_count = prober.idle_count
         nursery.cancel_scope.cancel()
     gaps.sort()
     note = (
         f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
-        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skipped}  "
+        f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skip_count}  "
         f"not good {prober.counts.failed + prober.counts.inconclusive}  "
-        f"in flight at most {prober.counts.in_flight_peak}  held {held}"
+        f"in flight at most {prober.counts.in_flight_peak}  held {idle_count}"
     )
     return cost, note
 
@@ -273,20 +284,20 @@ async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
 def adoption_ms(count: int) -> dict[str, float]:
     """Return how long adopting ``count`` monitors at once blocks the event loop."""
     schedule = Schedule(concurrency=1000)
-    wanted, same = endpoints(1, count, 30.0), endpoints(1, count, 30.0)
-    works: dict[str, Callable[[], object]] = {
-        "expect 500 of them": lambda: schedule.prepare_probes(wanted.monitors[:500], 0.0),
-        "expect the rest": lambda: schedule.prepare_probes(wanted.monitors[500:], 0.0),
-        "adopt": lambda: schedule.set_monitors(wanted, 0.0),
-        "adopt again": lambda: schedule.set_monitors(same, 1.0),
+    monitor_list, equal_list = endpoints(1, count, 30.0), endpoints(1, count, 30.0)
+    operations: dict[str, Callable[[], object]] = {
+        "expect 500 of them": lambda: schedule.prepare_probes(monitor_list.monitors[:500], 0.0),
+        "expect the rest": lambda: schedule.prepare_probes(monitor_list.monitors[500:], 0.0),
+        "adopt": lambda: schedule.set_monitors(monitor_list, 0.0),
+        "adopt again": lambda: schedule.set_monitors(equal_list, 1.0),
         "void": lambda: schedule.discard_in_flight(2.0),
     }
-    found = {}
-    for name, work in works.items():
+    times_ms = {}
+    for name, operation in operations.items():
         began_at = time.perf_counter()
-        work()
-        found[name] = (time.perf_counter() - began_at) * 1e3
-    return found
+        operation()
+        times_ms[name] = (time.perf_counter() - began_at) * 1e3
+    return times_ms
 
 
 def memory_kb() -> int:
@@ -295,34 +306,36 @@ def memory_kb() -> int:
     return pages * resource.getpagesize() // 1024
 
 
-async def held_costs(count: int) -> str:
+async def idle_connection_costs(count: int) -> str:
     """Measure ``count`` idle connections, and then the failure of their server."""
     with target("keep") as (port, server), select.epoll() as epoll:
         # Another port each time, as far as `IdleConnections` knows.
-        monitors = [Monitor("https", "127.0.0.1", number + 1) for number in range(count)]
-        held = IdleConnections[Monitor](epoll, count)
+        monitors = [Monitor("https", "127.0.0.1", index + 1) for index in range(count)]
+        idle_connections = IdleConnections[Monitor](epoll, count)
         before_kb = memory_kb()
         for monitor in monitors:
-            visit = held.begin(monitor, monitor, monitor.port)
+            visit = idle_connections.begin(monitor, monitor, monitor.port)
             sock = socket.create_connection(("127.0.0.1", port))
             sock.setblocking(False)
-            held.keep(visit, monitor, sock)
-            held.end(visit, True)
+            idle_connections.keep(visit, monitor, sock)
+            idle_connections.end(visit, True)
         used_kb = memory_kb() - before_kb
         server.kill()
         server.wait()
-        lost, cpu_s = 0, time.process_time()
-        while lost < count:
-            lost += sum(held.handle_readable(fd) is not None for fd, _ in epoll.poll(1, 128))
+        closed_count, cpu_s = 0, time.process_time()
+        while closed_count < count:
+            closed_count += sum(
+                idle_connections.handle_readable(fd) is not None for fd, _ in epoll.poll(1, 128)
+            )
         cpu_s = time.process_time() - cpu_s
         return f"{count} held connections: {used_kb / 1024:.1f} MB; all lost: {cpu_s:.2f} s of CPU"
 
 
-def row(rate: int, name: str, cost: Cost, base: Cost | None, note: str = "") -> None:
-    ratio = f"{cost.us_each / base.us_each:5.2f} ×" if base else "       "
+def print_row(rate: int, name: str, cost: Cost, baseline: Cost | None, note: str = "") -> None:
+    ratio = f"{cost.us_per_check / baseline.us_per_check:5.2f} ×" if baseline else "       "
     print(
-        f"{rate:6} /s  {name:7} {cost.us_each:6.0f} µs a check {ratio}  "
-        f"{cost.core:6.1%} of a core  {cost.checks / cost.wall_s:7.0f} /s reached  {note}",
+        f"{rate:6} /s  {name:7} {cost.us_per_check:6.0f} µs a check {ratio}  "
+        f"{cost.core_share:6.1%} of a core  {cost.checks / cost.wall_s:7.0f} /s reached  {note}",
         flush=True,
     )
 
@@ -334,24 +347,32 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--interval", type=float, default=1.0)
     parser.add_argument("--rates", type=int, nargs="+", default=[1000, 2000, 4000, 8000, 12000])
-    wanted = parser.parse_args()
-    seconds = min(wanted.seconds, SECONDS_MAX)
-    protocol: Protocol = "http" if wanted.http or wanted.held else "tcp"
+    args = parser.parse_args()
+    seconds = min(args.seconds, SECONDS_MAX)
+    protocol: Protocol = "http" if args.http or args.held else "tcp"
     raise_descriptor_limit()
-    with target("held" if wanted.held else protocol) as (port, _):
-        for rate in (min(rate, RATE_MAX) for rate in wanted.rates):
-            base = trio.run(functools.partial(bare, port, protocol, rate, seconds, tasks=False))
-            row(rate, "bare", base, None)
-            task = trio.run(functools.partial(bare, port, protocol, rate, seconds, tasks=True))
-            row(rate, "task", task, base)
-            row(rate, "epoll", bare_epoll(port, protocol, rate, seconds), base)
-            count = int(rate * wanted.interval)
-            monitors = endpoints(port, count, wanted.interval, protocol, apart=wanted.held)
-            cost, note = trio.run(probed, monitors, seconds)
-            row(rate, "prober", cost, base, note)
-    pieces = ", ".join(f"{name} {ms:.1f} ms" for name, ms in adoption_ms(10_000).items())
-    print(f"10,000 monitors: {pieces}")
-    print(trio.run(held_costs, min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100)))
+    with target("held" if args.held else protocol) as (port, _):
+        for rate in (min(rate, RATE_MAX) for rate in args.rates):
+            baseline = trio.run(
+                functools.partial(trio_baseline, port, protocol, rate, seconds, use_tasks=False)
+            )
+            print_row(rate, "bare", baseline, None)
+            task_cost = trio.run(
+                functools.partial(trio_baseline, port, protocol, rate, seconds, use_tasks=True)
+            )
+            print_row(rate, "task", task_cost, baseline)
+            print_row(rate, "epoll", epoll_baseline(port, protocol, rate, seconds), baseline)
+            count = int(rate * args.interval)
+            monitors = endpoints(port, count, args.interval, protocol, distinct_hosts=args.held)
+            cost, note = trio.run(measure_prober, monitors, seconds)
+            print_row(rate, "prober", cost, baseline, note)
+    summary = ", ".join(f"{name} {ms:.1f} ms" for name, ms in adoption_ms(10_000).items())
+    print(f"10,000 monitors: {summary}")
+    print(
+        trio.run(
+            idle_connection_costs, min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100)
+        )
+    )
     print(f"peak memory {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB")
 
 

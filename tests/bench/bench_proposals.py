@@ -27,64 +27,64 @@ RUN_S = 5.0
 COMMAND = os.urandom(200)
 
 
-def show(label: str, taken_s: list[float], run_s: float) -> None:
-    taken = sorted(one * 1e3 for one in taken_s)
-    median, p99 = statistics.median(taken), taken[int(len(taken) * 0.99)]
-    rate = len(taken) / run_s
+def print_timings(label: str, durations_s: list[float], run_s: float) -> None:
+    times_ms = sorted(seconds * 1e3 for seconds in durations_s)
+    median, p99 = statistics.median(times_ms), times_ms[int(len(times_ms) * 0.99)]
+    rate = len(times_ms) / run_s
     print(f"{label:34} {rate:7.0f}/s  median {median:7.2f} ms  p99 {p99:7.2f} ms", flush=True)
 
 
-def bare(directory: Path) -> None:
+def measure_baseline(directory: Path) -> None:
     """The same bytes in three databases in turn, set as ours are."""
     databases = []
     for name in "xyz":
-        one = sqlite3.connect(directory / name, isolation_level=None)
+        database = sqlite3.connect(directory / name, isolation_level=None)
         for pragma in ("locking_mode = exclusive", "journal_mode = wal", "synchronous = full"):
-            one.execute(f"pragma {pragma}")
-        one.execute("create table log (position integer primary key, command blob)")
-        databases.append(one)
-    taken = list[float]()
-    began = time.perf_counter()
-    while (at := time.perf_counter()) < began + RUN_S:
-        for one in databases:
-            one.execute("begin immediate")
-            one.execute("insert into log (command) values (?)", (COMMAND,))
-            one.execute("commit")
-        taken.append(time.perf_counter() - at)
-    show("three bare commits (baseline)", taken, RUN_S)
-    for one in databases:
-        one.close()
+            database.execute(f"pragma {pragma}")
+        database.execute("create table log (position integer primary key, command blob)")
+        databases.append(database)
+    durations_s = list[float]()
+    started_at = time.perf_counter()
+    while (commit_start := time.perf_counter()) < started_at + RUN_S:
+        for database in databases:
+            database.execute("begin immediate")
+            database.execute("insert into log (command) values (?)", (COMMAND,))
+            database.execute("commit")
+        durations_s.append(time.perf_counter() - commit_start)
+    print_timings("three bare commits (baseline)", durations_s, RUN_S)
+    for database in databases:
+        database.close()
 
 
-async def write(leader: RunningNode, until: float, taken: list[float]) -> None:
-    while (began := time.perf_counter()) < until:
+async def write(leader: RunningNode, deadline: float, durations_s: list[float]) -> None:
+    while (started_at := time.perf_counter()) < deadline:
         assert leader.node is not None
         await leader.node.propose(COMMAND)
-        taken.append(time.perf_counter() - began)
+        durations_s.append(time.perf_counter() - started_at)
 
 
 async def measure(directory: Path) -> None:
     async with trio.open_nursery() as nursery:
-        made = NodeCluster(nursery)
-        for one in "abc":
-            (directory / one).mkdir()
-            made.places[one] = RunningNode(one, SqliteStore(directory / one))
-        await made.start("a", found=True)
-        leader = await made.wait_leader()
-        for other in "bc":
-            await made.join(leader, other)
-        for writers in (1, 4, 32):
-            taken, until = list[float](), time.perf_counter() + RUN_S
+        cluster = NodeCluster(nursery)
+        for node_id in "abc":
+            (directory / node_id).mkdir()
+            cluster.nodes[node_id] = RunningNode(node_id, SqliteStore(directory / node_id))
+        await cluster.start("a", bootstrap=True)
+        leader = await cluster.wait_leader()
+        for follower_id in "bc":
+            await cluster.join(leader, follower_id)
+        for writer_count in (1, 4, 32):
+            durations_s, deadline = list[float](), time.perf_counter() + RUN_S
             async with trio.open_nursery() as tasks:
-                for _ in range(writers):
-                    tasks.start_soon(write, leader, until, taken)
-            show(f"{writers} at once, committed and applied", taken, RUN_S)
+                for _ in range(writer_count):
+                    tasks.start_soon(write, leader, deadline, durations_s)
+            print_timings(f"{writer_count} at once, committed and applied", durations_s, RUN_S)
         nursery.cancel_scope.cancel()
 
 
 def main() -> None:
     with tempfile.TemporaryDirectory(dir=Path.cwd()) as name:
-        bare(Path(name))
+        measure_baseline(Path(name))
         trio.run(measure, Path(name))
 
 

@@ -33,27 +33,30 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 ROUNDS = 40
 CALLS = 500
 IDLE_S = 20.0
-MAY_WRITE = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
-BARE = "import trio; trio.run(trio.sleep_forever)"
+LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
+BASELINE_SCRIPT = "import trio; trio.run(trio.sleep_forever)"
 
 
-def show(label: str, taken_s: list[float]) -> float:
-    taken = sorted(one * 1e3 for one in taken_s)
-    median, p99 = statistics.median(taken), taken[min(len(taken) - 1, int(len(taken) * 0.99))]
-    print(f"{label:46} n {len(taken):4}  median {median:7.2f} ms  p99 {p99:7.2f} ms", flush=True)
+def print_timings(label: str, durations_s: list[float]) -> float:
+    times_ms = sorted(seconds * 1e3 for seconds in durations_s)
+    median, p99 = (
+        statistics.median(times_ms),
+        times_ms[min(len(times_ms) - 1, int(len(times_ms) * 0.99))],
+    )
+    print(f"{label:46} n {len(times_ms):4}  median {median:7.2f} ms  p99 {p99:7.2f} ms", flush=True)
     return median
 
 
-def timed(call: Callable[[], object], count: int) -> list[float]:
-    taken = []
+def time_calls(call: Callable[[], object], count: int) -> list[float]:
+    durations_s = []
     for _ in range(count):
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         call()
-        taken.append(time.perf_counter() - began)
-    return taken
+        durations_s.append(time.perf_counter() - started_at)
+    return durations_s
 
 
-def raft(cluster: Cluster, name: str, command: str, *arguments: str) -> object:
+def raft_command(cluster: Cluster, name: str, command: str, *arguments: str) -> object:
     body = {"command": command, "arguments": list(arguments)}
     return cluster.client(name, 10).post("/raft", body).value
 
@@ -61,53 +64,58 @@ def raft(cluster: Cluster, name: str, command: str, *arguments: str) -> object:
 # ------------------------------------------------------------------------------------ take-over
 
 
-def wait_commit(cluster: Cluster, survivor: str, old: str, began: float) -> float:
+def wait_commit(cluster: Cluster, survivor: str, old_leader: str, started_at: float) -> float:
     """Seconds until something was committed under another leader."""
     while True:
         with contextlib.suppress(Failed):
-            if (cluster.status(survivor)["leader"] or {"id": old})["id"] != old:
-                raft(cluster, survivor, "barrier")
-                return time.monotonic() - began
+            if (cluster.status(survivor)["leader"] or {"id": old_leader})["id"] != old_leader:
+                raft_command(cluster, survivor, "barrier")
+                return time.monotonic() - started_at
         time.sleep(0.002)
 
 
-def wait_permitted(cluster: Cluster, names: list[str], term: int, began_wall: float) -> float:
+def wait_for_lease(cluster: Cluster, names: list[str], term: int, began_wall: float) -> float:
     """Return the seconds until a member logs that it may write in a newer term."""
     while True:
         for name in names:
-            for at, found in MAY_WRITE.findall(cluster[name].log):
-                if int(found) > term:
-                    instant = datetime.fromisoformat(at)
-                    return (instant - datetime.fromtimestamp(began_wall, UTC)).total_seconds()
+            for timestamp, logged_term in LEASE_LOG.findall(cluster[name].log):
+                if int(logged_term) > term:
+                    acquired_at = datetime.fromisoformat(timestamp)
+                    return (acquired_at - datetime.fromtimestamp(began_wall, UTC)).total_seconds()
         time.sleep(0.01)
 
 
-def take_overs(cluster: Cluster, rounds: int, how: signal.Signals) -> None:
-    committed, permitted = [], []
+def time_takeovers(cluster: Cluster, rounds: int, signum: signal.Signals) -> None:
+    commit_times, lease_times = [], []
     for _ in range(rounds):
         leader = cluster.leader()
         names = [name for name in cluster.member_hosts if name != leader]
-        raft(cluster, leader, "barrier")
+        raft_command(cluster, leader, "barrier")
         term = cluster.status(leader)["term"]
-        began, began_wall = time.monotonic(), time.time()
-        cluster.send_signal(leader, how)
-        committed.append(wait_commit(cluster, names[0], leader, began))
-        permitted.append(wait_permitted(cluster, names, term, began_wall))
-        if how is signal.SIGKILL:
-            cluster.stop(leader, how)
+        started_at, began_wall = time.monotonic(), time.time()
+        cluster.send_signal(leader, signum)
+        commit_times.append(wait_commit(cluster, names[0], leader, started_at))
+        lease_times.append(wait_for_lease(cluster, names, term, began_wall))
+        if signum is signal.SIGKILL:
+            cluster.stop(leader, signum)
             cluster.start(leader)
         else:
             cluster.send_signal(leader, signal.SIGCONT)
         cluster.wait_ready(leader)
-        cluster.wait(lambda leader=leader: follows(cluster, leader))  # type: ignore[misc]
+        cluster.wait(lambda leader=leader: is_follower(cluster, leader))  # type: ignore[misc]
         time.sleep(0.5)
-    label = "kill -9 of the leader" if how is signal.SIGKILL else "stopped leader, no end of stream"
-    show(f"{label} -> committed", committed)
-    show(f"{label} -> may write", permitted)
-    show("   of that after the commit", [b - a for a, b in zip(committed, permitted, strict=True)])
+    label = (
+        "kill -9 of the leader" if signum is signal.SIGKILL else "stopped leader, no end of stream"
+    )
+    print_timings(f"{label} -> committed", commit_times)
+    print_timings(f"{label} -> may write", lease_times)
+    print_timings(
+        "   of that after the commit",
+        [b - a for a, b in zip(commit_times, lease_times, strict=True)],
+    )
 
 
-def follows(cluster: Cluster, name: str) -> bool:
+def is_follower(cluster: Cluster, name: str) -> bool:
     status = cluster.status(name)
     return status["role"] == "follower" and status["leader"] is not None
 
@@ -115,7 +123,7 @@ def follows(cluster: Cluster, name: str) -> bool:
 # ------------------------------------------------------------------------------------- at work
 
 
-def commits(directory: Path) -> list[float]:
+def time_sqlite_commits(directory: Path) -> list[float]:
     """Commit as many bytes in one SQLite transaction with our settings, as a baseline."""
     database = sqlite3.connect(directory / "bare.sqlite", isolation_level=None)
     for pragma in ("locking_mode = exclusive", "journal_mode = wal", "synchronous = full"):
@@ -128,54 +136,60 @@ def commits(directory: Path) -> list[float]:
         database.execute("insert into log (command) values (?)", (command,))
         database.execute("commit")
 
-    taken = timed(commit, CALLS)
+    durations_s = time_calls(commit, CALLS)
     database.close()
-    return taken
+    return durations_s
 
 
-def at_work(cluster: Cluster, rounds: int) -> None:
+def measure_operations(cluster: Cluster, rounds: int) -> None:
     leader = cluster.leader()
     client = cluster.client(leader)
-    floor = show("GET /v1/status (baseline)", timed(lambda: client.get("/status"), CALLS))
-    bare = show("bare sqlite commit (baseline)", commits(cluster.directory))
-    taken = timed(lambda: raft(cluster, leader, "barrier"), CALLS)
-    ours = show("barrier: committed by a majority", taken)
-    print(f"{'   ratio to both together':46} {ours / (floor + bare):.2f}")
-    ours = show("verify_leader", timed(lambda: raft(cluster, leader, "verify_leader"), CALLS))
-    print(f"{'   ratio to the status':46} {ours / floor:.2f}")
+    status_ms = print_timings(
+        "GET /v1/status (baseline)", time_calls(lambda: client.get("/status"), CALLS)
+    )
+    sqlite_ms = print_timings(
+        "bare sqlite commit (baseline)", time_sqlite_commits(cluster.directory)
+    )
+    durations_s = time_calls(lambda: raft_command(cluster, leader, "barrier"), CALLS)
+    barrier_ms = print_timings("barrier: committed by a majority", durations_s)
+    print(f"{'   ratio to both together':46} {barrier_ms / (status_ms + sqlite_ms):.2f}")
+    barrier_ms = print_timings(
+        "verify_leader", time_calls(lambda: raft_command(cluster, leader, "verify_leader"), CALLS)
+    )
+    print(f"{'   ratio to the status':46} {barrier_ms / status_ms:.2f}")
 
-    taken.clear()
+    durations_s.clear()
     for _ in range(rounds):
         leader = cluster.leader()
         time.sleep(2 * LAN.lease_s)
-        began = time.perf_counter()
-        raft(cluster, leader, "leadership_transfer")
-        taken.append(time.perf_counter() - began)
-    show("leadership_transfer", taken)
+        started_at = time.perf_counter()
+        raft_command(cluster, leader, "leadership_transfer")
+        durations_s.append(time.perf_counter() - started_at)
+    print_timings("leadership_transfer", durations_s)
 
 
-def spent(pid: int) -> tuple[float, float]:
+def resource_usage(pid: int) -> tuple[float, float]:
     """Seconds of a core so far, and resident MB."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     ticks = int(fields[11]) + int(fields[12])
-    resident = Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0]
-    return ticks / os.sysconf("SC_CLK_TCK"), int(resident) / 1024
+    rss_kb = Path(f"/proc/{pid}/status").read_text().partition("VmRSS:")[2].split()[0]
+    return ticks / os.sysconf("SC_CLK_TCK"), int(rss_kb) / 1024
 
 
-def idle(cluster: Cluster) -> None:
-    with subprocess.Popen([sys.executable, "-c", BARE]) as bare:
-        pids = {"bare trio (baseline)": bare.pid}
+def measure_idle(cluster: Cluster) -> None:
+    with subprocess.Popen([sys.executable, "-c", BASELINE_SCRIPT]) as baseline_process:
+        pids = {"bare trio (baseline)": baseline_process.pid}
         for name, member_host in cluster.member_hosts.items():
             assert member_host.process is not None
             pids[f"{name}, {cluster.status(name)['role']}"] = member_host.process.pid
         time.sleep(3.0)
-        before = {label: spent(pid)[0] for label, pid in pids.items()}
+        cpu_before = {label: resource_usage(pid)[0] for label, pid in pids.items()}
         time.sleep(IDLE_S)
         for label, pid in pids.items():
-            cpu, resident = spent(pid)
-            share = (cpu - before[label]) / IDLE_S
-            print(f"idle: {label:40} {share:7.2%} of a core  {resident:5.1f} MB")
-        bare.kill()
+            cpu, rss_mb = resource_usage(pid)
+            core_share = (cpu - cpu_before[label]) / IDLE_S
+            print(f"idle: {label:40} {core_share:7.2%} of a core  {rss_mb:5.1f} MB")
+        baseline_process.kill()
 
 
 def main() -> None:
@@ -184,12 +198,12 @@ def main() -> None:
         # Without endpoints: what is measured is the cluster, not the checks.
         cluster = Cluster(Path(name), profile="wan")
         try:
-            cluster.form()
+            cluster.bootstrap()
             cluster.leader()
-            idle(cluster)
-            at_work(cluster, rounds)
-            for how in (signal.SIGKILL, signal.SIGSTOP):
-                take_overs(cluster, rounds, how)
+            measure_idle(cluster)
+            measure_operations(cluster, rounds)
+            for signum in (signal.SIGKILL, signal.SIGSTOP):
+                time_takeovers(cluster, rounds, signum)
         finally:
             cluster.close()
 

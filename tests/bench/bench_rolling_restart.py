@@ -43,12 +43,12 @@ from tests.system.ports import HOST, free_port
 from tests.system.servers.web_servers import WebServers
 
 SITES, SIZE = 20, 10
-AWAY_S = (0.0, 0.02, 0.3, 1.0, 3.0)
+DOWNTIMES_S = (0.0, 0.02, 0.3, 1.0, 3.0)
 READY_S_MAX, RETURN_S_MAX = 120.0, 60.0
 FOLLOWED_S = 3.0
 """The minimum time for which an address is polled in DNS after its server recovers."""
-ASKED_S = 0.01
-SLOWER_S_MAX = 0.25
+POLL_INTERVAL_S = 0.01
+SLOWDOWN_S_MAX = 0.25
 
 
 class Resolver:
@@ -62,10 +62,12 @@ class Resolver:
     def addresses(self, site: Site) -> set[str]:
         try:
             self._socket.send(query(site.name, "A", 7))
-            answer = dns.message.from_wire(self._socket.recv(4096))
+            response = dns.message.from_wire(self._socket.recv(4096))
         except ConnectionRefusedError:  # BIND does not listen yet.
             return set()
-        return {r.address for rrset in answer.answer for r in rrset if r.rdtype == dns.rdatatype.A}
+        return {
+            r.address for rrset in response.answer for r in rrset if r.rdtype == dns.rdatatype.A
+        }
 
 
 @dataclass(eq=False)
@@ -84,53 +86,53 @@ class Restart:
     missing_at: float = 0.0
 
     @property
-    def return_s(self) -> float:
+    def republish_s(self) -> float:
         """Return the time to republish; 0 if the address was in DNS ever since its server
         recovered.
         """
         return max(0.0, self.missing_at - self.opened_at)
 
 
-class Followers:
+class RestartTracker:
     """A thread that polls DNS for addresses until they are published again."""
 
     def __init__(self, port: int) -> None:
         self._resolver = Resolver(port)
-        self._followed: list[Restart] = []
+        self._pending_restarts: list[Restart] = []
         threading.Thread(target=self._run, daemon=True).start()
 
     @property
-    def are_done(self) -> bool:
-        return not self._followed
+    def is_done(self) -> bool:
+        return not self._pending_restarts
 
-    def follow(self, restart: Restart) -> None:
-        self._followed.append(restart)
+    def track(self, restart: Restart) -> None:
+        self._pending_restarts.append(restart)
 
     def _run(self) -> None:
         while True:
-            for restart in self._followed[:]:
+            for restart in self._pending_restarts[:]:
                 is_missing = restart.address not in self._resolver.addresses(restart.site)
                 now = time.monotonic()
                 if is_missing:
                     restart.missing_at = now
                 elif now > restart.opened_at + FOLLOWED_S:
-                    self._followed.remove(restart)
-            time.sleep(ASKED_S)
+                    self._pending_restarts.remove(restart)
+            time.sleep(POLL_INTERVAL_S)
 
 
-class Watch:
+class RolloutWatcher:
     """Queries BIND for each name, and the daemon for its held changes and withdrawals."""
 
     def __init__(self, daemon: Dnslb) -> None:
         self.daemon = daemon
         self.client = Client(str(daemon.directory / "dnslb.sock"), 30.0)
         self.fewest = SIZE
-        self.held: set[str] = set()
+        self.held_ids: set[str] = set()
         self.flaps: Counter[str] = Counter()
-        self.looks = 0
-        self.story: list[str] = []
+        self.poll_count = 0
+        self.flap_log: list[str] = []
         self.restarts: dict[str, Restart] = {}
-        self.withdrawn: dict[tuple[str, float], str] = {}
+        self.withdrawals: dict[tuple[str, float], str] = {}
         self._resolver = Resolver(daemon.port)
 
     def count(self, site: Site) -> int:
@@ -140,48 +142,53 @@ class Watch:
     def is_complete(self) -> bool:
         return all(self.count(site) == SIZE for site in self.daemon.task.sites)
 
-    def look(self) -> None:
-        self.looks += 1
+    def poll(self) -> None:
+        self.poll_count += 1
         self.fewest = min(self.fewest, *map(self.count, self.daemon.task.sites))
         for change in self.client.get("/changes?all=1").value:
             if change["state"] == "held":
-                self.held.add(change["id"])
+                self.held_ids.add(change["id"])
             for address in {*change["before"]} - {*change["after"]} if change["applied_at"] else ():
-                self.withdrawn[address, from_time(change["applied_at"])] = change["reason"]
+                self.withdrawals[address, from_time(change["applied_at"])] = change["reason"]
         for endpoint in self.client.get("/endpoints").value:
             name = endpoint["address"]
             self.flaps[name] = max(self.flaps[name], endpoint["flaps"])
 
-    def order(self, kind: str, address: str) -> None:
+    def send_override(self, kind: str, address: str) -> None:
         request = {"kind": kind, "subjects": [address], "reason": "a deployment"}
         self.client.post("/commands", request, 30.0)
 
     @property
     def wrongly_withdrawn(self) -> list[str]:
         """Return the reasons for withdrawing addresses whose servers were not restarting."""
-        found = []
-        for (address, at_wall), reason in self.withdrawn.items():
+        problems = []
+        for (address, at_wall), reason in self.withdrawals.items():
             restart = self.restarts.get(address)
             since_s = at_wall - restart.began_wall if restart is not None else -1.0
-            if restart is None or not 0 <= since_s < max(AWAY_S) + FOLLOWED_S + restart.return_s:
-                found.append(f"{address} left DNS {since_s:.1f} s after its restart: {reason}\n")
-        return found
+            if (
+                restart is None
+                or not 0 <= since_s < max(DOWNTIMES_S) + FOLLOWED_S + restart.republish_s
+            ):
+                problems.append(f"{address} left DNS {since_s:.1f} s after its restart: {reason}\n")
+        return problems
 
     def keep_log(self) -> None:
         """Keep the daemon's log lines about the endpoints that flapped."""
-        flapped = re.compile("|".join(rf"{re.escape(a)}\b" for a in +self.flaps) or "(?!)")
+        flap_pattern = re.compile("|".join(rf"{re.escape(a)}\b" for a in +self.flaps) or "(?!)")
         with (self.daemon.directory / "log").open(errors="replace") as log:
-            self.story = [line for line in log if "agents agree" in line and flapped.search(line)]
+            self.flap_log = [
+                line for line in log if "agents agree" in line and flap_pattern.search(line)
+            ]
 
-    def wait_until(self, is_so: Callable[[], bool], patience_s: float) -> None:
-        end_at = time.monotonic() + patience_s
-        while not is_so():
+    def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
+        end_at = time.monotonic() + timeout_s
+        while not condition():
             if time.monotonic() > end_at:
                 raise SystemExit(f"addresses are missing:\n{self.daemon.log}")
             time.sleep(0.5)
 
 
-def measure(minutes: float, seed: int) -> Watch:
+def measure(minutes: float, seed: int) -> RolloutWatcher:
     rng = random.Random(seed)
     port = free_port()
     sites = [
@@ -189,75 +196,83 @@ def measure(minutes: float, seed: int) -> Watch:
         for n in range(SITES)
     ]
     restarts = [
-        Restart(site, address, is_drained=number % 2 == 0)
+        Restart(site, address, is_drained=index % 2 == 0)
         for site in sites
-        for number, address in enumerate(site.addresses)
+        for index, address in enumerate(site.addresses)
     ]
-    servers = WebServers(port, [one.address for one in restarts])
+    servers = WebServers(port, [restart.address for restart in restarts])
     with tempfile.TemporaryDirectory(prefix="dnslb-rolling-") as name:
         daemon = Dnslb(Path(name) / "dnslb", Task(sites, port, 1))
         daemon.start()
         try:
-            watch, followers = Watch(daemon), Followers(daemon.port)
-            watch.wait_until(watch.is_complete, READY_S_MAX)
+            watcher, tracker = RolloutWatcher(daemon), RestartTracker(daemon.port)
+            watcher.wait_until(watcher.is_complete, READY_S_MAX)
             pause_s = minutes * 60 / len(restarts)
             start_at = time.monotonic()
-            for number, one in enumerate(restarts):
-                time.sleep(max(0.0, start_at + number * pause_s - time.monotonic()))
-                one.began_wall = time.time()
-                watch.restarts[one.address] = one
-                if one.is_drained:
-                    watch.order("drain", one.address)
-                servers.close(one.address)
-                time.sleep(rng.choice(AWAY_S))
-                servers.open(one.address)
-                one.opened_at = time.monotonic()
-                followers.follow(one)
-                if one.is_drained:
-                    watch.order("clear", one.address)
-                watch.look()
-            watch.wait_until(lambda: watch.is_complete() and followers.are_done, RETURN_S_MAX)
-            watch.look()
-            watch.keep_log()
-            return watch
+            for index, restart in enumerate(restarts):
+                time.sleep(max(0.0, start_at + index * pause_s - time.monotonic()))
+                restart.began_wall = time.time()
+                watcher.restarts[restart.address] = restart
+                if restart.is_drained:
+                    watcher.send_override("drain", restart.address)
+                servers.close(restart.address)
+                time.sleep(rng.choice(DOWNTIMES_S))
+                servers.open(restart.address)
+                restart.opened_at = time.monotonic()
+                tracker.track(restart)
+                if restart.is_drained:
+                    watcher.send_override("clear", restart.address)
+                watcher.poll()
+            watcher.wait_until(lambda: watcher.is_complete() and tracker.is_done, RETURN_S_MAX)
+            watcher.poll()
+            watcher.keep_log()
+            return watcher
         finally:
             daemon.stop()
 
 
-def returns(restarts: Sequence[Restart]) -> list[float]:
+def republish_times(restarts: Sequence[Restart]) -> list[float]:
     """Return the times to republish the addresses that were withdrawn."""
-    return [one.return_s for one in restarts if one.return_s] or [0.0]
+    return [restart.republish_s for restart in restarts if restart.republish_s] or [0.0]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--seed", type=int, default=1)
-    wanted = parser.parse_args()
-    watch = measure(min(wanted.minutes, 600.0), wanted.seed)
+    args = parser.parse_args()
+    watch = measure(min(args.minutes, 600.0), args.seed)
     flaps, wrong = sum(watch.flaps.values()), watch.wrongly_withdrawn
     print(
-        f"{SITES * SIZE} restarts in {wanted.minutes:g} minutes: {len(watch.held)} withdrawals "
+        f"{SITES * SIZE} restarts in {args.minutes:g} minutes: {len(watch.held_ids)} withdrawals "
         f"held, {flaps} flaps, {len(wrong)} living addresses withdrawn, at least {watch.fewest} of "
-        f"{SIZE} addresses of each name in DNS ({watch.looks} looks)"
+        f"{SIZE} addresses of each name in DNS ({watch.poll_count} looks)"
     )
     is_slower = False
     for is_drained, title in ((True, "drained, cleared"), (False, "restarted only")):
-        mine = [one for one in watch.restarts.values() if one.is_drained is is_drained]
-        quarter = len(mine) // 4
-        parts = {"first quarter": mine[:quarter], "last quarter": mine[-quarter:], "all": mine}
-        found = {part: returns(some) for part, some in parts.items()}
+        restarts = [
+            restart for restart in watch.restarts.values() if restart.is_drained is is_drained
+        ]
+        quarter = len(restarts) // 4
+        parts = {
+            "first quarter": restarts[:quarter],
+            "last quarter": restarts[-quarter:],
+            "all": restarts,
+        }
+        times_by_part = {
+            part: republish_times(part_restarts) for part, part_restarts in parts.items()
+        }
         print(
             f"{title}: back in DNS after (median, worst) "
             + ", ".join(
                 f"{part} {statistics.median(times):.2f} s, {max(times):.2f} s ({len(times)})"
-                for part, times in found.items()
+                for part, times in times_by_part.items()
             )
         )
-        first, last = found["first quarter"], found["last quarter"]
-        is_slower |= statistics.median(last) > statistics.median(first) + SLOWER_S_MAX
-    print(end="".join([*wrong, *watch.story]))
-    sys.exit(bool(watch.held or flaps or wrong or is_slower))
+        first_times, last_times = times_by_part["first quarter"], times_by_part["last quarter"]
+        is_slower |= statistics.median(last_times) > statistics.median(first_times) + SLOWDOWN_S_MAX
+    print(end="".join([*wrong, *watch.flap_log]))
+    sys.exit(bool(watch.held_ids or flaps or wrong or is_slower))
 
 
 if __name__ == "__main__":

@@ -26,11 +26,11 @@ from tests.system.servers.named import HOST, KEY, Named, NamedZone, key_statemen
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
-SHARED = "192.0.2.1"
-TICKS = os.sysconf("SC_CLK_TCK")
+SHARED_IP = "192.0.2.1"
+TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
-def own(i: int) -> str:
+def own_ip(i: int) -> str:
     return f"198.18.{i // 250}.{i % 250 + 1}"
 
 
@@ -44,28 +44,28 @@ class Files:
         for i, path in enumerate(self.paths):
             path.write_text(
                 "$TTL 300\n@ IN SOA ns hostmaster ( 1 3600 600 86400 300 )\n  IN NS ns\n"
-                f"ns IN A 127.0.0.1\nwww 60 IN A {own(i)}\nwww 60 IN A {SHARED}\n"
+                f"ns IN A 127.0.0.1\nwww 60 IN A {own_ip(i)}\nwww 60 IN A {SHARED_IP}\n"
             )
         self.settings = f'provider = "file"\nfile-dir = "{self.directory}"\n'
 
     def has_shared(self, i: int) -> bool:
         """Return whether zone ``i`` contains the shared address."""
-        return SHARED.encode() + b"\n" in self.paths[i].read_bytes()
+        return SHARED_IP.encode() + b"\n" in self.paths[i].read_bytes()
 
     def bare(self) -> float:
         """Seconds for replacing each file durably, as `dnslb` has to."""
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         for path in self.paths:
-            beside = path.with_name(f".{path.name}.new")
-            with beside.open("wb") as file:
+            temp_path = path.with_name(f".{path.name}.new")
+            with temp_path.open("wb") as file:
                 file.write(path.read_bytes())
                 file.flush()
                 os.fsync(file.fileno())
-            beside.rename(path)
+            temp_path.rename(path)
             directory = os.open(self.directory, os.O_RDONLY)
             os.fsync(directory)
             os.close(directory)
-        return time.perf_counter() - began
+        return time.perf_counter() - started_at
 
     def close(self) -> None:
         pass
@@ -76,14 +76,14 @@ class Bind:
 
     def __init__(self, directory: Path, zones: int) -> None:
         self.names = [f"z{i}.example" for i in range(zones)]
-        made = [
-            NamedZone(name, f"www 60 A {own(i)}\nwww 60 A {SHARED}\n")
+        named_zones = [
+            NamedZone(name, f"www 60 A {own_ip(i)}\nwww 60 A {SHARED_IP}\n")
             for i, name in enumerate(self.names)
         ]
-        self.server = Named(directory / "named", *made)
-        self.asker = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self.asker.connect((HOST, self.server.port))
-        self.asker.settimeout(5)
+        self.server = Named(directory / "named", *named_zones)
+        self.query_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.query_socket.connect((HOST, self.server.port))
+        self.query_socket.settimeout(5)
         (directory / "tsig.key").write_text(key_statement(KEY))
         self.settings = (
             f'provider = "bind"\nowner-id = "bench"\nbind-server = "{HOST}:{self.server.port}"\n'
@@ -92,40 +92,40 @@ class Bind:
         )
 
     def has_shared(self, i: int) -> bool:
-        self.asker.send(query(f"www.{self.names[i]}", "A", 7))
-        return socket.inet_aton(SHARED) in self.asker.recv(512)
+        self.query_socket.send(query(f"www.{self.names[i]}", "A", 7))
+        return socket.inet_aton(SHARED_IP) in self.query_socket.recv(512)
 
-    def bare(self, at_once: int = 1) -> float:
+    def bare(self, concurrency: int = 1) -> float:
         """Seconds for one update per zone over so many kept connections, each with one under
         way."""
         import dns.message
         import dns.update
 
-        from tests.system.servers.named import ADMIN, dns_key
+        from tests.system.servers.named import ADMIN_KEY, dns_key
 
         messages = []
         for name in self.names:
-            update = dns.update.UpdateMessage(name, keyring=dns_key(ADMIN))
-            update.replace("bare", 60, "A", f"192.0.2.{at_once}")
+            update = dns.update.UpdateMessage(name, keyring=dns_key(ADMIN_KEY))
+            update.replace("bare", 60, "A", f"192.0.2.{concurrency}")
             wire = update.to_wire()
             messages.append(len(wire).to_bytes(2, "big") + wire)
         with contextlib.ExitStack() as stack:
-            links = [
+            connections = [
                 stack.enter_context(socket.create_connection((HOST, self.server.port)))
-                for _ in range(at_once)
+                for _ in range(concurrency)
             ]
-            files = [stack.enter_context(link.makefile("rb")) for link in links]
-            began = time.perf_counter()
-            for at in range(0, len(messages), at_once):
-                part = messages[at : at + at_once]
-                for link, message in zip(links, part, strict=False):
-                    link.sendall(message)
-                for file in files[: len(part)]:
+            files = [stack.enter_context(connection.makefile("rb")) for connection in connections]
+            started_at = time.perf_counter()
+            for offset in range(0, len(messages), concurrency):
+                batch = messages[offset : offset + concurrency]
+                for connection, message in zip(connections, batch, strict=False):
+                    connection.sendall(message)
+                for file in files[: len(batch)]:
                     file.read(int.from_bytes(file.read(2), "big"))
-            return time.perf_counter() - began
+            return time.perf_counter() - started_at
 
     def close(self) -> None:
-        self.asker.close()
+        self.query_socket.close()
         self.server.stop()
 
 
@@ -145,29 +145,29 @@ class Daemon:
 
     def start(self) -> float:
         """Seconds until it is ready."""
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         with (self.directory / "log").open("wb") as log:
             command = [*CLI, "-cfg", str(self.directory / "dnslb.toml")]
             self.process = subprocess.Popen(command, stderr=log, env=self.environment)
         while b"ready: " not in (self.directory / "log").read_bytes():
             assert self.process.poll() is None, (self.directory / "log").read_text()[-2000:]
             time.sleep(0.01)
-        return time.perf_counter() - began
+        return time.perf_counter() - started_at
 
     def cpu_s(self) -> float:
         assert self.process is not None
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
+        return (int(fields[11]) + int(fields[12])) / TICKS_PER_S
 
-    def rest(self, patience_s: float = 600) -> tuple[float, float]:
+    def wait_until_idle(self, timeout_s: float = 600) -> tuple[float, float]:
         """Waits until it is idle; seconds, and CPU seconds since its start."""
-        began = time.perf_counter()
-        while time.perf_counter() < began + patience_s:
-            before = self.cpu_s()
+        started_at = time.perf_counter()
+        while time.perf_counter() < started_at + timeout_s:
+            cpu_before = self.cpu_s()
             time.sleep(2)
-            if self.cpu_s() - before < 0.2:
+            if self.cpu_s() - cpu_before < 0.2:
                 break
-        return time.perf_counter() - began - 2, self.cpu_s()
+        return time.perf_counter() - started_at - 2, self.cpu_s()
 
     def stop(self) -> None:
         assert self.process is not None
@@ -175,11 +175,11 @@ class Daemon:
         self.process.wait()
 
 
-def wait_until(what: Callable[[], bool], patience_s: float = 300) -> None:
-    end = time.perf_counter() + patience_s
-    while not what():
-        if time.perf_counter() > end:
-            raise TimeoutError(f"not within {patience_s:g} s")
+def wait_until(condition: Callable[[], bool], timeout_s: float = 300) -> None:
+    deadline = time.perf_counter() + timeout_s
+    while not condition():
+        if time.perf_counter() > deadline:
+            raise TimeoutError(f"not within {timeout_s:g} s")
         time.sleep(0.02)
 
 
@@ -190,8 +190,8 @@ def measure(kind: str, zones: int) -> None:
         dns_setup = Files(directory, zones) if kind == "file" else Bind(directory, zones)
         endpoint = Endpoint()
         names = "\n".join(
-            f'"www.z{i}.example" = ["none://{own(i)}:80", '
-            f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "{SHARED}" }}]'
+            f'"www.z{i}.example" = ["none://{own_ip(i)}:80", '
+            f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "{SHARED_IP}" }}]'
             for i in range(zones)
         )
         daemon = Daemon(directory, dns_setup.settings, names)
@@ -201,28 +201,28 @@ def measure(kind: str, zones: int) -> None:
                 print(f"  the same with 16 updates under way     {dns_setup.bare(16):6.2f} s")
             for label in ("first start", "restart"):
                 ready_s = daemon.start()
-                rest_s, cpu_s = daemon.rest()
+                until_idle_s, cpu_s = daemon.wait_until_idle()
                 print(
-                    f"  {label:11} ready {ready_s:5.2f} s, at rest {rest_s:6.2f} s later, "
+                    f"  {label:11} ready {ready_s:5.2f} s, at rest {until_idle_s:6.2f} s later, "
                     f"CPU {cpu_s:6.2f} s"
                 )
                 if label == "first start":
                     daemon.stop()
-            for label, act, wanted in (
+            for label, action, expect_shared in (
                 ("dead", endpoint.down, False),
                 ("back", endpoint.up, True),
             ):
-                before = daemon.cpu_s()
-                act()
-                began = time.perf_counter()
+                cpu_before = daemon.cpu_s()
+                action()
+                started_at = time.perf_counter()
                 # One zone after the other: asking for all of them again and again would take as
                 # much of the machine as what is measured.
                 for i in range(zones):
-                    wait_until(lambda i=i, wanted=wanted: dns_setup.has_shared(i) == wanted)
-                taken = time.perf_counter() - began
-                cpu_s = daemon.cpu_s() - before
-                print(f"  {label}: in all zones after {taken:6.2f} s, CPU {cpu_s:6.2f} s")
-                daemon.rest()
+                    wait_until(lambda i=i, wanted=expect_shared: dns_setup.has_shared(i) == wanted)
+                elapsed_s = time.perf_counter() - started_at
+                cpu_s = daemon.cpu_s() - cpu_before
+                print(f"  {label}: in all zones after {elapsed_s:6.2f} s, CPU {cpu_s:6.2f} s")
+                daemon.wait_until_idle()
         finally:
             if daemon.process is not None:
                 daemon.process.kill()

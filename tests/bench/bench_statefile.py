@@ -26,10 +26,10 @@ ROUNDS = 500
 PAUSE_S = 0.003
 
 
-def show(label: str, taken_s: list[float]) -> float:
-    taken = sorted(one * 1e3 for one in taken_s)
-    median, p99 = statistics.median(taken), taken[int(len(taken) * 0.99)]
-    print(f"{label:32} n {len(taken):4}  median {median:6.3f} ms  p99 {p99:6.2f} ms", flush=True)
+def print_timings(label: str, durations_s: list[float]) -> float:
+    times_ms = sorted(seconds * 1e3 for seconds in durations_s)
+    median, p99 = statistics.median(times_ms), times_ms[int(len(times_ms) * 0.99)]
+    print(f"{label:32} n {len(times_ms):4}  median {median:6.3f} ms  p99 {p99:6.2f} ms", flush=True)
     return median
 
 
@@ -40,27 +40,27 @@ def overwrite(descriptor: int, data: bytes) -> None:
 
 def rename(directory: Path, data: bytes) -> None:
     """Replace the whole file by renaming, as a baseline."""
-    beside = os.open(directory / "new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    os.write(beside, data)
-    os.fsync(beside)
-    os.close(beside)
+    temp_fd = os.open(directory / "new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    os.write(temp_fd, data)
+    os.fsync(temp_fd)
+    os.close(temp_fd)
     os.rename(directory / "new", directory / "old")
-    parent = os.open(directory, os.O_RDONLY)
-    os.fsync(parent)
-    os.close(parent)
+    directory_fd = os.open(directory, os.O_RDONLY)
+    os.fsync(directory_fd)
+    os.close(directory_fd)
 
 
 async def measure(directory: Path) -> None:
-    taken: dict[str, list[float]] = {"bare": [], "rename": [], "thread": [], "ours": []}
+    timings: dict[str, list[float]] = {"bare": [], "rename": [], "thread": [], "ours": []}
     store = StateFileStore(directory / "state.json", Clock())
     await store.propose(CHANGES)
     data = (directory / "state.json").read_bytes()[:1024]
     descriptor = os.open(directory / "bare", os.O_WRONLY | os.O_CREAT, 0o600)
     overwrite(descriptor, bytes(8192))
     for _ in range(ROUNDS):
-        for label, spent in taken.items():
+        for label, durations_s in timings.items():
             await trio.sleep(PAUSE_S)
-            began = time.perf_counter()
+            started_at = time.perf_counter()
             match label:
                 case "bare":
                     overwrite(descriptor, data)
@@ -70,13 +70,13 @@ async def measure(directory: Path) -> None:
                     await trio.to_thread.run_sync(bool)
                 case _:
                     await store.propose(CHANGES)
-            spent.append(time.perf_counter() - began)
+            durations_s.append(time.perf_counter() - started_at)
     os.close(descriptor)
-    bare = show("overwrite, fdatasync (baseline)", taken["bare"])
-    show("file beside, fsync, rename, fsync", taken["rename"])
-    thread = show("a thread and back (baseline)", taken["thread"])
-    ours = show("a change of state, durable", taken["ours"])
-    print(f"{'   ratio to both baselines':32} {ours / (bare + thread):.2f}")
+    baseline_ms = print_timings("overwrite, fdatasync (baseline)", timings["bare"])
+    print_timings("file beside, fsync, rename, fsync", timings["rename"])
+    thread_ms = print_timings("a thread and back (baseline)", timings["thread"])
+    dnslb_ms = print_timings("a change of state, durable", timings["ours"])
+    print(f"{'   ratio to both baselines':32} {dnslb_ms / (baseline_ms + thread_ms):.2f}")
 
 
 def main() -> None:

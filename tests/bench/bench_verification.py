@@ -34,86 +34,88 @@ def expected(names: int) -> dict[RRsetKey, ExpectedRRset]:
     return {k: ExpectedRRset(k, RRset(k, 60, VALUES), "plan", now.mono, now.wall) for k in keys}
 
 
-def bare_s(server: Named, times: int) -> list[float]:
+def baseline_times(server: Named, repeats: int) -> list[float]:
     """Time one query and response on a raw socket."""
-    took = []
-    for _ in range(times):
+    durations_s = []
+    for _ in range(repeats):
         wire = query(f"n0.{ZONE}", "A", 7)
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
             udp.connect(server.address)
             udp.send(wire)
             udp.recv(4096)
-        took.append(time.perf_counter() - began)
-    return took
+        durations_s.append(time.perf_counter() - started_at)
+    return durations_s
 
 
 class Run:
     """A verifier for servers that already have all the records."""
 
     def __init__(self, *servers: Named) -> None:
-        finder = ServerFinder(DnsQueryClient(), named=tuple(server.address for server in servers))
-        self._watch = PropagationWatcher(finder, DnsQueryClient(), Clock(), 60.0)
-        self._missing = 0
+        finder = ServerFinder(
+            DnsQueryClient(), configured_servers=tuple(server.address for server in servers)
+        )
+        self._watcher = PropagationWatcher(finder, DnsQueryClient(), Clock(), 60.0)
+        self._missing_count = 0
         self._done = trio.Event()
         self.stalls: list[float] = []
 
-    def _take(self, sighting: VerificationReport) -> None:
-        self._missing -= len(sighting.seen)
-        if not self._missing:
+    def _handle_report(self, report: VerificationReport) -> None:
+        self._missing_count -= len(report.seen)
+        if not self._missing_count:
             self._done.set()
 
-    async def changes(self, names: int, times: int) -> list[float]:
-        took = []
+    async def changes(self, names: int, repeats: int) -> list[float]:
+        durations_s = []
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch.run, self._take)
+            nursery.start_soon(self._watcher.run, self._handle_report)
             nursery.start_soon(StallDetector(self.stalls.append, limit_s=0.005).run)
-            for _ in range(times):
-                self._missing, self._done = names, trio.Event()
-                began = time.perf_counter()
-                self._watch.expect_nowait(ZONE, expected(names))
+            for _ in range(repeats):
+                self._missing_count, self._done = names, trio.Event()
+                started_at = time.perf_counter()
+                self._watcher.expect_nowait(ZONE, expected(names))
                 await self._done.wait()
-                took.append(time.perf_counter() - began)
+                durations_s.append(time.perf_counter() - started_at)
             nursery.cancel_scope.cancel()
-        return took
+        return durations_s
 
 
 @contextlib.contextmanager
 def servers(count: int) -> Iterator[list[Named]]:
     records = "".join(f"n{i} A {value}\n" for i in range(NAMES) for value in VALUES)
     with tempfile.TemporaryDirectory() as directory:
-        started: list[Named] = []
+        running_servers: list[Named] = []
         try:
             for i in range(count):
-                place = Path(directory, str(i))
-                started.append(Named(place, NamedZone(ZONE, records, "")))
-            yield started
+                server_dir = Path(directory, str(i))
+                running_servers.append(Named(server_dir, NamedZone(ZONE, records, "")))
+            yield running_servers
         finally:
-            for server in started:
+            for server in running_servers:
                 server.stop()
 
 
 def main() -> None:
-    with servers(3) as three:
-        bare = statistics.median(bare_s(three[0], CHANGES))
-        print(f"bare question and answer          {bare * 1000:8.2f} ms (median of {CHANGES})")
+    with servers(3) as name_servers:
+        udp_s = statistics.median(baseline_times(name_servers[0], CHANGES))
+        print(f"bare question and answer          {udp_s * 1000:8.2f} ms (median of {CHANGES})")
         for count in (1, 3):
-            took = trio.run(Run(*three[:count]).changes, 1, CHANGES)
-            median, worst = statistics.median(took), max(took)
+            durations_s = trio.run(Run(*name_servers[:count]).changes, 1, CHANGES)
+            median, max_s = statistics.median(durations_s), max(durations_s)
             print(
                 f"one change, {count} server{'s' if count > 1 else ' '}             "
-                f"{median * 1000:8.2f} ms, worst {worst * 1000:.2f} ms; {median / bare:.1f} x bare"
+                f"{median * 1000:8.2f} ms, worst {max_s * 1000:.2f} ms; {median / udp_s:.1f} x bare"
             )
-        run = Run(*three)
-        began_cpu = time.process_time()
-        (took_s,) = trio.run(run.changes, NAMES, 1)
-        cpu_s, questions = time.process_time() - began_cpu, 3 * NAMES
-        floor_s = sum(bare_s(three[0], NAMES)) * 3
+        run = Run(*name_servers)
+        start_cpu_s = time.process_time()
+        (elapsed_s,) = trio.run(run.changes, NAMES, 1)
+        cpu_s, query_count = time.process_time() - start_cpu_s, 3 * NAMES
+        baseline_s = sum(baseline_times(name_servers[0], NAMES)) * 3
         stall_ms = max(run.stalls, default=0.0) * 1000
         print(
-            f"{NAMES} changes at once, 3 servers   {took_s * 1000:8.0f} ms, "
-            f"{took_s / floor_s:.1f} x as many bare ones in a row; {questions} questions, "
-            f"{cpu_s / questions * 1000:.2f} ms of CPU each; longest stall {stall_ms:.0f} ms"
+            f"{NAMES} changes at once, 3 servers   {elapsed_s * 1000:8.0f} ms, "
+            f"{elapsed_s / baseline_s:.1f} x as many bare ones in a row; {query_count} questions, "
+            f"{cpu_s / query_count * 1000:.2f} ms of CPU each; longest stall {stall_ms:.0f} ms"
         )
 
 

@@ -30,7 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 ZONES = 1000
 RECORDS = 100_000
 TOKEN = FencingToken("bench", 1, 0, "nonce")
-HEAD = """\
+ZONE_HEADER = """\
 $TTL 300
 @ IN SOA ns hostmaster ( 1 3600 600 86400 300 )
   IN NS ns
@@ -42,21 +42,21 @@ www 60 IN A 192.0.2.2
 """
 
 
-async def timed(label: str, work: Callable[[], Awaitable[object]]) -> float:
-    began, cpu = time.perf_counter(), time.process_time()
+async def time_call(label: str, work: Callable[[], Awaitable[object]]) -> float:
+    started_at, cpu = time.perf_counter(), time.process_time()
     await work()
-    spent = time.perf_counter() - began
-    print(f"{label:46} {spent * 1e3:8.1f} ms, CPU {(time.process_time() - cpu) * 1e3:8.1f} ms")
-    return spent
+    elapsed_s = time.perf_counter() - started_at
+    print(f"{label:46} {elapsed_s * 1e3:8.1f} ms, CPU {(time.process_time() - cpu) * 1e3:8.1f} ms")
+    return elapsed_s
 
 
-class Judged:
+class ValidationWaiter:
     """Ends the wait for the background check: it begins with what was read last, and the file that
     was read first is broken."""
 
     def __init__(self, zones: list[str]) -> None:
         self._zones = zones
-        self.row = trio.Event()
+        self.alert_raised = trio.Event()
 
     def zones(self) -> list[str]:
         return self._zones
@@ -65,56 +65,56 @@ class Judged:
         pass
 
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
-        self.row.set()
+        self.alert_raised.set()
 
     def clear(self, kind: str, subject: str | None = None) -> None:
         pass
 
 
-async def judge(directory: Path, zones: list[str]) -> None:
+async def measure_validation(directory: Path, zones: list[str]) -> None:
     """Measure the startup check of all ``zones``, compared with one `named-checkzone` each."""
-    (directory / "broken.example.zone").write_text(HEAD + "shop A 192.0.2.300\n")
-    provider, judged = ZoneFileProvider(directory), Judged(["broken.example", *zones])
-    for zone in judged.zones():
+    (directory / "broken.example.zone").write_text(ZONE_HEADER + "shop A 192.0.2.300\n")
+    provider, waiter = ZoneFileProvider(directory), ValidationWaiter(["broken.example", *zones])
+    for zone in waiter.zones():
         await provider.read(zone, frozenset({f"www.{zone}"}))
 
     async def wait() -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(provider.watch, judged)
-            nursery.start_soon(provider.run, judged)
-            await judged.row.wait()
+            nursery.start_soon(provider.watch, waiter)
+            nursery.start_soon(provider.run, waiter)
+            await waiter.alert_raised.wait()
             nursery.cancel_scope.cancel()
 
-    before = children_cpu_s()
-    await timed("judged in the background", wait)
-    spent = children_cpu_s() - before
-    print(f"{'   CPU of the program':46} {spent * 1e3:8.1f} ms")
+    cpu_before = children_cpu_s()
+    await time_call("judged in the background", wait)
+    cpu_s = children_cpu_s() - cpu_before
+    print(f"{'   CPU of the program':46} {cpu_s * 1e3:8.1f} ms")
     if checkzone := shutil.which("named-checkzone"):
-        before = children_cpu_s()
+        cpu_before = children_cpu_s()
         for zone in zones[:50]:
             await trio.run_process([checkzone, "-q", zone, str(directory / f"{zone}.zone")])
-        each = (children_cpu_s() - before) / len(zones[:50])
-        print(f"{'   named-checkzone for each (baseline)':46} {each * len(zones) * 1e3:8.1f} ms")
+        mean_s = (children_cpu_s() - cpu_before) / len(zones[:50])
+        print(f"{'   named-checkzone for each (baseline)':46} {mean_s * len(zones) * 1e3:8.1f} ms")
 
 
 def children_cpu_s() -> float:
-    used = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return used.ru_utime + used.ru_stime
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
-def plan_of(zone: str, before: tuple[str, ...], after: tuple[str, ...]) -> Plan:
+def plan_of(zone: str, old_ips: tuple[str, ...], new_ips: tuple[str, ...]) -> Plan:
     key = RRsetKey(f"www.{zone}", "A")
-    change = Change(key, RRset(key, 60, before), RRset(key, 60, after), "measured", "health")
+    change = Change(key, RRset(key, 60, old_ips), RRset(key, 60, new_ips), "measured", "health")
     return Plan(zone, (change,), 0)
 
 
 async def write(provider: ZoneFileProvider, plan: Plan) -> None:
-    prepared = await provider.prepare(plan, TOKEN)
-    await prepared.send()
-    await prepared.aclose()
+    prepared_write = await provider.prepare(plan, TOKEN)
+    await prepared_write.send()
+    await prepared_write.aclose()
 
 
-async def all_at_once(work: Callable[[str], Awaitable[object]], zones: list[str]) -> None:
+async def run_concurrently(work: Callable[[str], Awaitable[object]], zones: list[str]) -> None:
     async with trio.open_nursery() as nursery:
         for zone in zones:
             nursery.start_soon(work, zone)
@@ -123,66 +123,78 @@ async def all_at_once(work: Callable[[str], Awaitable[object]], zones: list[str]
 def replace(file: Path) -> None:
     """Perform the same disk operations without any processing, as a baseline."""
     data = file.read_bytes()
-    beside = file.with_suffix(".new")
-    descriptor = os.open(beside, os.O_WRONLY | os.O_CREAT, 0o600)
+    temp_path = file.with_suffix(".new")
+    descriptor = os.open(temp_path, os.O_WRONLY | os.O_CREAT, 0o600)
     os.write(descriptor, data)
     os.fsync(descriptor)
     os.close(descriptor)
-    os.rename(beside, file)
-    parent = os.open(file.parent, os.O_RDONLY)
-    os.fsync(parent)
-    os.close(parent)
+    os.rename(temp_path, file)
+    directory_fd = os.open(file.parent, os.O_RDONLY)
+    os.fsync(directory_fd)
+    os.close(directory_fd)
 
 
 async def one_large_zone(directory: Path) -> None:
     file = directory / "large.example.zone"
     hosts = (f"host{i} IN A 10.{i >> 16}.{i >> 8 & 255}.{i & 255}\n" for i in range(RECORDS))
-    file.write_text(HEAD + "".join(hosts))
+    file.write_text(ZONE_HEADER + "".join(hosts))
     print(f"\none zone, {RECORDS} records, {file.stat().st_size >> 10} KiB")
     if checkzone := shutil.which("named-checkzone"):
-        before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
-        await timed(
+        cpu_before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
+        await time_call(
             "named-checkzone (baseline)",
             lambda: trio.to_thread.run_sync(
                 lambda: subprocess.run([checkzone, "-q", "large.example", str(file)], check=True)
             ),
         )
-        spent = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - before
-        print(f"{'   its own CPU':46} {spent * 1e3:8.1f} ms")
-    await timed("replaced as it is (baseline)", lambda: trio.to_thread.run_sync(replace, file))
+        cpu_s = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - cpu_before
+        print(f"{'   its own CPU':46} {cpu_s * 1e3:8.1f} ms")
+    await time_call("replaced as it is (baseline)", lambda: trio.to_thread.run_sync(replace, file))
     provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
     names = frozenset({"www.large.example"})
-    await timed("first reading", lambda: provider.read("large.example", names))
-    await timed("reading again", lambda: provider.read("large.example", names))
-    both, one = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
-    await timed("first write", lambda: write(provider, plan_of("large.example", both, one)))
-    await timed("next write", lambda: write(provider, plan_of("large.example", one, both)))
-    await judge(directory, ["large.example"])
+    await time_call("first reading", lambda: provider.read("large.example", names))
+    await time_call("reading again", lambda: provider.read("large.example", names))
+    two_ips, one_ip = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
+    await time_call(
+        "first write", lambda: write(provider, plan_of("large.example", two_ips, one_ip))
+    )
+    await time_call(
+        "next write", lambda: write(provider, plan_of("large.example", one_ip, two_ips))
+    )
+    await measure_validation(directory, ["large.example"])
 
 
 async def many_small_zones(directory: Path) -> None:
     zones = [f"z{i}.example" for i in range(ZONES)]
     for zone in zones:
-        (directory / f"{zone}.zone").write_text(HEAD)
-    print(f"\n{ZONES} zones, {HEAD.count(chr(10))} records each, all at once")
+        (directory / f"{zone}.zone").write_text(ZONE_HEADER)
+    print(f"\n{ZONES} zones, {ZONE_HEADER.count(chr(10))} records each, all at once")
 
-    async def bare(zone: str) -> None:
+    async def replace_zone(zone: str) -> None:
         await trio.to_thread.run_sync(replace, directory / f"{zone}.zone")
 
     provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
-    both, one = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
-    floor = await timed("replaced as they are (baseline)", lambda: all_at_once(bare, zones))
-    await timed("found", lambda: all_at_once(lambda zone: provider.find_zone(f"www.{zone}"), zones))
-    await timed(
+    two_ips, one_ip = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
+    baseline_s = await time_call(
+        "replaced as they are (baseline)", lambda: run_concurrently(replace_zone, zones)
+    )
+    await time_call(
+        "found", lambda: run_concurrently(lambda zone: provider.find_zone(f"www.{zone}"), zones)
+    )
+    await time_call(
         "read",
-        lambda: all_at_once(lambda zone: provider.read(zone, frozenset({f"www.{zone}"})), zones),
+        lambda: run_concurrently(
+            lambda zone: provider.read(zone, frozenset({f"www.{zone}"})), zones
+        ),
     )
-    spent = await timed(
+    elapsed_s = await time_call(
         "written",
-        lambda: all_at_once(lambda zone: write(provider, plan_of(zone, both, one)), zones),
+        lambda: run_concurrently(
+            lambda zone: write(provider, plan_of(zone, two_ips, one_ip)), zones
+        ),
     )
-    print(f"{'   ratio to the baseline':46} {spent / floor:8.2f}")
-    await judge(directory, zones)
+    print(f"{'   ratio to the baseline':46} {elapsed_s / baseline_s:8.2f}")
+    await measure_validation(directory, zones)
 
 
 def main() -> None:

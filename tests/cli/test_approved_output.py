@@ -23,8 +23,8 @@ from dnslb.cli.framework import help_lookup
 from dnslb.cli.main import run
 from dnslb.daemon import process
 
-APPROVED = Path(__file__).with_name("approved")
-WRITES = os.environ.get("DNSLB_GOLDEN") == "write"
+APPROVED_DIR = Path(__file__).with_name("approved")
+UPDATE_GOLDEN = os.environ.get("DNSLB_GOLDEN") == "write"
 FILES = {
     "dnslb.toml": (
         'election = "singleton"\ninstance-identifier = "one"\n'
@@ -41,7 +41,7 @@ FILES = {
 
 
 @pytest.fixture(autouse=True)
-def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A directory with a few configurations, and an environment without dnslb's variables."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(socket, "gethostname", lambda: "host-1")
@@ -58,40 +58,42 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
 
 
-@pytest.mark.parametrize("name", sorted(path.stem for path in APPROVED.glob("*.txt")))
+@pytest.mark.parametrize("name", sorted(path.stem for path in APPROVED_DIR.glob("*.txt")))
 def test_command_output_matches_the_approved_file(
     name: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path = APPROVED / f"{name}.txt"
-    approved = path.read_text()
-    if settings := approved[: approved.index("$ ")]:
+    path = APPROVED_DIR / f"{name}.txt"
+    approved_text = path.read_text()
+    if settings := approved_text[: approved_text.index("$ ")]:
         Path("dnslb.toml").write_text(settings)
-    shown = settings + "\n".join(
-        f"$ {line}\n{answer(line, capsys, monkeypatch)}"
-        for line in re.findall(r"^\$ (.*)", approved, re.MULTILINE)
+    transcript = settings + "\n".join(
+        f"$ {line}\n{run_command_line(line, capsys, monkeypatch)}"
+        for line in re.findall(r"^\$ (.*)", approved_text, re.MULTILINE)
     )
-    if WRITES:
-        path.write_text(shown)
-    assert shown == path.read_text(), f"{path.name} differs; DNSLB_GOLDEN=write writes it"
+    if UPDATE_GOLDEN:
+        path.write_text(transcript)
+    assert transcript == path.read_text(), f"{path.name} differs; DNSLB_GOLDEN=write writes it"
 
 
-def answer(line: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> str:
+def run_command_line(
+    line: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> str:
     """Run ``line`` as a shell would, including leading variable assignments."""
-    words = shlex.split(line)
+    argv = shlex.split(line)
     with monkeypatch.context() as patch:
-        while words[0] != "dnslb":
-            variable, _, value = words.pop(0).partition("=")
+        while argv[0] != "dnslb":
+            variable, _, value = argv.pop(0).partition("=")
             patch.setenv(variable, value)
         try:
-            code = run(words[1:])
-        except SystemExit as end:
-            code = int(end.code or 0)
-    said = capsys.readouterr()
-    text = said.out + textwrap.indent(said.err, "! ", lambda _: True)
-    return "\n".join(_settled(text.replace(f"{Path.cwd()}", "."))) + f"\n[exit {code}]\n"
+            code = run(argv[1:])
+        except SystemExit as exc:
+            code = int(exc.code or 0)
+    output = capsys.readouterr()
+    text = output.out + textwrap.indent(output.err, "! ", lambda _: True)
+    return "\n".join(_without_date(text.replace(f"{Path.cwd()}", "."))) + f"\n[exit {code}]\n"
 
 
-def _settled(text: str) -> Iterator[str]:
+def _without_date(text: str) -> Iterator[str]:
     """Remove today's date from the output."""
     for line in text.splitlines():
         yield re.sub(r"\b20\d\d-\d\d-\d\d(T[\d:.]+Z)?\b", "DATE", line).rstrip()

@@ -45,7 +45,7 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> N
 
 
 @pytest.mark.parametrize(
-    ("argv", "told"),
+    ("argv", "message"),
     [
         (["status"], "unknown command 'status'; did you mean dnslbctl status?"),
         (["chek"], "unknown command 'chek'; did you mean check?"),
@@ -54,73 +54,83 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> N
         (["check", "provider", "-cfg", "/nonexistent"], "cannot read /nonexistent"),
     ],
 )
-def test_wrong_usage_is_exit_code_1(argv: list[str], told: str, capsys: Captured) -> None:
+def test_wrong_usage_is_exit_code_1(argv: list[str], message: str, capsys: Captured) -> None:
     assert run(argv) == 1
     captured = capsys.readouterr()
     assert captured.out == ""
-    assert told in captured.err
+    assert message in captured.err
     assert all(line.startswith("dnslb: ") for line in captured.err.splitlines())
 
 
 def test_no_arguments_suggests_the_demo(capsys: Captured) -> None:
     assert run([]) == 1
-    told = capsys.readouterr().err.splitlines()
-    assert told[0].startswith("dnslb: no configuration file; use --config FILE")
-    assert told[-1].endswith("try 'dnslb demo', which needs no configuration")
+    error_lines = capsys.readouterr().err.splitlines()
+    assert error_lines[0].startswith("dnslb: no configuration file; use --config FILE")
+    assert error_lines[-1].endswith("try 'dnslb demo', which needs no configuration")
 
 
 def test_all_publicly_promised_commands_exist() -> None:
-    contract = {"check", "plan", "demo", "agent", "adopt", "fence", "config", "pki", "raft"}
-    assert contract <= set(COMMAND_MODULES)
+    promised_commands = {
+        "check",
+        "plan",
+        "demo",
+        "agent",
+        "adopt",
+        "fence",
+        "config",
+        "pki",
+        "raft",
+    }
+    assert promised_commands <= set(COMMAND_MODULES)
 
 
-@pytest.mark.parametrize("verb", sorted(COMMAND_MODULES.keys() - {"run"}))
+@pytest.mark.parametrize("command", sorted(COMMAND_MODULES.keys() - {"run"}))
 def test_command_receives_the_remaining_arguments(
-    verb: str, monkeypatch: pytest.MonkeyPatch
+    command: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    got: list[object] = []
+    calls: list[object] = []
 
-    def function(argv: list[str]) -> int:
-        got.append(argv)
+    def fake_command(argv: list[str]) -> int:
+        calls.append(argv)
         return 7
 
-    def import_module(wanted: str) -> SimpleNamespace:
-        got.append(wanted)
-        return SimpleNamespace(run=function)
+    def import_module(module_name: str) -> SimpleNamespace:
+        calls.append(module_name)
+        return SimpleNamespace(run=fake_command)
 
     monkeypatch.setattr(importlib, "import_module", import_module)
-    assert run([verb, "-a", "b"]) == 7
-    assert got == [COMMAND_MODULES[verb], ["-a", "b"]]
+    assert run([command, "-a", "b"]) == 7
+    assert calls == [COMMAND_MODULES[command], ["-a", "b"]]
 
 
 def test_keyboard_interrupt_prints_no_traceback(
     capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def wait() -> None:
+    async def raise_interrupt() -> None:
         async with trio.open_nursery():
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(main, "_load", lambda *target: lambda argv: run_async(wait))
+    monkeypatch.setattr(main, "_load", lambda *target: lambda argv: run_async(raise_interrupt))
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: interrupted\n"
 
 
 def test_broken_pipe_is_unwrapped_from_the_exception_group() -> None:
-    async def tell() -> None:
+    async def raise_broken_pipe() -> None:
         async with trio.open_nursery():
             raise BrokenPipeError
 
     with pytest.raises(BrokenPipeError):
-        run_async(tell)
+        run_async(raise_broken_pipe)
 
 
 def test_command_error_prints_one_line_and_exits_with_1(
     capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(argv: object) -> int:
+    def failing_command(argv: object) -> int:
         raise LocalError("the disk is full")
 
-    monkeypatch.setattr(main, "_load", lambda *target: refuse)
+    monkeypatch.setattr(main, "_load", lambda *target: failing_command)
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: the disk is full\n"
 
@@ -130,16 +140,16 @@ def test_daemon_receives_its_configuration_and_a_reload_function(
 ) -> None:
     file = tmp_path / "dnslb.toml"
     file.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "report"')
-    seen: list[str] = []
+    drift_modes: list[str] = []
 
     def run_process(config: Config, reload: Callable[[], Config]) -> int:
         file.write_text('election = "singleton"\ninstance-identifier = "one"\ndrift = "hold"')
-        seen.extend((config.drift, reload().drift))
+        drift_modes.extend((config.drift, reload().drift))
         return 3
 
     monkeypatch.setattr(process, "run_process", run_process)
     assert run(["-cfg", str(file)]) == 3
-    assert seen == ["report", "hold"]
+    assert drift_modes == ["report", "hold"]
     assert "warning no load balancer is configured" in capsys.readouterr().err
 
 
@@ -163,7 +173,7 @@ def test_closed_stdout_pipe_prints_no_traceback() -> None:
 def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None:
     argv = ["check", "-election=singleton", f"-control-socket={tmp_path}/\u00e9.sock"]
     code = f"import sys; from dnslb.cli.main import run; sys.exit(run({argv!r}))"
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-W", "error", "-c", code],
         cwd=ROOT,
         env={"PYTHONIOENCODING": "ascii", "PYTHONUTF8": "1"},
@@ -171,8 +181,8 @@ def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    assert "\\xe9.sock" in done.stdout
+    assert result.returncode == 0, result.stderr
+    assert "\\xe9.sock" in result.stdout
 
 
 def test_check_imports_no_heavy_dependencies() -> None:
@@ -181,7 +191,7 @@ def test_check_imports_no_heavy_dependencies() -> None:
         "run(['check', '-election=singleton']);"
         "print([m for m in ('trio', 'httpx', 'dns', 'ssl', 'msgspec') if m in sys.modules])"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
     )
-    assert done.stdout.splitlines()[-1] == "[]"
+    assert result.stdout.splitlines()[-1] == "[]"

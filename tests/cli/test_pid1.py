@@ -8,11 +8,11 @@ import sys
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
-ALONE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
-WORK = """
+UNSHARE_COMMAND = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
+WORKLOAD_SCRIPT = """
 import os, signal, subprocess, sys, time
 from dnslb.cli.pid1 import fork_and_act_as_init
 
@@ -30,26 +30,26 @@ time.sleep(60)
 
 
 @pytest.fixture(autouse=True)
-def namespaces() -> None:
+def require_namespaces() -> None:
     require_program("unshare")
-    if subprocess.run([*ALONE, "true"], check=False).returncode != 0:
+    if subprocess.run([*UNSHARE_COMMAND, "true"], check=False).returncode != 0:
         pytest.skip("cannot create a PID namespace: run as root with CAP_SYS_ADMIN")
 
 
-def run(code: str, *words: str) -> subprocess.CompletedProcess[str]:
+def run(code: str, *args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [*ALONE, sys.executable, "-c", code, *words],
+        [*UNSHARE_COMMAND, sys.executable, "-c", code, *args],
         env={**os.environ, "PYTHONPATH": os.getcwd()},
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=False,
     )
 
 
 def test_pid_1_forwards_signals_and_reaps_orphans() -> None:
-    done = run(WORK)
-    assert (done.returncode, done.stderr) == (7, "")
+    result = run(WORKLOAD_SCRIPT)
+    assert (result.returncode, result.stderr) == (7, "")
 
 
 def test_exit_code_of_dnslb_is_preserved_as_pid_1() -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.tidy import ROOT
 
 PROGRAM = """
@@ -32,7 +32,7 @@ FIRST_IMPORT = "dnslb.errors"
 
 
 @contextmanager
-def started(directory: Path, module: str, *argv: str) -> Iterator[subprocess.Popen[str]]:
+def start_process(directory: Path, module: str, *argv: str) -> Iterator[subprocess.Popen[str]]:
     with subprocess.Popen(
         [sys.executable, "-c", PROGRAM, module, *argv],
         cwd=directory,
@@ -53,7 +53,7 @@ def expect_log_then_stop(process: subprocess.Popen[str], *messages: str) -> None
     for message in messages:
         assert any(message in line for line in process.stderr), f"exited before {message!r}"
     process.terminate()
-    assert process.wait(PATIENCE_S) == 0
+    assert process.wait(WAIT_TIMEOUT_S) == 0
 
 
 @pytest.mark.parametrize(
@@ -65,12 +65,12 @@ def test_daemon_reloads_once_ready_after_sighup_during_startup(
     (tmp_path / "dnslb.toml").write_text(
         'election = "singleton"\nstate-dir = "state"\ncontrol-socket = "one.sock"\n'
     )
-    with started(tmp_path, module, *command, "--config", "dnslb.toml") as daemon:
+    with start_process(tmp_path, module, *command, "--config", "dnslb.toml") as daemon:
         expect_log_then_stop(daemon, "ready: ", "the configuration was reloaded")
 
 
 @pytest.mark.parametrize("argv", [("agent",), ("pki", "init")])
 def test_other_commands_exit_on_sighup(tmp_path: Path, argv: tuple[str, ...]) -> None:
-    with started(tmp_path, FIRST_IMPORT, *argv) as command:
-        assert command.wait(PATIENCE_S) == -signal.SIGHUP
+    with start_process(tmp_path, FIRST_IMPORT, *argv) as command:
+        assert command.wait(WAIT_TIMEOUT_S) == -signal.SIGHUP
     assert not (tmp_path / "pki").exists()

@@ -41,7 +41,7 @@ FORMATS: Mapping[str, Mapping[str, Any]] = {
         "event.read": input_codec._StoredZoneRead,
         "event.written": input_codec._StoredWriteResult,
         "event.sighted": input_codec._StoredPropagationCheck,
-        **{f"event.{name}": kind for name, kind in input_codec._PLAIN.items()},
+        **{f"event.{name}": kind for name, kind in input_codec._PLAIN_EVENT_TYPES.items()},
     },
     "state": {
         "file": state_codec._Envelope,
@@ -85,103 +85,105 @@ JSON_OBJECTS: Mapping[str, Mapping[str, Any]] = {
 }
 """For each format, the named tuples that are written as JSON objects with `_asdict`."""
 
-REQUIRED = " is required"
+REQUIRED_SUFFIX = " is required"
 POSITION_OF = " holds "
 """Marks the fact that names the field at a position of an array. That name is not stored."""
 
 
-def facts(path: str, kind: inspect.Type, seen: set[type], within: tuple[type, ...] = ()):
-    """Yield the facts about a type, and add the classes that it contains to ``seen``."""
+def facts(path: str, kind: inspect.Type, seen_types: set[type], ancestors: tuple[type, ...] = ()):
+    """Yield the facts about a type, and add the classes that it contains to ``seen_types``."""
 
-    def below(suffix: str, inner: inspect.Type) -> Iterator[str]:
-        return facts(path + suffix, inner, seen, within)
+    def nested_facts(suffix: str, inner_type: inspect.Type) -> Iterator[str]:
+        return facts(path + suffix, inner_type, seen_types, ancestors)
 
     match kind:
         case inspect.Metadata():
-            yield from below("", kind.type)
+            yield from nested_facts("", kind.type)
         case inspect.UnionType():
             for alternative in kind.types:
-                yield from below("", alternative)
+                yield from nested_facts("", alternative)
         case inspect.LiteralType():
             yield from (f"{path}: {_json(value)}" for value in kind.values)
         case inspect.EnumType():
             yield from (f"{path}: {_json(member.value)}" for member in kind.cls)
         case inspect.CollectionType():
-            yield from below("[]", kind.item_type)
+            yield from nested_facts("[]", kind.item_type)
         case inspect.TupleType():
             for index, item in enumerate(kind.item_types):
-                yield from below(f"[{index}]", item)
+                yield from nested_facts(f"[{index}]", item)
         case inspect.DictType():
-            yield from below("{key}", kind.key_type)
-            yield from below("{value}", kind.value_type)
-        case _ if hasattr(kind, "fields") and kind.cls in within:
+            yield from nested_facts("{key}", kind.key_type)
+            yield from nested_facts("{value}", kind.value_type)
+        case _ if hasattr(kind, "fields") and kind.cls in ancestors:
             yield f"{path}: recursive"
         case _ if hasattr(kind, "fields"):
-            seen.add(kind.cls)
-            yield from _record_facts(path, kind, seen, (*within, kind.cls))
+            seen_types.add(kind.cls)
+            yield from _record_facts(path, kind, seen_types, (*ancestors, kind.cls))
         case _:
             yield f"{path}: {type(kind).__name__.removesuffix('Type').lower()}"
 
 
-def _record_facts(path: str, kind: Any, seen: set[type], within: tuple[type, ...]):
+def _record_facts(path: str, kind: Any, seen_types: set[type], ancestors: tuple[type, ...]):
     is_array = isinstance(kind, inspect.NamedTupleType) or getattr(kind, "array_like", False)
     if getattr(kind, "tag", None) is not None:
         path += f"<{kind.tag}>" if is_array else f"<{kind.tag_field}={kind.tag}>"
     yield f"{path}: {'array' if is_array else 'object'}"
     for index, field in enumerate(kind.fields):
-        place = f"{path}[{index}]" if is_array else f"{path}.{field.encode_name}"
+        field_path = f"{path}[{index}]" if is_array else f"{path}.{field.encode_name}"
         if is_array:
-            yield f"{place}{POSITION_OF}{field.name}"
+            yield f"{field_path}{POSITION_OF}{field.name}"
         # Data that omits a field changes its meaning if the default changes.
         if field.required:
-            yield place + REQUIRED
+            yield field_path + REQUIRED_SUFFIX
         elif isinstance(field.default, int | float | str | enum.Enum | None):
-            yield f"{place} defaults to {_json(field.default)}"
-        yield from facts(place, field.type, seen, within)
+            yield f"{field_path} defaults to {_json(field.default)}"
+        yield from facts(field_path, field.type, seen_types, ancestors)
 
 
 def _json(value: object) -> str:
     return msgspec.json.encode(value).decode()
 
 
-def current(name: str, seen: set[type] | None = None) -> set[str]:
+def current_facts(name: str, seen_types: set[type] | None = None) -> set[str]:
     """Return the facts about a format in today's code."""
-    found = {
+    format_facts = {
         f"{path}.{field}: present"
         for path, kind in JSON_OBJECTS.get(name, {}).items()
         for field in kind._fields
     }
     for path, kind in FORMATS.get(name, {}).items():
-        found.update(facts(path, inspect.type_info(kind), set() if seen is None else seen))
-    return found
+        format_facts.update(
+            facts(path, inspect.type_info(kind), set() if seen_types is None else seen_types)
+        )
+    return format_facts
 
 
-def published(name: str) -> set[str]:
+def published_facts(name: str) -> set[str]:
     path = DIRECTORY / f"{name}.txt"
     return set(path.read_text().splitlines()) if path.exists() else set()
 
 
-def breaks(old: set[str], new: set[str]) -> list[str]:
+def breaking_changes(old: set[str], new: set[str]) -> list[str]:
     """Return why data with the ``old`` facts would be misread by code with the ``new`` ones."""
     positions = {_field_of_array(fact) for fact in new if POSITION_OF in fact}
-    found = []
+    problems = []
     for fact in sorted(old - new):
         if POSITION_OF in fact:
             if _field_of_array(fact) in positions:
-                found.append(f"moved: {fact}")
-        elif not fact.endswith(REQUIRED):
-            found.append(f"lost: {fact}")
+                problems.append(f"moved: {fact}")
+        elif not fact.endswith(REQUIRED_SUFFIX):
+            problems.append(f"lost: {fact}")
     for fact in sorted(new - old):
-        place = fact.removesuffix(REQUIRED)
-        parent = place[: max(place.rfind("."), place.rfind("["))]
-        if fact.endswith(REQUIRED) and old & {f"{parent}: object", f"{parent}: array"}:
-            found.append(f"needs a default: {place}")
-    return found
+        field_path = fact.removesuffix(REQUIRED_SUFFIX)
+        parent = field_path[: max(field_path.rfind("."), field_path.rfind("["))]
+        if fact.endswith(REQUIRED_SUFFIX) and old & {f"{parent}: object", f"{parent}: array"}:
+            problems.append(f"needs a default: {field_path}")
+    return problems
 
 
 def _field_of_array(fact: str) -> tuple[str, str]:
-    place, _, field = fact.partition(POSITION_OF)
-    return place.rpartition("[")[0], field
+    field_path, _, field = fact.partition(POSITION_OF)
+    return field_path.rpartition("[")[0], field
 
 
 NAMES = sorted({*FORMATS, *JSON_OBJECTS})
@@ -189,8 +191,10 @@ NAMES = sorted({*FORMATS, *JSON_OBJECTS})
 if __name__ == "__main__":
     DIRECTORY.mkdir(exist_ok=True)
     for name in NAMES:
-        old, new = published(name), current(name)
-        if found := breaks(old, new):
-            raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *found]))
-        kept = {fact for fact in old if POSITION_OF not in fact}
-        (DIRECTORY / f"{name}.txt").write_text("".join(f"{f}\n" for f in sorted(kept | new)))
+        old_facts, new_facts = published_facts(name), current_facts(name)
+        if problems := breaking_changes(old_facts, new_facts):
+            raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *problems]))
+        kept_facts = {fact for fact in old_facts if POSITION_OF not in fact}
+        (DIRECTORY / f"{name}.txt").write_text(
+            "".join(f"{f}\n" for f in sorted(kept_facts | new_facts))
+        )

@@ -29,40 +29,43 @@ def drain(subject: str) -> Override:
     return Override(WWW, subject, "drain", "disk", "kim", 1.0)
 
 
-@pytest.mark.parametrize(("subject", "stored"), [*SUBJECTS, ("site:fra", "site:fra")])
-def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored: str) -> None:
+@pytest.mark.parametrize(("subject", "stored_id"), [*SUBJECTS, ("site:fra", "site:fra")])
+def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored_id: str) -> None:
     changes = SetOverrides((drain(subject),)), ClearOverrides(((WWW, subject),))
-    saved = state_codec.SavedState(StoredState().apply(changes[0]))
-    data = state_codec.to_bytes(saved)
-    assert json.loads(data)["content"]["overrides"][0]["endpoint"] == stored
-    assert state_codec.from_bytes(data, "it") == saved
+    saved_state = state_codec.SavedState(StoredState().apply(changes[0]))
+    data = state_codec.to_bytes(saved_state)
+    assert json.loads(data)["content"]["overrides"][0]["endpoint"] == stored_id
+    assert state_codec.from_bytes(data, "it") == saved_state
 
-    data = to_bytes(changes, by="a", wall=1.0)
-    _, _, [(_, added), (_, cleared)] = msgspec.msgpack.decode(data)
-    assert (added["overrides"][0]["endpoint"], cleared["keys"]) == (stored, [[WWW, stored]])
+    data = to_bytes(changes, proposer="a", wall=1.0)
+    _, _, [(_, set_payload), (_, clear_payload)] = msgspec.msgpack.decode(data)
+    assert (set_payload["overrides"][0]["endpoint"], clear_payload["keys"]) == (
+        stored_id,
+        [[WWW, stored_id]],
+    )
     assert from_bytes(data)[2] == changes
 
 
-@pytest.mark.parametrize(("subject", "stored"), SUBJECTS)
-def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored: str) -> None:
-    shown = override_list_entry(drain(subject), ControllerSim(settings()).start().status)
-    assert (shown["subject"], shown["endpoint"]) == (subject, stored)
+@pytest.mark.parametrize(("subject", "stored_id"), SUBJECTS)
+def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored_id: str) -> None:
+    entry = override_list_entry(drain(subject), ControllerSim(settings()).start().status)
+    assert (entry["subject"], entry["endpoint"]) == (subject, stored_id)
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(is_removed: bool) -> None:
-    reserved, other = (
+    reserved_endpoint, other_endpoint = (
         Endpoint(Monitor("none", address, 1), address) for address in ("192.0.2.1", "192.0.2.2")
     )
-    sim = ControllerSim(settings(LoadBalancer(WWW, (reserved, other)))).start()
+    sim = ControllerSim(settings(LoadBalancer(WWW, (reserved_endpoint, other_endpoint)))).start()
     sim.vote_all("up")
     sim.wait(30)
-    assert sim.command("drain", reserved.id).ok
-    assert sim.dns(WWW) == (other.address,)
-    stored = state_codec.to_bytes(state_codec.SavedState(StoredState(sim.state.operator)))
-    assert state_codec.from_bytes(stored, "it").state.operator == sim.state.operator
+    assert sim.command("drain", reserved_endpoint.id).ok
+    assert sim.dns(WWW) == (other_endpoint.address,)
+    state_bytes = state_codec.to_bytes(state_codec.SavedState(StoredState(sim.state.operator)))
+    assert state_codec.from_bytes(state_bytes, "it").state.operator == sim.state.operator
     if is_removed:
-        sim.feed(SettingsChanged(settings(LoadBalancer(WWW, (other,)))))
+        sim.feed(SettingsChanged(settings(LoadBalancer(WWW, (other_endpoint,)))))
     assert sim.state.operator.overrides
-    assert sim.command("clear", reserved.id).ok
+    assert sim.command("clear", reserved_endpoint.id).ok
     assert not sim.state.operator.overrides

@@ -14,15 +14,15 @@ from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.checks.check_failure_reason import Reason, ReasonKind
 
 URL = "https://www.example.org:8443/a"
-LOGIN = "https://login.example.com"
+LOGIN_URL = "https://login.example.com"
 MESSAGES = {
     "dial tcp 192.0.2.1:80: i/o timeout": Reason("other", "dial tcp 192.0.2.1:80: i/o timeout"),
     "connection refused": Reason("refused"),
     "timed out after 1 s": Reason("timeout", " after 1 s"),
     "status code is `503`": Reason("status", status=503),
     f"status code is `404` at {URL}": Reason("status", f" at {URL}", 404),
-    f"status code is `302`: it leads to {LOGIN}, which is not this endpoint": Reason(
-        "external-redirect", ", which is not this endpoint", 302, LOGIN
+    f"status code is `302`: it leads to {LOGIN_URL}, which is not this endpoint": Reason(
+        "external-redirect", ", which is not this endpoint", 302, LOGIN_URL
     ),
     f"redirected to {URL}: status code is `403`": Reason("status", status=403, redirected_to=URL),
     f"redirected to {URL}: hung up": Reason("other", "hung up", redirected_to=URL),
@@ -69,8 +69,10 @@ def test_messages_keep_their_spelling_in_both_directions(message: str, reason: R
 
 @pytest.mark.parametrize(("pattern", "kinds"), SEARCHED_BY_0_3_0.items())
 def test_release_0_3_0_recognises_exactly_the_intended_kinds(pattern: str, kinds: set[str]) -> None:
-    found = {one.kind for one in MESSAGES.values() if re.search(pattern, encode_reason(one))}
-    assert found == kinds
+    matched_kinds = {
+        reason.kind for reason in MESSAGES.values() if re.search(pattern, encode_reason(reason))
+    }
+    assert matched_kinds == kinds
 
 
 def test_truncated_message_is_relayed_unchanged() -> None:
@@ -81,8 +83,8 @@ def test_truncated_message_is_relayed_unchanged() -> None:
 
 
 def test_reworded_detail_does_not_become_part_of_the_redirect_target() -> None:
-    reason = Reason("external-redirect", "; not followed", 302, LOGIN)
-    assert decode_reason(encode_reason(reason)).leads_to == LOGIN
+    reason = Reason("external-redirect", "; not followed", 302, LOGIN_URL)
+    assert decode_reason(encode_reason(reason)).leads_to == LOGIN_URL
 
 
 def test_phrase_quoted_in_a_detail_is_not_taken_for_the_kind() -> None:

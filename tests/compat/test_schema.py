@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 import pytest
 from msgspec import inspect
 
-from tests.compat.schema import NAMES, breaks, current, facts, published
+from tests.compat.schema import NAMES, breaking_changes, current_facts, facts, published_facts
 from tests.tidy import ROOT
 
 NOT_OUR_FORMATS = (
@@ -31,21 +31,23 @@ NOT_OUR_FORMATS = (
 
 @pytest.mark.parametrize("name", NAMES)
 def test_published_names_types_and_defaults_are_unchanged(name: str) -> None:
-    assert published(name)
-    assert breaks(published(name), current(name)) == []
+    assert published_facts(name)
+    assert breaking_changes(published_facts(name), current_facts(name)) == []
 
 
 @pytest.mark.parametrize("name", NAMES)
 def test_new_fields_are_recorded(name: str) -> None:
-    new = sorted(current(name) - published(name))
-    assert new == [], "record them with: python -m tests.compat.schema"
+    new_facts = sorted(current_facts(name) - published_facts(name))
+    assert new_facts == [], "record them with: python -m tests.compat.schema"
 
 
 def test_every_struct_belongs_to_a_frozen_format() -> None:
-    seen: set[type] = set()
+    seen_types: set[type] = set()
     for name in NAMES:
-        current(name, seen)
-    covered = {f"{base.__module__}.{base.__name__}" for kind in seen for base in kind.__mro__}
+        current_facts(name, seen_types)
+    covered_classes = {
+        f"{base.__module__}.{base.__name__}" for kind in seen_types for base in kind.__mro__
+    }
     structs = [
         ".".join((*path.relative_to(ROOT).with_suffix("").parts, node.name))
         for path in ROOT.glob("dnslb/**/*.py")
@@ -54,9 +56,11 @@ def test_every_struct_belongs_to_a_frozen_format() -> None:
         if isinstance(node, ast.ClassDef)
         and any(ast.unparse(base).endswith("Struct") for base in node.bases)
     ]
-    assert covered.intersection(structs)
+    assert covered_classes.intersection(structs)
     assert [
-        one for one in structs if one not in covered and not one.startswith(NOT_OUR_FORMATS)
+        struct
+        for struct in structs
+        if struct not in covered_classes and not struct.startswith(NOT_OUR_FORMATS)
     ] == []
 
 
@@ -64,28 +68,34 @@ def record(*fields) -> set[str]:
     return set(facts("x", inspect.type_info(make_dataclass("Record", fields)), set()))
 
 
-def row(*names: str) -> set[str]:
+def tuple_facts(*names: str) -> set[str]:
     return set(facts("x", inspect.type_info(NamedTuple("Row", [(n, int) for n in names])), set()))
 
 
-KEEPS = ("keeps_ttl", bool, False)
+KEEPS_TTL_FIELD = ("keeps_ttl", bool, False)
 
 
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
-        (record(KEEPS), record(("keep_ttl", bool, False)), "lost: x.keeps_ttl: bool"),
-        (record(KEEPS), record(("keeps_ttl", int, False)), "lost: x.keeps_ttl: bool"),
-        (record(KEEPS), record(("keeps_ttl", bool, True)), "lost: x.keeps_ttl defaults to false"),
-        (record(KEEPS), record(("ttl", int), KEEPS), "needs a default: x.ttl"),
+        (record(KEEPS_TTL_FIELD), record(("keep_ttl", bool, False)), "lost: x.keeps_ttl: bool"),
+        (record(KEEPS_TTL_FIELD), record(("keeps_ttl", int, False)), "lost: x.keeps_ttl: bool"),
+        (
+            record(KEEPS_TTL_FIELD),
+            record(("keeps_ttl", bool, True)),
+            "lost: x.keeps_ttl defaults to false",
+        ),
+        (record(KEEPS_TTL_FIELD), record(("ttl", int), KEEPS_TTL_FIELD), "needs a default: x.ttl"),
         (record(("a", Literal["up", "down"])), record(("a", Literal["up"])), 'lost: x.a: "down"'),
-        (row("ups", "downs"), row("downs", "ups"), "moved: x[0] holds ups"),
+        (tuple_facts("ups", "downs"), tuple_facts("downs", "ups"), "moved: x[0] holds ups"),
     ],
 )
 def test_incompatible_change_is_detected(old: set[str], new: set[str], expected: str) -> None:
-    assert expected in breaks(old, new)
+    assert expected in breaking_changes(old, new)
 
 
 def test_optional_fields_and_names_that_are_not_stored_may_change() -> None:
-    assert breaks(record(KEEPS), record(KEEPS, ("ttl", int, 0))) == []
-    assert breaks(row("ups", "downs"), row("up_votes", "down_votes")) == []
+    assert breaking_changes(record(KEEPS_TTL_FIELD), record(KEEPS_TTL_FIELD, ("ttl", int, 0))) == []
+    assert (
+        breaking_changes(tuple_facts("ups", "downs"), tuple_facts("up_votes", "down_votes")) == []
+    )

@@ -32,14 +32,14 @@ RECORD = RecordDecisions(
 )
 STORED_FLAPS = {"count": -3, "returned_age_s": None, "changed_age_s": 5.0}
 STORED_PLACES = {"": "p1", "@": "in", "@example.org": "out+"}
-WAYS = RecordAutoChecks(
+AUTO_CHECKS = RecordAutoChecks(
     {"www.example.org": StoredAutoCheck(AutoCheck("https", 443, 404, "https://a"), ("192.0.2.1",))}
 )
 
 
 def test_state_file_keeps_the_spelling_of_older_releases() -> None:
-    saved = state_codec.SavedState(StoredState().apply(RECORD).apply(WAYS))
-    data = state_codec.to_bytes(saved)
+    saved_state = state_codec.SavedState(StoredState().apply(RECORD).apply(AUTO_CHECKS))
+    data = state_codec.to_bytes(saved_state)
     content = json.loads(data)["content"]
     assert content["flaps"] == [[*MEMBER, STORED_FLAPS]]
     assert content["additions"]["places"] == STORED_PLACES
@@ -49,21 +49,21 @@ def test_state_file_keeps_the_spelling_of_older_releases() -> None:
             ["192.0.2.1", 0, None, "", "", "", 0, ""],
         ]
     }
-    assert state_codec.from_bytes(data, "it") == saved
+    assert state_codec.from_bytes(data, "it") == saved_state
 
 
 def test_format_1_part_of_a_split_state_has_no_holders() -> None:
-    saved = state_codec.SavedState(StoredState().apply(RECORD))
-    plain, rest = state_codec.split_by_format(saved)
-    assert json.loads(state_codec.to_bytes(plain))["format"] == 1
-    assert state_codec.join_formats(plain, rest) == saved
+    saved_state = state_codec.SavedState(StoredState().apply(RECORD))
+    format_1_part, newer_part = state_codec.split_by_format(saved_state)
+    assert json.loads(state_codec.to_bytes(format_1_part))["format"] == 1
+    assert state_codec.join_formats(format_1_part, newer_part) == saved_state
 
 
 def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
-    _, _, [(kind, sent)] = msgspec.msgpack.decode(to_bytes((RECORD,), by="a", wall=1.0))
-    assert (kind, [*sent]) == ("decisions", ["owned", "guard", "places"])
-    assert [*sent["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
-    assert (sent["guard"]["flaps"], sent["places"]) == ({MEMBER: STORED_FLAPS}, STORED_PLACES)
+    _, _, [(kind, payload)] = msgspec.msgpack.decode(to_bytes((RECORD,), proposer="a", wall=1.0))
+    assert (kind, [*payload]) == ("decisions", ["owned", "guard", "places"])
+    assert [*payload["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
+    assert (payload["guard"]["flaps"], payload["places"]) == ({MEMBER: STORED_FLAPS}, STORED_PLACES)
 
 
 def test_holders_alone_need_the_command_version_of_places() -> None:
@@ -76,7 +76,7 @@ def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
     machine = ReplicatedStateMachine()
     for record in (RECORD, RecordDecisions({}, guard, naming={"example.org": None})):
         step = machine.as_diff(record)
-        machine.apply(1, to_bytes((step,), by="a", wall=1.0))
+        machine.apply(1, to_bytes((step,), proposer="a", wall=1.0))
     assert (step.flaps, step.places) == ({MEMBER: (-4, None, 5.0)}, {"@example.org": ""})
     checkpoint = machine.state.checkpoint
     assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})

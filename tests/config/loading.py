@@ -12,7 +12,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
 
-MINIMAL = ("-election", "singleton", "-instance-id", "one")
+MINIMAL_ARGV = ("-election", "singleton", "-instance-id", "one")
 
 
 class Loader:
@@ -25,7 +25,7 @@ class Loader:
     def load(
         self,
         toml: str | None = None,
-        argv: Sequence[str] = MINIMAL,
+        argv: Sequence[str] = MINIMAL_ARGV,
         environ: Mapping[str, str] | None = None,
     ) -> Config:
         if toml is not None:
@@ -36,23 +36,23 @@ class Loader:
     def problems(
         self,
         toml: str | None = None,
-        argv: Sequence[str] = MINIMAL,
+        argv: Sequence[str] = MINIMAL_ARGV,
         environ: Mapping[str, str] | None = None,
     ) -> list[str]:
         """Return all error messages; an empty result means that the configuration is valid."""
         try:
             self.load(toml, argv, environ)
         except ConfigProblems as problems:
-            return [self._short(str(problem)) for problem in problems.problems]
+            return [self._strip_directory(str(problem)) for problem in problems.problems]
         return []
 
     def warnings(
         self,
         toml: str | None = None,
-        argv: Sequence[str] = MINIMAL,
+        argv: Sequence[str] = MINIMAL_ARGV,
         environ: Mapping[str, str] | None = None,
     ) -> list[str]:
-        return [self._short(text) for text in self.load(toml, argv, environ).warnings]
+        return [self._strip_directory(text) for text in self.load(toml, argv, environ).warnings]
 
-    def _short(self, text: str) -> str:
+    def _strip_directory(self, text: str) -> str:
         return text.replace(f"{self.directory}/", "")

@@ -16,15 +16,15 @@ from dnslb.config.tables.octodns_table import OctodnsTable, reveal_secrets
 from dnslb.errors import ConfigError
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
-INVALID = Path(__file__).with_name("invalid")
+INVALID_DIR = Path(__file__).with_name("invalid")
 
 
 def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) -> None:
     argv = ["-prot", "5", "--listen=1.2.3", "extra"]
-    told = loader.problems((INVALID / "dnslb.toml").read_text(), argv)
-    assert told == (INVALID / "errors.txt").read_text().splitlines()
+    problems = loader.problems((INVALID_DIR / "dnslb.toml").read_text(), argv)
+    assert problems == (INVALID_DIR / "errors.txt").read_text().splitlines()
 
 
 @pytest.mark.parametrize(
@@ -77,16 +77,16 @@ def test_config_problems_are_raised_as_one_config_error(loader: Loader) -> None:
 
 def test_number_of_reported_errors_is_capped(loader: Loader) -> None:
     toml = "\n".join(f"x{i} = 1" for i in range(PROBLEMS_MAX + 7))
-    told = loader.problems(toml)
-    assert told[0] == "dnslb.toml:1: x0: unknown key"
-    assert len(told) == PROBLEMS_MAX + 1
-    assert told[-1] == "7 more errors are not shown"
+    problems = loader.problems(toml)
+    assert problems[0] == "dnslb.toml:1: x0: unknown key"
+    assert len(problems) == PROBLEMS_MAX + 1
+    assert problems[-1] == "7 more errors are not shown"
 
 
 def test_flag_overrides_environment_which_overrides_file(loader: Loader) -> None:
     toml = 'port = 1\nlisten = "127.0.0.2"\ndrift = "hold"\n'
     environ = {"PORT": "2", "LISTEN": "127.0.0.3"}
-    config = loader.load(toml, [*MINIMAL, "-port", "3"], environ)
+    config = loader.load(toml, [*MINIMAL_ARGV, "-port", "3"], environ)
     assert (config.port, config.listen, config.drift) == (3, "127.0.0.3", "hold")
     assert config.source == loader.file
 
@@ -96,11 +96,11 @@ def test_cfg_variable_selects_the_file_and_empty_variables_are_ignored(
 ) -> None:
     loader.file.write_text('election = "singleton"\ninstance-identifier = "two"\n')
     config = load_config([], {"CFG": str(loader.file), "PORT": "", "INSTANCE_ID": ""})
-    assert (config.instance_id, config.port, config.port_given) == ("two", 8080, False)
+    assert (config.instance_id, config.port, config.is_port_explicit) == ("two", 8080, False)
 
 
 def test_invalid_file_value_is_reported_even_if_a_flag_overrides_it(loader: Loader) -> None:
-    assert loader.problems("port = -1", [*MINIMAL, "-port", "3"]) == [
+    assert loader.problems("port = -1", [*MINIMAL_ARGV, "-port", "3"]) == [
         "dnslb.toml:1: port: expected a whole number from 0 to 65535, found -1"
     ]
 
@@ -110,7 +110,7 @@ def test_invalid_environment_value_is_ignored_if_a_flag_overrides_it(
 ) -> None:
     """Other programs set variables of such names too."""
     environ = {"PORT": "tcp://10.0.0.1:80"}
-    assert loader.problems(argv=[*MINIMAL, "-port", "3"], environ=environ) == []
+    assert loader.problems(argv=[*MINIMAL_ARGV, "-port", "3"], environ=environ) == []
     assert loader.problems(environ=environ) == [
         (
             "environment variable PORT: expected a whole number from 0 to 65535, "
@@ -133,7 +133,7 @@ def test_minimal_configuration_has_the_expected_defaults(loader: Loader) -> None
     config = loader.load()
     assert config.agents == ("one",)
     assert config.local_agent == "one"
-    assert (config.listen, config.port, config.port_given) == ("127.0.0.1", 8080, False)
+    assert (config.listen, config.port, config.is_port_explicit) == ("127.0.0.1", 8080, False)
     assert (config.upload_interval_s, config.download_interval_s) == (None, 300)
     assert (config.report_max_age_s, config.drift, config.adopt_existing) == (45, "restore", False)
     assert config.guard == GuardSettings()
@@ -159,9 +159,9 @@ def test_instance_id_defaults_to_the_host_name(
 
 
 def test_explicit_port_sets_port_given(loader: Loader) -> None:
-    assert loader.load(argv=[*MINIMAL, "-port", "8080"]).port_given
-    assert loader.load("port = 8080").port_given
-    assert loader.load(environ={"PORT": "8080"}).port_given
+    assert loader.load(argv=[*MINIMAL_ARGV, "-port", "8080"]).is_port_explicit
+    assert loader.load("port = 8080").is_port_explicit
+    assert loader.load(environ={"PORT": "8080"}).is_port_explicit
 
 
 def test_config_converts_to_controller_settings(loader: Loader) -> None:
@@ -193,33 +193,35 @@ def test_config_converts_to_controller_settings(loader: Loader) -> None:
 
 
 FILE = 'provider = "file"\nfile-dir = "{a}"\nzone-sync-interval-upload = 5\n'
-BIND = 'provider = "bind"\nbind-server = "192.0.2.53"\nowner-id = "o"\nbind-key-file = "{key}"\n'
+BIND_TOML = (
+    'provider = "bind"\nbind-server = "192.0.2.53"\nowner-id = "o"\nbind-key-file = "{key}"\n'
+)
 AUTODNS = 'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "p"\n'
-OCTODNS = (
+OCTODNS_TOML = (
     'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n[octodns]\n'
     'token = "env:T"\nproject = "a"\n'
 )
 
 
 @pytest.mark.parametrize(
-    ("toml", "now", "same"),
+    ("toml", "now", "is_same"),
     [
         (FILE, {"upload = 5": "upload = 6"}, True),
         (FILE, {"{a}": "{b}/../a"}, True),
         (FILE, {"{a}": "{b}"}, False),
-        (BIND, {'"192.0.2.53"': '"192.0.2.54"'}, False),
-        (BIND, {'"192.0.2.53"': '"192.0.2.53:54"'}, False),
-        (BIND, {'"o"': '"p"'}, False),
-        (BIND, {"{key}": "{rotated}"}, True),
-        (BIND, {"{key}": "{view}"}, False),
+        (BIND_TOML, {'"192.0.2.53"': '"192.0.2.54"'}, False),
+        (BIND_TOML, {'"192.0.2.53"': '"192.0.2.53:54"'}, False),
+        (BIND_TOML, {'"o"': '"p"'}, False),
+        (BIND_TOML, {"{key}": "{rotated}"}, True),
+        (BIND_TOML, {"{key}": "{view}"}, False),
         (AUTODNS, {'"p"': '"q"'}, True),
         (AUTODNS, {'"u"': '"v"'}, False),
-        (OCTODNS, {"env:T": "env:U"}, True),
-        (OCTODNS, {'"a"': '"b"'}, False),
+        (OCTODNS_TOML, {"env:T": "env:U"}, True),
+        (OCTODNS_TOML, {'"a"': '"b"'}, False),
     ],
 )
 def test_write_destination_changes_only_with_relevant_settings(
-    loader: Loader, tmp_path: Path, toml: str, now: dict[str, str], same: bool
+    loader: Loader, tmp_path: Path, toml: str, now: dict[str, str], is_same: bool
 ) -> None:
     paths = {name: tmp_path / name for name in ("a", "b")}
     for path in paths.values():
@@ -233,17 +235,17 @@ def test_write_destination_changes_only_with_relevant_settings(
         text = f'key "{name}" {{ algorithm hmac-sha256; secret "{secret}"; }};'
         paths[file].write_text(text)
         paths[file].chmod(0o600)
-    changed = toml
+    changed_toml = toml
     for old, new in now.items():
-        changed = changed.replace(old, new)
+        changed_toml = changed_toml.replace(old, new)
 
-    def place(text: str) -> str:
+    def destination(text: str) -> str:
         for file, path in paths.items():
             text = text.replace(f"{{{file}}}", str(path))
         return loader.load(text, environ={"T": "one", "U": "two"}).destination_digest
 
-    assert place(toml) != ""
-    assert (place(toml) == place(changed)) == same
+    assert destination(toml) != ""
+    assert (destination(toml) == destination(changed_toml)) == is_same
 
 
 def test_write_destination_is_empty_without_a_provider(loader: Loader) -> None:
@@ -361,10 +363,10 @@ def test_dnslb_keys_in_octodns_table_are_separated_from_provider_settings(loader
     assert config.octodns is not None
     zones = ("example.org", "example.net")
     assert config.octodns.table == OctodnsTable({"token": "t"}, zones, "gap", ownership=False)
-    told = loader.problems(
+    problems = loader.problems(
         f'{toml}dnslb-zones = ["a..b"]\ndnslb-accept-writes = "all"\ndnslb-zone = "x"'
     )
-    assert told == [
+    assert problems == [
         "dnslb.toml:6: octodns.dnslb-zones[0]: expected a zone name, found 'a..b'",
         "dnslb.toml:7: octodns.dnslb-accept-writes: expected rrset, gap or zone, found 'all'",
         "dnslb.toml:8: octodns.dnslb-zone: unknown key; did you mean dnslb-zones?",
@@ -388,8 +390,8 @@ def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: Load
 
 def test_octodns_table_errors_do_not_show_values(loader: Loader) -> None:
     toml = '[octodns]\na = "env:NOT_SET"\nb = 2020-01-01\nc = {d = "file:/nonexistent/x"}\n'
-    told = loader.problems(toml + "e = " + "[" * 9 + "]" * 9)
-    assert told == [
+    problems = loader.problems(toml + "e = " + "[" * 9 + "]" * 9)
+    assert problems == [
         "dnslb.toml:2: octodns.a: environment variable NOT_SET is unset or empty",
         "dnslb.toml:3: octodns.b: expected a string, found a date or time",
         (
@@ -433,8 +435,8 @@ def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Lo
     config = loader.load("")
     assert config.unverified_reason(Capabilities(verifiable=True)) is None
     assert "set --verify-servers" in str(config.unverified_reason(Capabilities()))
-    named = loader.load('verify-servers = "192.0.2.53"')
-    assert named.unverified_reason(Capabilities()) is None
+    explicit_config = loader.load('verify-servers = "192.0.2.53"')
+    assert explicit_config.unverified_reason(Capabilities()) is None
 
 
 class TestFile:
@@ -465,13 +467,13 @@ class TestFile:
         self, loader: Loader, encoding: str
     ) -> None:
         loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode(encoding))
-        argv = ["-cfg", str(loader.file), *MINIMAL]
+        argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
         assert loader.problems(argv=argv) == ["dnslb.toml:2: x: unknown key"]
         loader.file.write_bytes("port = 1234\r\n".encode(encoding))
         assert loader.load(argv=argv).port == 1234
 
     @pytest.mark.parametrize(
-        ("toml", "told"),
+        ("toml", "message"),
         [
             ("a = 1\nb =\n", "dnslb.toml:2: invalid TOML: invalid value at column 4"),
             (
@@ -490,9 +492,9 @@ class TestFile:
             ("a = " + "[" * 5000, "dnslb.toml: invalid TOML: lists or tables are nested"),
         ],
     )
-    def test_invalid_toml_gives_one_error(self, loader: Loader, toml: str, told: str) -> None:
+    def test_invalid_toml_gives_one_error(self, loader: Loader, toml: str, message: str) -> None:
         (problem,) = loader.problems(toml)
-        assert problem.startswith(told)
+        assert problem.startswith(message)
 
     def test_pasted_unicode_character_is_named_in_the_error(self, loader: Loader) -> None:
         (problem,) = loader.problems("a =\u00a01\n")
@@ -508,8 +510,8 @@ class TestFile:
 
     def test_huge_number_is_not_echoed_in_the_error(self, loader: Loader) -> None:
         digits = "0x" + "f" * 5000
-        told = loader.problems(f"port = {digits}\nreport-max-age = {digits}\n")
-        assert [problem.rpartition(", ")[2] for problem in told] == [
+        problems = loader.problems(f"port = {digits}\nreport-max-age = {digits}\n")
+        assert [problem.rpartition(", ")[2] for problem in problems] == [
             "found a number that is too large"
         ] * 2
 
@@ -523,8 +525,8 @@ class TestFile:
             [guard]
             webhook = "http://127.0.0.1"
         """
-        ends = [problem.rpartition("; ")[2] for problem in loader.problems(toml)]
-        assert ends == [
+        hints = [problem.rpartition("; ")[2] for problem in loader.problems(toml)]
+        assert hints == [
             'this key belongs in a table [lb."NAME"]',
             "this key belongs in [guard]",
             'this key belongs in a table [lb."NAME"]',

@@ -35,10 +35,10 @@ def test_socket_falls_back_if_the_system_directory_is_not_writable(system: Path)
     environ = {"XDG_RUNTIME_DIR": str(system), "TMPDIR": "/var/tmp"}
     assert default_control_socket("a", environ) == system / "dnslb/a.sock"
     environ["XDG_RUNTIME_DIR"] = "relative"
-    private = Path(f"/var/tmp/dnslb-{os.geteuid()}/a.sock")
-    assert default_control_socket("a", environ) == private
+    private_socket = Path(f"/var/tmp/dnslb-{os.geteuid()}/a.sock")
+    assert default_control_socket("a", environ) == private_socket
     environ["XDG_RUNTIME_DIR"] = str(system / "gone")
-    assert default_control_socket("a", environ) == private
+    assert default_control_socket("a", environ) == private_socket
     assert default_control_socket("a", {}) == Path(f"/tmp/dnslb-{os.geteuid()}/a.sock")
 
 

@@ -13,11 +13,11 @@ from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems, format_key_path
 from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.tables.table_keys import KEYS
-from tests.config.loading import MINIMAL
+from tests.config.loading import MINIMAL_ARGV
 
 SECRET = "hunter2secret"
 NO_VARIABLE = f"env:{SECRET} "
-WITH_PASSWORD = f"http://me:{SECRET}@192.0.2.1:1"
+URL_WITH_PASSWORD = f"http://me:{SECRET}@192.0.2.1:1"
 DIRECTORY = Path(tempfile.gettempdir())
 
 
@@ -29,17 +29,17 @@ def check(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> Conf
     try:
         config = load_config(argv, environ or {})
         config.to_settings()
-        told = [repr(config), *config.warnings]
+        messages = [repr(config), *config.warnings]
     except ConfigProblems as problems:
-        told = [str(problems.problems[0]), *map(str, problems.problems), *problems.warnings]
-    for sentence in told:
+        messages = [str(problems.problems[0]), *map(str, problems.problems), *problems.warnings]
+    for sentence in messages:
         assert sentence
         assert sentence.isprintable(), sentence
         assert SECRET not in sentence
     return config
 
 
-def check_file(content: bytes, argv: Sequence[str] = MINIMAL) -> None:
+def check_file(content: bytes, argv: Sequence[str] = MINIMAL_ARGV) -> None:
     with tempfile.NamedTemporaryFile(suffix=".toml") as file:
         file.write(content)
         file.flush()
@@ -97,9 +97,9 @@ def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
 
 @given(st.dictionaries(st.sampled_from(KEYS).map(toml_string), VALUES, max_size=6))
 def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
-    below = "\n".join(f"{key} = {value}" for key, value in table.items())
-    endpoints = "" if '"endpoints"' in below else 'endpoints = ["http://192.0.2.1:80"]\n'
-    check_file(f'[lb."www.example.org"]\n{endpoints}{below}'.encode())
+    table_body = "\n".join(f"{key} = {value}" for key, value in table.items())
+    endpoints = "" if '"endpoints"' in table_body else 'endpoints = ["http://192.0.2.1:80"]\n'
+    check_file(f'[lb."www.example.org"]\n{endpoints}{table_body}'.encode())
 
 
 @given(st.binary(max_size=60))
@@ -123,32 +123,32 @@ ARGUMENTS = st.one_of(
 @given(st.lists(ARGUMENTS, max_size=8))
 def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
     check(argv)
-    check([*MINIMAL, *argv])
+    check([*MINIMAL_ARGV, *argv])
 
 
 @given(st.dictionaries(NAMES.map(lambda name: FLAGS_BY_NAME[name].variable), TEXTS, max_size=6))
 def test_any_environment_loads_or_gives_clean_errors(environ: dict[str, str]) -> None:
-    check(MINIMAL, environ)
+    check(MINIMAL_ARGV, environ)
 
 
 @given(TEXTS)
 def test_any_file_name_loads_or_gives_clean_errors(name: str) -> None:
-    check([*MINIMAL, f"-cfg={name}"])
+    check([*MINIMAL_ARGV, f"-cfg={name}"])
 
 
-HIDING = st.sampled_from(
+SECRET_FLAG_VALUES = st.sampled_from(
     [(flag, text) for flag in FLAGS if flag.kind.is_secret for text in (SECRET, NO_VARIABLE)]
-    + [(flag, WITH_PASSWORD) for flag in FLAGS if flag.kind.word == "URL"]
+    + [(flag, URL_WITH_PASSWORD) for flag in FLAGS if flag.kind.placeholder == "URL"]
 )
 
 
-@given(HIDING, VALUES)
+@given(SECRET_FLAG_VALUES, VALUES)
 def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str) -> None:
     flag, text = hiding
-    check([*MINIMAL, f"-{flag.name}", text])
-    check([*MINIMAL, f"-{flag.name}x={text}"])
-    check([*MINIMAL, f"-{flag.name}x", text])
-    check([*MINIMAL], {flag.variable: text})
+    check([*MINIMAL_ARGV, f"-{flag.name}", text])
+    check([*MINIMAL_ARGV, f"-{flag.name}x={text}"])
+    check([*MINIMAL_ARGV, f"-{flag.name}x", text])
+    check([*MINIMAL_ARGV], {flag.variable: text})
     check_file(f"{flag.key}x = {toml_string(text)}".encode())
     check_file(f"{flag.key} = {toml_string(text)}".encode())
     check_file(f"{flag.key} = [{value}, {toml_string(text)}]".encode())

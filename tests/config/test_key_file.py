@@ -15,7 +15,7 @@ from tests.config.loading import Loader
 
 SECRET = "c2VjcmV0LW9mLXRoaXJ0eS10d28tY2hhcmFjdGVycw=="
 KEY = f'key "dnslb-key" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
-BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\nbind-key-file = "{}"\n'
+BIND_TOML = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\nbind-key-file = "{}"\n'
 AUTODNS = 'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "{}"\n'
 
 
@@ -34,7 +34,7 @@ KeyFile = Callable[..., Path]
 
 
 def test_the_key_is_read_with_the_configuration(loader: Loader, key_file: KeyFile) -> None:
-    config = loader.load(BIND.format(key_file(KEY)))
+    config = loader.load(BIND_TOML.format(key_file(KEY)))
     assert config.bind is not None
     assert (config.bind.key.name, config.bind.key.algorithm) == ("dnslb-key", "hmac-sha256")
     assert SECRET in {secret.reveal() for secret in config.secrets}
@@ -48,13 +48,13 @@ def test_key_file_with_windows_encoding_is_read(
 ) -> None:
     path = key_file("")
     path.write_bytes(KEY.replace("\n", "\r\n").encode(encoding))
-    config = loader.load(BIND.format(path))
+    config = loader.load(BIND_TOML.format(path))
     assert config.bind is not None
     assert SECRET in {secret.reveal() for secret in config.secrets}
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ("", "is not a TSIG key file (expected 'key NAME { ... };')"),
         (KEY.replace("hmac-sha256", "hmac-md5"), "unsupported algorithm 'hmac-md5'"),
@@ -62,70 +62,70 @@ def test_key_file_with_windows_encoding_is_read(
     ],
 )
 def test_invalid_key_is_reported_with_its_configuration_line(
-    loader: Loader, key_file: KeyFile, capsys: pytest.CaptureFixture[str], text: str, told: str
+    loader: Loader, key_file: KeyFile, capsys: pytest.CaptureFixture[str], text: str, message: str
 ) -> None:
-    (problem,) = loader.problems(BIND.format(key_file(text)))
+    (problem,) = loader.problems(BIND_TOML.format(key_file(text)))
     assert problem.startswith("dnslb.toml:4: bind-key-file: tsig.key is ")
-    assert told in problem
+    assert message in problem
     argv = ["-cfg", str(loader.file), "-election=singleton", "--json", "--offline"]
     assert run(argv, {}) == 1
-    shown = capsys.readouterr().out
-    assert told in json.loads(shown)["errors"][0]["sentence"]
-    assert SECRET not in shown + problem
+    output = capsys.readouterr().out
+    assert message in json.loads(output)["errors"][0]["sentence"]
+    assert SECRET not in output + problem
 
 
 def test_missing_key_file_is_reported_with_its_configuration_line(
     loader: Loader, tmp_path: Path
 ) -> None:
-    (problem,) = loader.problems(BIND.format(tmp_path / "none"))
+    (problem,) = loader.problems(BIND_TOML.format(tmp_path / "none"))
     assert problem.startswith("dnslb.toml:4: bind-key-file: cannot read none (")
 
 
 def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
-    def warned(mode: int) -> list[str]:
-        told = loader.warnings(BIND.format(key_file(KEY, mode)))
-        return [text for text in told if "bind-key-file" in text]
+    def warnings_for(mode: int) -> list[str]:
+        warnings = loader.warnings(BIND_TOML.format(key_file(KEY, mode)))
+        return [text for text in warnings if "bind-key-file" in text]
 
-    (warning,) = warned(0o644)
+    (warning,) = warnings_for(0o644)
     assert warning.startswith("dnslb.toml:4: bind-key-file: ")
     assert "holds a secret but is world-readable" in warning
-    assert warned(0o640) == []
+    assert warnings_for(0o640) == []
 
 
 @pytest.mark.parametrize("name", ["etcd-key", "healthd-key", "raft-key"])
 def test_world_readable_private_key_gives_a_warning(
     loader: Loader, key_file: KeyFile, name: str
 ) -> None:
-    def told(mode: int) -> bool:
+    def has_warning(mode: int) -> bool:
         try:
             warnings = loader.load(f'{name} = "{key_file("x", mode)}"').warnings
         except ConfigProblems as problems:  # it wants its certificate
             warnings = problems.warnings
         return any(f"{name}: " in text and "is world-readable" in text for text in warnings)
 
-    assert told(0o644)
-    assert not told(0o640)
+    assert has_warning(0o644)
+    assert not has_warning(0o640)
 
 
 def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
-    def warned(password: str, mode: int = 0o600) -> list[str]:
+    def warnings_for(password: str, mode: int = 0o600) -> list[str]:
         loader.file.touch()
         loader.file.chmod(mode)
-        told = loader.warnings(AUTODNS.format(password), environ={"PW": "geheim-1"})
-        assert "geheim" not in "".join(told)
-        return [text for text in told if "autodns-password" in text]
+        warnings = loader.warnings(AUTODNS.format(password), environ={"PW": "geheim-1"})
+        assert "geheim" not in "".join(warnings)
+        return [text for text in warnings if "autodns-password" in text]
 
-    in_file = f"file:{key_file('geheim-2', 0o604)}"
-    assert "'tsig.key' holds a secret but is world-readable" in warned(in_file)[0]
+    file_reference = f"file:{key_file('geheim-2', 0o604)}"
+    assert "'tsig.key' holds a secret but is world-readable" in warnings_for(file_reference)[0]
     key_file("geheim-2", 0o600)
-    assert warned(in_file) == []
-    assert warned("env:PW", 0o644) == []
-    assert "the configuration file is world-readable" in warned("geheim-3", 0o644)[0]
-    assert warned("geheim-3") == []
+    assert warnings_for(file_reference) == []
+    assert warnings_for("env:PW", 0o644) == []
+    assert "the configuration file is world-readable" in warnings_for("geheim-3", 0o644)[0]
+    assert warnings_for("geheim-3") == []
 
 
 @pytest.mark.parametrize(
-    ("url", "fits"),
+    ("url", "is_valid"),
     [
         ("http://127.0.0.1:8080/v1", True),
         ("http://[::1]/v1", True),
@@ -133,16 +133,22 @@ def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFi
         ("http://api.demo.autodns.com/v1", False),
     ],
 )
-def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, fits: bool) -> None:
-    told = loader.problems(AUTODNS.format("env:PW") + f'autodns-url = "{url}"', environ={"PW": "x"})
-    place = f"dnslb.toml:5: autodns-url: {url} would receive the password unencrypted"
-    assert [text.startswith(place) for text in told] == ([] if fits else [True])
+def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, is_valid: bool) -> None:
+    problems = loader.problems(
+        AUTODNS.format("env:PW") + f'autodns-url = "{url}"', environ={"PW": "x"}
+    )
+    prefix = f"dnslb.toml:5: autodns-url: {url} would receive the password unencrypted"
+    assert [text.startswith(prefix) for text in problems] == ([] if is_valid else [True])
 
 
 def test_a_new_key_needs_no_restart(loader: Loader, key_file: KeyFile) -> None:
-    toml = BIND.format(key_file(KEY))
-    old = loader.load(toml)
+    toml = BIND_TOML.format(key_file(KEY))
+    old_config = loader.load(toml)
     key_file(KEY.replace("dnslb-key", "other-key"))
-    new = loader.load(toml)
-    assert differences_needing_restart(old, new) == {}
-    assert old.destination_after_reload(new) == new.destination_digest != old.destination_digest
+    new_config = loader.load(toml)
+    assert differences_needing_restart(old_config, new_config) == {}
+    assert (
+        old_config.destination_after_reload(new_config)
+        == new_config.destination_digest
+        != old_config.destination_digest
+    )

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.config.provider_sections import PROVIDERS
 from dnslb.config.syntax.flag_types import URL, flags_of
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
 FLAGS = [(name, flag) for name, section in PROVIDERS.items() for flag in flags_of(section)]
 
@@ -19,7 +19,7 @@ def test_every_provider_has_a_builder() -> None:
 
 @pytest.mark.parametrize("name", PROVIDERS)
 def test_flags_documented_as_required_are_enforced(loader: Loader, name: str) -> None:
-    problems = loader.problems(argv=[*MINIMAL, "--provider", name, "--owner-id", "x"])
+    problems = loader.problems(argv=[*MINIMAL_ARGV, "--provider", name, "--owner-id", "x"])
     assert problems == [
         f"--{flag.name}: required with provider {name}"
         for flag in flags_of(PROVIDERS[name])
@@ -29,11 +29,13 @@ def test_flags_documented_as_required_are_enforced(loader: Loader, name: str) ->
 
 @pytest.mark.parametrize("flag", [flag.name for _, flag in FLAGS if flag.kind.is_secret])
 def test_every_secret_flag_is_masked(loader: Loader, flag: str) -> None:
-    config = loader.load(argv=[*MINIMAL, f"--{flag}", "not-a-real-secret"])
+    config = loader.load(argv=[*MINIMAL_ARGV, f"--{flag}", "not-a-real-secret"])
     assert [secret.reveal() for secret in config.secrets] == ["not-a-real-secret"]
 
 
 @pytest.mark.parametrize(("name", "flag"), [(n, f.name) for n, f in FLAGS if f.kind is URL])
 def test_every_api_url_must_be_encrypted(loader: Loader, name: str, flag: str) -> None:
-    problems = loader.problems(argv=[*MINIMAL, "--provider", name, f"--{flag}", "http://192.0.2.1"])
+    problems = loader.problems(
+        argv=[*MINIMAL_ARGV, "--provider", name, f"--{flag}", "http://192.0.2.1"]
+    )
     assert any(p.startswith(f"--{flag}: ") and "unencrypted" in p for p in problems)

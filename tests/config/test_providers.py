@@ -14,8 +14,8 @@ from tests.config.loading import Loader
 LBS = (
     '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n"db.corp.example" = ["tcp://192.0.2.2:80"]\n'
 )
-INTERNAL = '[provider.internal]\ntype = "file"\nfile-dir = "{0}"\nzones = ["corp.example"]\n'
-PUBLIC = (
+INTERNAL_TABLE = '[provider.internal]\ntype = "file"\nfile-dir = "{0}"\nzones = ["corp.example"]\n'
+PUBLIC_TABLE = (
     '[provider.public]\ntype = "autodns"\nautodns-username = "u"\n'
     'autodns-password = "env:AUTODNS_PASSWORD"\nverify-servers = "192.0.2.53"\n'
 )
@@ -23,7 +23,7 @@ ENVIRON = {"AUTODNS_PASSWORD": "geheim"}
 
 
 def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path: Path) -> None:
-    toml = f'owner-id = "o"\n{LBS}{INTERNAL.format(tmp_path)}{PUBLIC}'
+    toml = f'owner-id = "o"\n{LBS}{INTERNAL_TABLE.format(tmp_path)}{PUBLIC_TABLE}'
     config = loader.load(toml, environ=ENVIRON)
     assert config.provider_text == "internal (file), public (autodns)"
     internal, public = config.provider_configs
@@ -40,14 +40,20 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     assert "geheim" in [secret.reveal() for secret in config.secrets]
     assert not any("provider" in warning for warning in config.warnings)
     settings = config.to_settings(
-        tuple(one.to_provider_settings(Capabilities()) for one in (internal, public))
+        tuple(provider.to_provider_settings(Capabilities()) for provider in (internal, public))
     )
-    found = {n: settings.provider_of(n).name for n in ("corp.example", "a.b.corp.example", "org")}
-    assert found == {"corp.example": "internal", "a.b.corp.example": "internal", "org": "public"}
+    providers = {
+        n: settings.provider_of(n).name for n in ("corp.example", "a.b.corp.example", "org")
+    }
+    assert providers == {
+        "corp.example": "internal",
+        "a.b.corp.example": "internal",
+        "org": "public",
+    }
 
 
 @pytest.mark.parametrize(
-    ("toml", "told"),
+    ("toml", "message"),
     [
         ("provider = {}", "1: provider: expected at least one table, such as [provider.internal]"),
         ('[provider]\ntype = "file"', "2: provider.type: expected a table for each provider, such"),
@@ -74,27 +80,27 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
             "5: provider.a.bind-key-file: ",
         ),
         (
-            f"{INTERNAL}file-dri = 1",
+            f"{INTERNAL_TABLE}file-dri = 1",
             "5: provider.internal.file-dri: unknown provider key; di",
         ),
         (
-            f"{INTERNAL}port = 1",
+            f"{INTERNAL_TABLE}port = 1",
             "5: provider.internal.port: this is a top-level key; move it above the first [t",
         ),
-        (f"{LBS}{INTERNAL}", '2: lb."www.example.org": is not in any provider\'s zones; add'),
+        (f"{LBS}{INTERNAL_TABLE}", '2: lb."www.example.org": is not in any provider\'s zones; add'),
     ],
 )
 def test_error_is_reported_with_its_location(
-    loader: Loader, tmp_path: Path, toml: str, told: str
+    loader: Loader, tmp_path: Path, toml: str, message: str
 ) -> None:
     problems = loader.problems(toml.replace("{0}", str(tmp_path)))
-    assert any(problem.startswith(f"dnslb.toml:{told}") for problem in problems), problems
+    assert any(problem.startswith(f"dnslb.toml:{message}") for problem in problems), problems
 
 
 def test_two_providers_with_the_same_destination_are_rejected(
     loader: Loader, tmp_path: Path
 ) -> None:
-    toml = f'{INTERNAL}[provider.b]\ntype = "file"\nfile-dir = "{{0}}"'.format(tmp_path)
+    toml = f'{INTERNAL_TABLE}[provider.b]\ntype = "file"\nfile-dir = "{{0}}"'.format(tmp_path)
     (problem,) = loader.problems(toml)
     assert problem == (
         "dnslb.toml:5: provider.b: writes to the same destination as provider "
@@ -103,20 +109,20 @@ def test_two_providers_with_the_same_destination_are_rejected(
 
 
 def test_settings_without_effect_give_warnings(loader: Loader, tmp_path: Path) -> None:
-    flat = 'verify-servers = "off"\nfile-shared = true\n'
-    toml = f"{flat}{INTERNAL.format(tmp_path)}bind-ownership = false\n"
-    told = loader.warnings(toml, environ=ENVIRON)
-    beside = "has no effect when [provider.NAME] tables are used; move it into one of them"
-    assert f"dnslb.toml:1: verify-servers: {beside}" in told
-    assert f"dnslb.toml:2: file-shared: {beside}" in told
-    place = "dnslb.toml:7: provider.internal.bind-ownership"
-    assert f'{place}: has no effect without type = "bind"' in told
-    assert not any("AUTODNS_PASSWORD" in text for text in told)
+    top_level_keys = 'verify-servers = "off"\nfile-shared = true\n'
+    toml = f"{top_level_keys}{INTERNAL_TABLE.format(tmp_path)}bind-ownership = false\n"
+    warnings = loader.warnings(toml, environ=ENVIRON)
+    no_effect_text = "has no effect when [provider.NAME] tables are used; move it into one of them"
+    assert f"dnslb.toml:1: verify-servers: {no_effect_text}" in warnings
+    assert f"dnslb.toml:2: file-shared: {no_effect_text}" in warnings
+    location = "dnslb.toml:7: provider.internal.bind-ownership"
+    assert f'{location}: has no effect without type = "bind"' in warnings
+    assert not any("AUTODNS_PASSWORD" in text for text in warnings)
 
 
 def test_provider_flag_overrides_provider_tables(loader: Loader, tmp_path: Path) -> None:
     argv = ["-election=singleton", "-provider=file", f"-file-dir={tmp_path}"]
-    config = loader.load(INTERNAL.format(tmp_path), argv)
+    config = loader.load(INTERNAL_TABLE.format(tmp_path), argv)
     assert (config.provider, config.providers) == ("file", ())
     assert any("replaces all [provider.NAME] tables" in text for text in config.warnings)
 
@@ -124,16 +130,20 @@ def test_provider_flag_overrides_provider_tables(loader: Loader, tmp_path: Path)
 def test_reload_can_change_zones_and_reports_changes_that_need_a_restart(
     loader: Loader, tmp_path: Path
 ) -> None:
-    toml = INTERNAL.format(tmp_path)
-    before = loader.load(toml)
-    after = loader.load(toml.replace("corp.example", "lab.example") + "file-shared = true")
-    (told,) = differences_needing_restart(before, after).values()
-    assert told.startswith("provider.internal.file-shared has changed from off to on: ")
-    assert change_of_providers(before, after) is None
-    more = loader.load(toml + toml.replace("internal", "b").replace(str(tmp_path), "/tmp"))
-    assert change_of_providers(before, more) is None
-    assert change_of_providers(more, before) is None
-    other = loader.load(f'owner-id = "o"\n{PUBLIC.replace("public", "internal")}', environ=ENVIRON)
-    assert change_of_providers(before, other) == (
+    toml = INTERNAL_TABLE.format(tmp_path)
+    old_config = loader.load(toml)
+    new_config = loader.load(toml.replace("corp.example", "lab.example") + "file-shared = true")
+    (notice,) = differences_needing_restart(old_config, new_config).values()
+    assert notice.startswith("provider.internal.file-shared has changed from off to on: ")
+    assert change_of_providers(old_config, new_config) is None
+    extended_config = loader.load(
+        toml + toml.replace("internal", "b").replace(str(tmp_path), "/tmp")
+    )
+    assert change_of_providers(old_config, extended_config) is None
+    assert change_of_providers(extended_config, old_config) is None
+    other_config = loader.load(
+        f'owner-id = "o"\n{PUBLIC_TABLE.replace("public", "internal")}', environ=ENVIRON
+    )
+    assert change_of_providers(old_config, other_config) == (
         "changing the providers from internal (file) to internal (autodns) requires a restart"
     )

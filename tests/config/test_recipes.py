@@ -18,7 +18,7 @@ from tests.tidy import ROOT
 
 PAGE = (ROOT / "docs/guides/recipes.md").read_text()
 RECIPES = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
-OF_THIS_MACHINE = (
+HOST_WARNINGS = (
     "no provider is configured",
     "grpc_health_probe",
     "/usr/bin/",
@@ -35,20 +35,20 @@ def test_there_are_recipes() -> None:
 def test_each_recipe_loads_without_warnings(loader: Loader, recipe: str) -> None:
     (loader.directory / "intern-password").write_text("s3cret\n")
     warnings = loader.warnings(recipe.replace("/etc/dnslb", str(loader.directory)))
-    assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
+    assert [w for w in warnings if not any(text in w for text in HOST_WARNINGS)] == []
 
 
 def test_tutorial_configuration_is_valid(loader: Loader) -> None:
     page = (ROOT / "docs/getting-started.md").read_text()
-    found = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
-    (whole,) = (one for one in found if "provider" in one)
+    examples = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
+    (full_example,) = (example for example in examples if "provider" in example)
     key = 'key "dnslb-key" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
     (loader.directory / "dnslb.key").write_text(key)
     trustme.CA().cert_pem.write_to_path(str(loader.directory / "our-ca.pem"))
-    for place in ("/etc/bind", "/etc/ssl"):
-        whole = whole.replace(place, str(loader.directory))
-    warnings = loader.warnings(whole, ["-instance-id", "one"])
-    assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
+    for directory in ("/etc/bind", "/etc/ssl"):
+        full_example = full_example.replace(directory, str(loader.directory))
+    warnings = loader.warnings(full_example, ["-instance-id", "one"])
+    assert [w for w in warnings if not any(text in w for text in HOST_WARNINGS)] == []
 
 
 def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
@@ -68,5 +68,5 @@ def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
     path = f"{loader.directory}:{os.environ['PATH']}"
     script = script.replace("/etc/dnslb", str(loader.directory))
     subprocess.run(["sh", "-c", script], env={"PATH": path}, check=True)
-    found = read_targets(str(loader.directory / "web.json"))
-    assert [target.target.host for target in found] == ["192.0.2.1", "192.0.2.2", "192.0.2.3"]
+    targets = read_targets(str(loader.directory / "web.json"))
+    assert [target.target.host for target in targets] == ["192.0.2.1", "192.0.2.2", "192.0.2.3"]

@@ -28,34 +28,36 @@ ROOT = Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / "docs" / "reference" / "configuration.md"
 
 
-def rendered(text: str) -> str:
+def regenerate(text: str) -> str:
     """Return ``text`` with the part between its markers regenerated."""
     tables = {
         "flags": flag_tables(),
         "load balancer": loadbalancer_table(),
         "discover": discover_table(),
     }
-    for mark, table in tables.items():
-        between = re.compile(rf"(<!-- {mark}\b.*?-->\n).*?(<!-- end of {mark} -->)", re.DOTALL)
-        (found,) = between.finditer(text)
-        text = f"{text[: found.start()]}{found[1]}\n{table}\n{found[2]}{text[found.end() :]}"
+    for marker, table in tables.items():
+        section_pattern = re.compile(
+            rf"(<!-- {marker}\b.*?-->\n).*?(<!-- end of {marker} -->)", re.DOTALL
+        )
+        (match,) = section_pattern.finditer(text)
+        text = f"{text[: match.start()]}{match[1]}\n{table}\n{match[2]}{text[match.end() :]}"
     return text
 
 
 def test_reference_matches_the_flag_table() -> None:
     text = REFERENCE.read_text()
-    assert text == rendered(text), "run python -m tests.config.test_reference"
+    assert text == regenerate(text), "run python -m tests.config.test_reference"
 
 
 def test_rendering_restores_an_edited_reference_table() -> None:
     text = REFERENCE.read_text()
     assert text != text.replace("| `--port N` |", "| `--ports N` |")
-    assert rendered(text.replace("| `--port N` |", "| `--ports N` |")) == text
+    assert regenerate(text.replace("| `--port N` |", "| `--ports N` |")) == text
 
 
 def test_every_flag_appears_in_exactly_one_section() -> None:
-    shown = [flag.name for _, members in sections() for flag in members]
-    assert sorted(shown) == sorted(FLAGS_BY_NAME)
+    listed_flags = [flag.name for _, members in sections() for flag in members]
+    assert sorted(listed_flags) == sorted(FLAGS_BY_NAME)
 
 
 def test_the_help_fits_a_terminal_and_names_every_flag() -> None:
@@ -75,7 +77,7 @@ def test_the_help_splits_no_flag_and_calls_no_requirement_a_default() -> None:
 
 def test_all_publicly_promised_flags_exist() -> None:
     """Users and scripts rely on these names. Further flags are allowed."""
-    contract = """
+    promised_flags = """
         election instance-id lb agent provider owner-id etcd etcd-api etcd-interval-monitoring
         etcd-ca etcd-crt etcd-key etcd-user etcd-password zone-sync-interval-upload
         zone-sync-interval-download listen port control-socket control-group state-dir
@@ -87,7 +89,7 @@ def test_all_publicly_promised_flags_exist() -> None:
         file-shared octodns-class adopt-existing drift verify-servers verify-timeout dry-run debug
         json-logging dump-http cfg
     """
-    assert set(contract.split()) <= set(FLAGS_BY_NAME)
+    assert set(promised_flags.split()) <= set(FLAGS_BY_NAME)
 
 
 def toml_example() -> dict[str, object]:
@@ -98,11 +100,11 @@ def toml_example() -> dict[str, object]:
 def test_the_example_defines_a_primary_and_a_standby() -> None:
     example = toml_example()
     findings = ProblemCollector()
-    reading = LoadBalancerReader(findings)
-    reading.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
+    reader = LoadBalancerReader(findings)
+    reader.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
     findings.raise_if_fatal()
-    (www,) = (one for one in reading.loadbalancers if one.name == "www.example.org")
-    assert [(one.address, one.priority, one.site) for one in www.endpoints] == [
+    (www,) = (lb for lb in reader.loadbalancers if lb.name == "www.example.org")
+    assert [(e.address, e.priority, e.site) for e in www.endpoints] == [
         ("192.0.2.1", 0, "fra"),
         ("192.0.2.2", 1, "ams"),
     ]
@@ -117,4 +119,4 @@ def test_the_guard_keys_are_documented_with_their_defaults() -> None:
 
 
 if __name__ == "__main__":
-    REFERENCE.write_text(rendered(REFERENCE.read_text()))
+    REFERENCE.write_text(regenerate(REFERENCE.read_text()))

@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.changes.active_config import load_balancer_digests
 from tests.config.loading import Loader
 
-GENERAL = """
+GENERAL_SETTINGS = """
 instance-identifier = "m1"
 agents = ["m1", "ams-1", "waw-1"]
 owner-id = "tests"
@@ -125,7 +125,7 @@ dnslb-ownership = true
 """
 
 
-OF_0_1_0 = """
+CONFIG_0_1_0 = """
 [lb."www.example.org"]
 endpoints = [
   "https://192.0.2.1:443",
@@ -148,7 +148,7 @@ max-withdraw = "50%"
 max-withdraw-total = "40%"
 window = 70
 """
-OF_0_2_0 = """
+CONFIG_0_2_0 = """
 [lb."www.example.org"]
 endpoints = [
   "https://192.0.2.1:443",
@@ -165,32 +165,32 @@ failback = "manual"
 
 
 @pytest.mark.parametrize(
-    ("text", "digest", "prints"),
+    ("text", "digest", "lb_digests"),
     [
         (
-            OF_0_1_0,
+            CONFIG_0_1_0,
             "f375f893d1e10022",
             "cb682ce922632701073c7aa1643026a9d5bea949b0956d4f70b825991b3e",
         ),
         (
-            OF_0_2_0,
+            CONFIG_0_2_0,
             "61716e051ccc02a7",
             "6a2f6913922e5d6bc21b30a328975731f43896e58f3dba1f57b0956d4f70",
         ),
     ],
 )
 def test_digests_match_those_of_earlier_releases(
-    loader: Loader, text: str, digest: str, prints: str
+    loader: Loader, text: str, digest: str, lb_digests: str
 ) -> None:
     """Otherwise a rolling upgrade of a cluster would hold changes for approval."""
-    raft = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
-    config = loader.load(text, raft)
+    raft_flags = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
+    config = loader.load(text, raft_flags)
     (lb,) = config.loadbalancers
-    assert (config.digest, load_balancer_digests(lb).hex()) == (digest, prints)
+    assert (config.digest, load_balancer_digests(lb).hex()) == (digest, lb_digests)
 
 
 @pytest.mark.parametrize(
-    ("provider", "place"),
+    ("provider", "digest"),
     [
         ('"file"\nfile-dir = "/"', "65abaa7527ded8ec"),
         (
@@ -211,14 +211,15 @@ def test_digests_match_those_of_earlier_releases(
     ],
 )
 def test_write_destination_matches_release_0_2_0(
-    loader: Loader, tmp_path: Path, provider: str, place: str
+    loader: Loader, tmp_path: Path, provider: str, digest: str
 ) -> None:
     """Otherwise all records would be unmanaged after the upgrade."""
     key = tmp_path / "key"
     key.write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
     key.chmod(0o600)
     assert (
-        loader.load(f"provider = {provider.replace('KEY', str(key))}\n").destination_digest == place
+        loader.load(f"provider = {provider.replace('KEY', str(key))}\n").destination_digest
+        == digest
     )
 
 
@@ -238,7 +239,9 @@ def test_configuration_with_all_keys_of_release_0_1_0_loads(
     key = Path("tsig.key")
     key.write_text('key "k" { algorithm hmac-sha256; secret "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"; };')
     key.chmod(0o600)
-    text = f'election = "{election}"\nprovider = "{provider}"\n{GENERAL}{ELECTIONS[election]}'
+    text = (
+        f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_SETTINGS}{ELECTIONS[election]}'
+    )
     text += PROVIDERS[provider] + SOURCES[source] + "\n" + TABLES
     text += OCTODNS if provider == "octodns" else ""
     config = loader.load(text, ())

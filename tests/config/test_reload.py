@@ -9,7 +9,7 @@ import pytest
 from dnslb.config.config import FLAGS
 from dnslb.daemon.reload import differences_needing_restart, leader_with_other_config
 from dnslb.model.election.cluster import ClusterView, MemberView
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
 
 def test_unchanged_configuration_needs_no_restart(loader: Loader) -> None:
@@ -36,12 +36,12 @@ def test_reloadable_changes_need_no_restart(loader: Loader, toml: str) -> None:
 def test_non_reloadable_changes_are_listed_as_needing_restart(
     loader: Loader, tmp_path: Path
 ) -> None:
-    before = loader.load("port = 1\ndry-run = true\n")
-    after = loader.load(
+    old_config = loader.load("port = 1\ndry-run = true\n")
+    new_config = loader.load(
         f'port = 2\nlisten = "::1"\nprovider = "file"\nfile-dir = "{tmp_path}"\n'
         'verify-servers = "off"\nverify-timeout = "2m"'
     )
-    assert tuple(differences_needing_restart(before, after).values()) == (
+    assert tuple(differences_needing_restart(old_config, new_config).values()) == (
         "provider has changed from nothing to 'file': this takes effect after a restart",
         "listen has changed from '127.0.0.1' to '::1': this takes effect after a restart",
         "port has changed from 1 to 2: this takes effect after a restart",
@@ -59,16 +59,18 @@ def test_restart_notices_do_not_show_secret_values(loader: Loader) -> None:
             f'etcd-user = "u"\netcd-password = "{secret}"\n[octodns]\ntoken = "{secret}"'
         )
 
-    told = differences_needing_restart(loader.load(load("geheim1")), loader.load(load("geheim2")))
-    assert told == {
+    notices = differences_needing_restart(
+        loader.load(load("geheim1")), loader.load(load("geheim2"))
+    )
+    assert notices == {
         "-etcd-password": "etcd-password has changed: this takes effect after a restart",
         "[octodns]": "[octodns] has changed: this takes effect after a restart",
     }
 
 
 def test_only_the_expected_flags_are_reloadable() -> None:
-    live = {flag.name for flag in FLAGS if flag.live}
-    assert live == {
+    reloadable_flags = {flag.name for flag in FLAGS if flag.live}
+    assert reloadable_flags == {
         *("lb", "agent", "anchor", "report-max-age", "adopt-existing", "drift", "debug"),
         *("zone-sync-interval-upload", "zone-sync-interval-download", "autodns-password"),
         *("bind-server", "bind-key-file", "file-reload-command", "warn-below", "powerdns-key"),
@@ -78,13 +80,15 @@ def test_only_the_expected_flags_are_reloadable() -> None:
 
 def test_different_file_path_alone_needs_no_restart(loader: Loader, tmp_path: Path) -> None:
     (tmp_path / "other.toml").write_text("")
-    other = loader.load(argv=[*MINIMAL, f"-cfg={tmp_path}/other.toml"])
-    assert differences_needing_restart(loader.load(""), other) == {}
+    other_config = loader.load(argv=[*MINIMAL_ARGV, f"-cfg={tmp_path}/other.toml"])
+    assert differences_needing_restart(loader.load(""), other_config) == {}
 
 
-@pytest.mark.parametrize(("digest", "awaited"), [("old", "a"), ("new", None), ("", None)])
-def test_follower_waits_only_for_a_leader_known_to_differ(digest: str, awaited: str | None) -> None:
+@pytest.mark.parametrize(("digest", "leader_id"), [("old", "a"), ("new", None), ("", None)])
+def test_follower_waits_only_for_a_leader_known_to_differ(
+    digest: str, leader_id: str | None
+) -> None:
     leader = MemberView("a", "", "voter", "leader", False, "", digest)
     follower = MemberView("b", "", "voter", "follower", True, "", "new")
     cluster = ClusterView("follower", 1, ("a", ""), (leader, follower))
-    assert leader_with_other_config(cluster, "new") == awaited
+    assert leader_with_other_config(cluster, "new") == leader_id

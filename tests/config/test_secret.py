@@ -16,7 +16,7 @@ from dnslb.config.syntax.value_parsing import SECRET_BYTES_MAX, Secret, read_sec
 from dnslb.daemon.observe.logs import file_of, set_up_logging
 from dnslb.errors import InvalidValue
 
-HUNTER = "hunter2-very-secret"
+PASSWORD = "hunter2-very-secret"
 
 
 @dataclass(frozen=True)
@@ -25,11 +25,11 @@ class _Holder:
 
 
 def test_secret_is_hidden_in_repr_str_and_logs() -> None:
-    secret = Secret(HUNTER)
-    shown = [repr(secret), str(secret), f"{secret}", f"{secret:>40}", f"{secret!r}"]
-    shown += [repr(_Holder(secret)), str([secret]), _record(secret).getMessage()]
-    assert not [text for text in shown if HUNTER in text]
-    assert secret.reveal() == HUNTER
+    secret = Secret(PASSWORD)
+    renderings = [repr(secret), str(secret), f"{secret}", f"{secret:>40}", f"{secret!r}"]
+    renderings += [repr(_Holder(secret)), str([secret]), _record(secret).getMessage()]
+    assert not [text for text in renderings if PASSWORD in text]
+    assert secret.reveal() == PASSWORD
 
 
 def _record(secret: Secret) -> logging.LogRecord:
@@ -37,11 +37,11 @@ def _record(secret: Secret) -> logging.LogRecord:
 
 
 def test_secret_cannot_be_copied_or_serialized() -> None:
-    secret = Secret(HUNTER)
+    secret = Secret(PASSWORD)
     for copy_out in (copy.deepcopy, pickle.dumps, json.dumps, lambda s: asdict(_Holder(s))):
         with pytest.raises(TypeError) as raised:
             copy_out(secret)
-        assert HUNTER not in str(raised.value)
+        assert PASSWORD not in str(raised.value)
 
 
 def test_secrets_compare_by_their_text() -> None:
@@ -56,14 +56,14 @@ def test_literal_secret_is_read_as_is() -> None:
 
 
 @pytest.mark.parametrize(
-    "text", [f"{HUNTER}\n", f"{HUNTER}\r\n\r\n", f"{HUNTER}\n  \n", f"\ufeff{HUNTER}"]
+    "text", [f"{PASSWORD}\n", f"{PASSWORD}\r\n\r\n", f"{PASSWORD}\n  \n", f"\ufeff{PASSWORD}"]
 )
 def test_line_endings_and_byte_order_marks_are_stripped(tmp_path: Path, text: str) -> None:
-    assert read_secret(text, {}) == Secret(HUNTER)
-    assert read_secret("env:PW", {"PW": text}) == Secret(HUNTER)
+    assert read_secret(text, {}) == Secret(PASSWORD)
+    assert read_secret("env:PW", {"PW": text}) == Secret(PASSWORD)
     for encoding in ("utf-8", "utf-16"):
         (tmp_path / "pw").write_bytes(text.encode(encoding))
-        assert read_secret(f"file:{tmp_path}/pw\n", {}) == Secret(HUNTER)
+        assert read_secret(f"file:{tmp_path}/pw\n", {}) == Secret(PASSWORD)
 
 
 def test_secret_of_only_a_newline_is_rejected() -> None:
@@ -74,7 +74,7 @@ def test_secret_of_only_a_newline_is_rejected() -> None:
 
 
 def test_secret_is_read_from_an_environment_variable() -> None:
-    assert read_secret("env:PW", {"PW": HUNTER}) == Secret(HUNTER)
+    assert read_secret("env:PW", {"PW": PASSWORD}) == Secret(PASSWORD)
 
 
 @pytest.mark.parametrize("environ", [{}, {"PW": ""}])
@@ -85,8 +85,8 @@ def test_unset_environment_variable_is_an_error(environ: dict[str, str]) -> None
 
 def test_invalid_variable_name_is_not_shown_in_the_error() -> None:
     with pytest.raises(InvalidValue, match="expected the name of an environment variable") as e:
-        read_secret(f"env:{HUNTER}", {})
-    assert HUNTER not in str(e.value)
+        read_secret(f"env:{PASSWORD}", {})
+    assert PASSWORD not in str(e.value)
 
 
 def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -99,42 +99,42 @@ def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCapture
     for content in ("the first one\n", "", None):
         path.unlink() if content is None else path.write_text(content)
         assert not file.renew()
-    path.write_text(HUNTER)
+    path.write_text(PASSWORD)
     assert file.renew()
-    assert secret.reveal() == HUNTER
+    assert secret.reveal() == PASSWORD
     stream = io.StringIO()
     set_up_logging(stream=stream)
-    logging.getLogger("dnslb").warning("the service repeats %s", HUNTER)
+    logging.getLogger("dnslb").warning("the service repeats %s", PASSWORD)
     assert stream.getvalue().endswith("the service repeats ***\n")
     assert file_of(Secret("a text")) is None
 
 
-@pytest.mark.parametrize("end", ["", "\n", "\r\n"])
-def test_secret_is_read_from_a_file(tmp_path: Path, end: str) -> None:
-    (tmp_path / "pw").write_bytes(f"{HUNTER} {end}".encode())
-    assert read_secret(f"file:{tmp_path}/pw", {}) == Secret(f"{HUNTER} ")
+@pytest.mark.parametrize("line_ending", ["", "\n", "\r\n"])
+def test_secret_is_read_from_a_file(tmp_path: Path, line_ending: str) -> None:
+    (tmp_path / "pw").write_bytes(f"{PASSWORD} {line_ending}".encode())
+    assert read_secret(f"file:{tmp_path}/pw", {}) == Secret(f"{PASSWORD} ")
 
 
 @pytest.mark.parametrize(
-    ("content", "why"),
+    ("content", "message"),
     [
         (None, "cannot read the secret file .*no such file or directory"),
         (b"", "is empty"),
         (b"\n", "is empty"),
-        (b"\xff" + HUNTER.encode(), "is not valid UTF-8"),
+        (b"\xff" + PASSWORD.encode(), "is not valid UTF-8"),
         (b"x" * (SECRET_BYTES_MAX + 1), "is larger than 65536 bytes"),
     ],
 )
 def test_unusable_secret_file_is_an_error_that_hides_its_content(
-    tmp_path: Path, content: bytes | None, why: str
+    tmp_path: Path, content: bytes | None, message: str
 ) -> None:
     path = tmp_path / "pw"
     if content is not None:
         path.write_bytes(content)
-    with pytest.raises(InvalidValue, match=why) as raised:
+    with pytest.raises(InvalidValue, match=message) as raised:
         read_secret(f"file:{path}", {})
     assert str(path) in str(raised.value)
-    assert HUNTER not in repr(raised.value)
+    assert PASSWORD not in repr(raised.value)
     # A traceback of the cause would show the bytes.
     assert raised.value.__cause__ is None
 

@@ -23,7 +23,7 @@ endpoints = [{{ address = "127.0.0.1", {key} = 3 }}]
 endpoints = ["127.0.0.1"]
 {key} = {{ eu = 1 }}
 """)
-    done = daemons.run("check", "--offline", "--config", str(config))
-    assert done.returncode == 1
-    assert (done.stdout + done.stderr).count(GUIDE) == 3, done
+    result = daemons.run("check", "--offline", "--config", str(config))
+    assert result.returncode == 1
+    assert (result.stdout + result.stderr).count(GUIDE) == 3, result
     assert (ROOT / GUIDE).exists()

@@ -14,12 +14,12 @@ from dnslb.errors import DnslbError
 from dnslb.net.system import file_io_timeouts
 from tests.config.loading import Loader
 
-BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'
-HUNG = "file access timed out"
+BIND_TOML = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'
+TIMEOUT_TEXT = "file access timed out"
 
 
 @pytest.fixture(autouse=True)
-def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_file_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_io_timeouts, "FILE_S_MAX", 0.2)
 
 
@@ -30,9 +30,9 @@ def pipe(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("toml", "place"),
+    ("toml", "location"),
     [
-        (BIND + 'bind-key-file = "{}"', "bind-key-file"),
+        (BIND_TOML + 'bind-key-file = "{}"', "bind-key-file"),
         ('etcd = "http://127.0.0.1:2379"\netcd-user = "u"\netcd-password = "file:{}"', "etcd-pass"),
         (
             'provider = "octodns"\noctodns-class = "a.B"\n[octodns]\ntoken = "file:{}"',
@@ -41,18 +41,18 @@ def pipe(tmp_path: Path) -> Path:
     ],
 )
 def test_hanging_referenced_file_is_reported_with_its_location(
-    loader: Loader, pipe: Path, toml: str, place: str
+    loader: Loader, pipe: Path, toml: str, location: str
 ) -> None:
-    (told,) = [text for text in loader.problems(toml.format(pipe)) if HUNG in text]
-    assert place in told
+    (problem,) = [text for text in loader.problems(toml.format(pipe)) if TIMEOUT_TEXT in text]
+    assert location in problem
 
 
 def test_hanging_configuration_file_is_reported(
     pipe: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run(["-cfg", str(pipe), "-election=singleton", "--offline"], {}) == 1
-    assert f"cannot read {pipe} ({HUNG}" in capsys.readouterr().err
-    with pytest.raises(DnslbError, match=HUNG):
+    assert f"cannot read {pipe} ({TIMEOUT_TEXT}" in capsys.readouterr().err
+    with pytest.raises(DnslbError, match=TIMEOUT_TEXT):
         convert.run(["convert", str(pipe)])
 
 
@@ -63,11 +63,11 @@ def test_many_hanging_paths_share_one_timeout(
         return file_io_timeouts.read_file(tmp_path / "pipe", 1).decode()
 
     os.mkfifo(tmp_path / "pipe")
-    monkeypatch.setattr(validation, "_why_unreadable", hang)
-    monkeypatch.setattr(validation, "_why_no_directory", hang)
+    monkeypatch.setattr(validation, "_unreadable_reason", hang)
+    monkeypatch.setattr(validation, "_directory_problem", hang)
     keys = [
         f"{part}-{file}" for part in ("etcd", "healthd", "raft") for file in ("ca", "crt", "key")
     ]
     toml = "\n".join(f'{key} = "/mnt/{key}"' for key in (*keys, "file-dir"))
-    told = [text for text in loader.problems(toml) if HUNG in text]
-    assert len(told) == 10
+    problems = [text for text in loader.problems(toml) if TIMEOUT_TEXT in text]
+    assert len(problems) == 10

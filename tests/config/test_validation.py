@@ -9,7 +9,7 @@ import pytest
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.config.syntax.flag_types import Address
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
 
 def test_mistyped_key_is_not_also_reported_as_missing(loader: Loader) -> None:
@@ -54,13 +54,13 @@ class TestAgents:
     def test_agents_are_required_with_etcd_or_healthd_listener(
         self, loader: Loader, tmp_path: Path
     ) -> None:
-        assert loader.problems(argv=[*MINIMAL, "-etcd=http://192.0.2.1:1"]) == [
+        assert loader.problems(argv=[*MINIMAL_ARGV, "-etcd=http://192.0.2.1:1"]) == [
             "--agent: required with --etcd"
         ]
         files = [f"-healthd-{name}={tmp_path / name}" for name in ("ca", "crt", "key")]
         for name in ("ca", "crt", "key"):
             (tmp_path / name).touch()
-        argv = [*MINIMAL, "-healthd-listen=127.0.0.1:1", *files]
+        argv = [*MINIMAL_ARGV, "-healthd-listen=127.0.0.1:1", *files]
         assert loader.problems(argv=argv) == ["--agent: required with --healthd-listen"]
         assert loader.problems(argv=[*argv, "-agent=a,b,c"]) == []
 
@@ -70,11 +70,13 @@ class TestAgents:
         ]
 
     def test_more_than_99_agents_are_rejected(self, loader: Loader) -> None:
-        told = loader.problems(argv=[*MINIMAL, "-agent", ",".join(f"a{i}" for i in range(100))])
-        assert told == ["--agent: more than 99 agents are configured"]
+        problems = loader.problems(
+            argv=[*MINIMAL_ARGV, "-agent", ",".join(f"a{i}" for i in range(100))]
+        )
+        assert problems == ["--agent: more than 99 agents are configured"]
 
     @pytest.mark.parametrize(
-        ("agents", "told"),
+        ("agents", "expected"),
         [
             ("one", ["--agent: only 1 agent is configured; at least three are needed"]),
             ("one,b", ["--agent: only 2 agents are configured; at least three are needed"]),
@@ -82,26 +84,30 @@ class TestAgents:
         ],
     )
     def test_fewer_than_three_agents_give_a_warning(
-        self, loader: Loader, agents: str, told: list[str]
+        self, loader: Loader, agents: str, expected: list[str]
     ) -> None:
-        warnings = loader.warnings(argv=[*MINIMAL, "-agent", agents])
-        few = [warning for warning in warnings if "at least three" in warning]
-        assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
+        warnings = loader.warnings(argv=[*MINIMAL_ARGV, "-agent", agents])
+        agent_warnings = [warning for warning in warnings if "at least three" in warning]
+        assert [
+            warning.removesuffix(" to tolerate one faulty agent") for warning in agent_warnings
+        ] == expected
 
     def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
-        told = "--agent: dnslb cannot receive reports from b, c, d and others; set --healthd-listen"
-        warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
-        (warning,) = [w for w in warnings if w.startswith(told)]
+        message = (
+            "--agent: dnslb cannot receive reports from b, c, d and others; set --healthd-listen"
+        )
+        warnings = loader.warnings(argv=[*MINIMAL_ARGV, "-agent=one,b,c,d,e"])
+        (warning,) = [w for w in warnings if w.startswith(message)]
         assert "add this instance" not in warning, "it is listed already"
 
     def test_remote_agents_with_etcd_give_no_transport_warning(self, loader: Loader) -> None:
-        argv = [*MINIMAL, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
+        argv = [*MINIMAL_ARGV, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
         assert not [w for w in loader.warnings(argv=argv) if "cannot receive reports" in w]
 
 
 class TestProviders:
     @pytest.mark.parametrize(
-        ("provider", "missing"),
+        ("provider", "missing_flags"),
         [
             ("autodns", ["owner-id", "autodns-username", "autodns-password"]),
             ("bind", ["owner-id", "bind-server", "bind-key-file"]),
@@ -110,17 +116,17 @@ class TestProviders:
         ],
     )
     def test_required_settings_of_each_provider_are_enforced(
-        self, loader: Loader, provider: str, missing: list[str]
+        self, loader: Loader, provider: str, missing_flags: list[str]
     ) -> None:
-        assert loader.problems(argv=[*MINIMAL, f"-provider={provider}"]) == [
-            f"--{name}: required with provider {provider}" for name in missing
+        assert loader.problems(argv=[*MINIMAL_ARGV, f"-provider={provider}"]) == [
+            f"--{name}: required with provider {provider}" for name in missing_flags
         ]
 
     def test_file_provider_in_a_cluster_requires_file_shared(
         self, loader: Loader, tmp_path: Path
     ) -> None:
-        raft = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
-        argv = [*raft, "-provider=file", f"-file-dir={tmp_path}"]
+        raft_flags = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
+        argv = [*raft_flags, "-provider=file", f"-file-dir={tmp_path}"]
         assert loader.problems(argv=argv) == [
             (
                 "--provider: provider file with election raft requires a directory that all "
@@ -128,12 +134,12 @@ class TestProviders:
             )
         ]
         assert loader.problems(argv=[*argv, "-file-shared"]) == []
-        k8s = ["-election=k8s", "-k8s-lock-namespace=x", *argv[3:]]
-        assert len(loader.problems(argv=k8s)) == 1
-        assert loader.problems(argv=[*MINIMAL, *argv[3:]]) == []
+        k8s_flags = ["-election=k8s", "-k8s-lock-namespace=x", *argv[3:]]
+        assert len(loader.problems(argv=k8s_flags)) == 1
+        assert loader.problems(argv=[*MINIMAL_ARGV, *argv[3:]]) == []
 
     def test_file_dir_must_exist(self, loader: Loader, tmp_path: Path) -> None:
-        argv = [*MINIMAL, "-provider=file", f"-file-dir={tmp_path}/zones"]
+        argv = [*MINIMAL_ARGV, "-provider=file", f"-file-dir={tmp_path}/zones"]
         assert loader.problems(argv=argv) == [
             "--file-dir: expected an existing directory, found 'zones'"
         ]
@@ -150,12 +156,12 @@ class TestProviders:
         self, loader: Loader, tmp_path: Path
     ) -> None:
         (tmp_path / "ca").touch()
-        warnings = loader.warnings(argv=[*MINIMAL, f"-healthd-ca={tmp_path}/ca"])
+        warnings = loader.warnings(argv=[*MINIMAL_ARGV, f"-healthd-ca={tmp_path}/ca"])
         assert "--healthd-ca: has no effect without --healthd-listen" in warnings
 
 
 class TestRaft:
-    def raft(self, tmp_path: Path, *argv: str) -> list[str]:
+    def raft_argv(self, tmp_path: Path, *argv: str) -> list[str]:
         return ["-election=raft", "-instance-id=a", f"-raft-dir={tmp_path}", *argv]
 
     def test_raft_requires_address_and_directory(self, loader: Loader) -> None:
@@ -166,13 +172,13 @@ class TestRaft:
 
     @pytest.mark.parametrize("address", ["127.0.0.2:1", "[::1]:1", "localhost:1", "LOCALHOST.:1"])
     def test_loopback_needs_no_tls(self, loader: Loader, tmp_path: Path, address: str) -> None:
-        assert loader.problems(argv=self.raft(tmp_path, f"-raft-address={address}")) == []
+        assert loader.problems(argv=self.raft_argv(tmp_path, f"-raft-address={address}")) == []
 
     @pytest.mark.parametrize("address", ["10.0.0.1:1", "[2001:db8::1]:1", "node.example:1"])
     def test_non_loopback_address_requires_tls(
         self, loader: Loader, tmp_path: Path, address: str
     ) -> None:
-        argv = self.raft(tmp_path, f"-raft-address={address}")
+        argv = self.raft_argv(tmp_path, f"-raft-address={address}")
         (problem,) = loader.problems(argv=argv)
         assert problem.startswith(
             f"--raft-address: {address} is not a loopback address and requires TLS"
@@ -181,12 +187,12 @@ class TestRaft:
         assert loader.problems(argv=[*argv, "-raft-listen=127.0.0.1:1"]) == []
 
     def test_non_loopback_listen_address_requires_tls(self, loader: Loader, tmp_path: Path) -> None:
-        argv = self.raft(tmp_path, "-raft-address=localhost:1", "-raft-listen=0.0.0.0:1")
+        argv = self.raft_argv(tmp_path, "-raft-address=localhost:1", "-raft-listen=0.0.0.0:1")
         (problem,) = loader.problems(argv=argv)
         assert problem.startswith("--raft-listen: 0.0.0.0:1 is not a loopback address")
 
     @pytest.mark.parametrize(
-        ("address", "bound"),
+        ("address", "bind_address"),
         [
             ("node.example:1", Address("", 1)),
             ("10.0.0.1:1", Address("10.0.0.1", 1)),
@@ -194,13 +200,13 @@ class TestRaft:
         ],
     )
     def test_raft_address_with_host_name_binds_all_interfaces(
-        self, loader: Loader, tmp_path: Path, address: str, bound: Address
+        self, loader: Loader, tmp_path: Path, address: str, bind_address: Address
     ) -> None:
         """/etc/hosts may map the member's own name to loopback."""
-        argv = self.raft(tmp_path, f"-raft-address={address}", "-raft-insecure")
+        argv = self.raft_argv(tmp_path, f"-raft-address={address}", "-raft-insecure")
         raft = loader.load(argv=argv).raft
         assert raft is not None
-        assert raft.bind == bound
+        assert raft.bind == bind_address
         raft = loader.load(argv=[*argv, "-raft-listen=127.0.0.1:2"]).raft
         assert raft is not None
         assert raft.bind == Address("127.0.0.1", 2)
@@ -208,7 +214,7 @@ class TestRaft:
     def test_tls_is_all_or_nothing(self, loader: Loader, tmp_path: Path) -> None:
         for name in ("ca", "crt", "key"):
             (tmp_path / name).touch()
-        argv = self.raft(tmp_path, "-raft-address=10.0.0.1:1", f"-raft-ca={tmp_path}/ca")
+        argv = self.raft_argv(tmp_path, "-raft-address=10.0.0.1:1", f"-raft-ca={tmp_path}/ca")
         assert loader.problems(argv=argv) == [
             "--raft-crt: required with --raft-ca",
             "--raft-key: required with --raft-ca",
@@ -220,7 +226,7 @@ class TestRaft:
         assert raft.tls is not None
 
     @pytest.mark.parametrize(
-        ("members", "more", "problem"),
+        ("members", "extra_flag", "problem"),
         [
             ("a=localhost:1,b=b:1", "", None),
             ("a=localhost:1,b=b:1", "-raft-bootstrap", "cannot be combined with --raft-bootstrap"),
@@ -231,12 +237,14 @@ class TestRaft:
         ],
     )
     def test_raft_first_members_are_validated(
-        self, loader: Loader, tmp_path: Path, members: str, more: str, problem: str | None
+        self, loader: Loader, tmp_path: Path, members: str, extra_flag: str, problem: str | None
     ) -> None:
-        argv = self.raft(tmp_path, "-raft-address=localhost:1", f"-raft-first-members={members}")
-        found = loader.problems(argv=[*argv, more] if more else argv)
-        assert len(found) == (problem is not None)
-        assert problem is None or problem in found[0]
+        argv = self.raft_argv(
+            tmp_path, "-raft-address=localhost:1", f"-raft-first-members={members}"
+        )
+        problems = loader.problems(argv=[*argv, extra_flag] if extra_flag else argv)
+        assert len(problems) == (problem is not None)
+        assert problem is None or problem in problems[0]
 
 
 class TestKubernetes:
@@ -248,7 +256,7 @@ class TestKubernetes:
         ]
 
     @pytest.mark.parametrize(
-        ("argv", "told"),
+        ("argv", "message"),
         [
             ([], None),
             (["-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5"], None),
@@ -262,11 +270,11 @@ class TestKubernetes:
         ],
     )
     def test_lease_timing_settings_are_validated(
-        self, loader: Loader, argv: list[str], told: str | None
+        self, loader: Loader, argv: list[str], message: str | None
     ) -> None:
         problems = loader.problems(argv=[*self.ARGV, *argv])
-        assert len(problems) == (1 if told else 0)
-        assert not told or problems[0].startswith(told)
+        assert len(problems) == (1 if message else 0)
+        assert not message or problems[0].startswith(message)
 
 
 class TestFiles:
@@ -274,7 +282,7 @@ class TestFiles:
         self, loader: Loader, tmp_path: Path
     ) -> None:
         (tmp_path / "here").touch()
-        argv = [*MINIMAL, "-agent=a", "-healthd-listen=[::]:443", f"-healthd-crt={tmp_path}"]
+        argv = [*MINIMAL_ARGV, "-agent=a", "-healthd-listen=[::]:443", f"-healthd-crt={tmp_path}"]
         assert loader.problems(argv=[*argv, f"-healthd-key={tmp_path}/gone"]) == [
             "--healthd-ca: required with --healthd-listen",
             f"--healthd-crt: cannot read {str(tmp_path)!r} (not a regular file)",
@@ -287,8 +295,8 @@ class TestFiles:
         )
 
     def test_socket_path_over_107_bytes_is_rejected(self, loader: Loader) -> None:
-        assert loader.problems(argv=[*MINIMAL, f"-control-socket=/{'x' * 106}"]) == []
-        assert loader.problems(argv=[*MINIMAL, f"-control-socket=/{'x' * 107}"]) == [
+        assert loader.problems(argv=[*MINIMAL_ARGV, f"-control-socket=/{'x' * 106}"]) == []
+        assert loader.problems(argv=[*MINIMAL_ARGV, f"-control-socket=/{'x' * 107}"]) == [
             "--control-socket: a Unix socket path must not exceed 107 bytes"
         ]
 
@@ -297,18 +305,18 @@ class TestReportAge:
     LB = '[lb."x.example"]\nendpoints = ["tcp://192.0.2.1:1"]\ninterval = 40\ntimeout = 5\n'
 
     def test_report_max_age_not_above_slowest_check_gives_a_warning(self, loader: Loader) -> None:
-        told = "--report-max-age: 45s is not longer than the slowest health check"
-        assert [w for w in loader.warnings(self.LB) if w.startswith(told)]
-        argv = [*MINIMAL, "-report-max-age=46"]
+        message = "--report-max-age: 45s is not longer than the slowest health check"
+        assert [w for w in loader.warnings(self.LB) if w.startswith(message)]
+        argv = [*MINIMAL_ARGV, "-report-max-age=46"]
         assert not [w for w in loader.warnings(self.LB, argv) if "report-max-age" in w]
 
     def test_report_max_age_not_above_agent_keep_alive_gives_a_warning(
         self, loader: Loader
     ) -> None:
-        argv = [*MINIMAL, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
-        told = "--report-max-age: 30s is not longer than the agents' default keep-alive"
+        argv = [*MINIMAL_ARGV, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
+        message = "--report-max-age: 30s is not longer than the agents' default keep-alive"
         warnings = loader.warnings(argv=[*argv, "-report-max-age=30"])
-        assert sum(w.startswith(told) for w in warnings) == 1
+        assert sum(w.startswith(message) for w in warnings) == 1
         assert not [w for w in loader.warnings(argv=argv) if "report-max-age" in w]
 
 
@@ -326,10 +334,10 @@ def test_missing_provider_is_not_mentioned_if_dnslb_cannot_start() -> None:
 
 
 def test_etcd_password_over_plain_http_gives_a_warning(loader: Loader) -> None:
-    argv = [*MINIMAL, "-agent=a,b,c", "-etcd-user=u", "-etcd-password=geheim"]
+    argv = [*MINIMAL_ARGV, "-agent=a,b,c", "-etcd-user=u", "-etcd-password=geheim"]
     urls = "-etcd=http://127.0.0.1:2379,https://192.0.2.1:2379,http://192.0.2.2:2379"
-    told = [w for w in loader.warnings(argv=[*argv, urls]) if "unencrypted" in w]
-    assert told == [
+    warnings = [w for w in loader.warnings(argv=[*argv, urls]) if "unencrypted" in w]
+    assert warnings == [
         "--etcd: the etcd password is sent unencrypted to http://192.0.2.2:2379; use https"
     ]
 
@@ -338,32 +346,32 @@ def test_relative_paths_give_one_warning_with_their_absolute_paths(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Cron uses another working directory, so the state would silently be new and empty."""
-    here = loader.directory / "elsewhere"
-    here.mkdir()
-    monkeypatch.chdir(here)
-    (here / "zones").mkdir()
-    (here / "pw").write_text("secret")
+    working_dir = loader.directory / "elsewhere"
+    working_dir.mkdir()
+    monkeypatch.chdir(working_dir)
+    (working_dir / "zones").mkdir()
+    (working_dir / "pw").write_text("secret")
     toml = f"""
     provider = "file"
     state-dir = "state"
-    control-socket = "{here}/a.sock"
+    control-socket = "{working_dir}/a.sock"
     file-dir = "zones"
     etcd = "http://127.0.0.1:2379"
     etcd-user = "dnslb"
     etcd-password = "file:pw"
     agents = ["a", "b", "c"]
     """
-    [told] = [text for text in loader.load(toml).warnings if "relative paths" in text]
+    [warning] = [text for text in loader.load(toml).warnings if "relative paths" in text]
     for name in (
         "state-dir resolves to {}/state",
         "file-dir resolves to {}/zones",
         "file:pw resolves to {}/pw",
     ):
-        assert name.format(here) in told
-    assert "control-socket" not in told
+        assert name.format(working_dir) in warning
+    assert "control-socket" not in warning
     tables = '[provider.one]\ntype = "file"\nfile-dir = "zones"\n'
-    [told] = [text for text in loader.load(tables).warnings if "relative paths" in text]
-    assert f"provider.one.file-dir resolves to {here}/zones" in told
+    [warning] = [text for text in loader.load(tables).warnings if "relative paths" in text]
+    assert f"provider.one.file-dir resolves to {working_dir}/zones" in warning
     assert not [text for text in loader.load("").warnings if "relative paths" in text]
     monkeypatch.chdir(loader.directory)
     (loader.directory / "zones").mkdir()

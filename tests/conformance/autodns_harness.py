@@ -9,21 +9,21 @@ import pytest
 import trio
 
 from dnslb.model.dns.records import RRset, RRsetKey
-from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW, TOKEN, WWW, ZONE
+from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.doubles.autodns.server import AutoDns
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns.harness import (
     AutoDnsHarness,
-    foreign,
+    foreign_records,
     marker_record,
     run_on_mock_clock,
 )
 
-OURS = {WWW, API, NEW}
+MANAGED_NAMES = {WWW, API, NEW_NAME}
 
 
-def owner(found: dict[str, Any]) -> str:
-    name = (found.get("name") or "").lower()
+def owner(record_data: dict[str, Any]) -> str:
+    name = (record_data.get("name") or "").lower()
     return name[:-1] if name.endswith(".") else f"{name}.{ZONE}".lstrip(".")
 
 
@@ -34,18 +34,22 @@ class AutoDnsProviderHarness:
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         records = self.api.zones.records(ZONE)
-        kept = [r for r in records if (owner(r), r["type"]) != tuple(key)]
+        other_records = [r for r in records if (owner(r), r["type"]) != tuple(key)]
         if rrset is not None:
             name = key.name.removesuffix(ZONE).removesuffix(".")
-            kept += [record(name, key.rtype, value, ttl=rrset.ttl) for value in rrset.values]
-        records[:] = kept
+            other_records += [
+                record(name, key.rtype, value, ttl=rrset.ttl) for value in rrset.values
+            ]
+        records[:] = other_records
 
     async def set_cname(self, name: str, target: str) -> None:
-        short = name.removesuffix(f".{ZONE}")
-        self.api.zones.records(ZONE).append(record(short, "CNAME", f"{target}."))
+        relative_name = name.removesuffix(f".{ZONE}")
+        self.api.zones.records(ZONE).append(record(relative_name, "CNAME", f"{target}."))
 
     async def break_zone(self) -> None:
-        self.api.fail(100, status=200, body=b'{"stid":"1","status":{"type":"SUCCESS"},"data":[{}]}')
+        self.api.fail_next(
+            100, status=200, body=b'{"stid":"1","status":{"type":"SUCCESS"},"data":[{}]}'
+        )
 
     async def foreign(self) -> object:
         zone = copy.deepcopy(self.api.zones.by_key[ZONE, "a.ns14.net"])
@@ -53,7 +57,7 @@ class AutoDnsProviderHarness:
         zone["resourceRecords"] = [
             r
             for r in zone["resourceRecords"]
-            if owner(r) not in OURS or r["type"] not in ("A", "AAAA")
+            if owner(r) not in MANAGED_NAMES or r["type"] not in ("A", "AAAA")
         ]
         return zone
 
@@ -69,7 +73,7 @@ class AutoDnsFixtures:
         api = AutoDns()
         await nursery.start(api.serve)
         records = [
-            *foreign(20),
+            *foreign_records(20),
             record("www", "A", "192.0.2.1", ttl=60),
             record("WWW", "A", "192.0.2.2", ttl=60),
             record(f"www.{ZONE}.", "AAAA", "2001:DB8:0::1", ttl=60),

@@ -11,7 +11,7 @@ import trio
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.fence import FencedProvider
-from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW, TOKEN, WWW, ZONE
+from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.system.servers.knot import Knot
 from tests.system.servers.named import KEY, POLICY, Named, NamedZone, StartNamed
 
@@ -27,7 +27,7 @@ other A 198.51.100.2
 sub NS ns1.sub
 ns1.sub A 127.0.0.1
 """
-INLINE = POLICY + " dnssec-policy default; inline-signing yes;"
+INLINE_SIGNING = POLICY + " dnssec-policy default; inline-signing yes;"
 
 
 class BindHarness:
@@ -56,13 +56,13 @@ class BindHarness:
 
     async def foreign(self) -> object:
         lines = await trio.to_thread.run_sync(self.named.records, ZONE)
-        made = ("RRSIG", "NSEC", "DNSKEY", "CDS", "CDNSKEY", "TYPE65534")
+        dnssec_types = ("RRSIG", "NSEC", "DNSKEY", "CDS", "CDNSKEY", "TYPE65534")
         return [
             line
             for line in lines
-            if not line.startswith(tuple(f"{name}. " for name in (WWW, API, NEW)))
+            if not line.startswith(tuple(f"{name}. " for name in (WWW, API, NEW_NAME)))
             or line.split()[3] not in ("A", "AAAA")
-            if line.split()[3] not in made
+            if line.split()[3] not in dnssec_types
         ]
 
 

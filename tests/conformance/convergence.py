@@ -39,36 +39,36 @@ class ControllerWithProvider:
         adopt_existing: bool = True,
     ) -> None:
         self._provider = provider
-        configured = settings(
+        sim_settings = settings(
             *balancers,
             # The harness has taken the marker already.
             capabilities=Capabilities(call_limits=limits or provider.capabilities.call_limits),
             adopt_existing=adopt_existing,
             download_interval_s=download_interval_s,
         )
-        self.sim = ControllerSim(configured, state=state or StoredState(), slow=True)
+        self.sim = ControllerSim(sim_settings, state=state or StoredState(), slow=True)
         self.sim.hold_reads = True
         self.writes: list[float] = []
         """When each write was made."""
         self.reads: list[tuple[float, int]] = []
         """When each read was made, and its calls."""
 
-    async def start(self, down: str = "") -> ControllerWithProvider:
+    async def start(self, down_address: str = "") -> ControllerWithProvider:
         self.sim.start()
-        await self.answer()
-        self.sim.vote_all({A: "up", B: "up", C: "up", down: "down"})
+        await self.run_pending_io()
+        self.sim.vote_all({A: "up", B: "up", C: "up", down_address: "down"})
         await self.wait(5)
         return self
 
-    async def answer(self) -> None:
+    async def run_pending_io(self) -> None:
         """Execute the reads and writes that the controller has requested."""
         sim = self.sim
         while sim.reads_held or sim.waiting:
             if sim.reads_held:
-                asked = sim.reads_held.pop(0)
-                reading = await self._provider.read(asked.zone, asked.names, scan=asked.scan)
+                request = sim.reads_held.pop(0)
+                reading = await self._provider.read(request.zone, request.names, scan=request.scan)
                 self.reads.append((sim.now.mono, reading.calls))
-                sim.feed(ZoneRead(ReadOutcome(asked.zone, reading)))
+                sim.feed(ZoneRead(ReadOutcome(request.zone, reading)))
                 continue
             plan = sim.waiting.pop(0)
             write = await self._provider.prepare(plan, TOKEN)
@@ -81,17 +81,17 @@ class ControllerWithProvider:
 
     async def feed(self, event: Event) -> None:
         self.sim.feed(event)
-        await self.answer()
+        await self.run_pending_io()
 
     async def wait(self, seconds: int) -> None:
         for _ in range(seconds):
             self.sim.wait(1)
             self.sim.vote_all({})
-            await self.answer()
+            await self.run_pending_io()
 
-    async def vote(self, address: str, word: str) -> None:
-        self.sim.vote_all({address: word})
-        await self.answer()
+    async def vote(self, address: str, state: str) -> None:
+        self.sim.vote_all({address: state})
+        await self.run_pending_io()
         await self.wait(4)
 
     async def configure(self, *balancers: LoadBalancer) -> None:
@@ -101,81 +101,81 @@ class ControllerWithProvider:
     async def assert_quiet_minute(self, writes: int) -> None:
         """Check that there have been so many writes, and that a minute adds none."""
         assert len(self.writes) == writes
-        reads = len(self.reads)
+        read_count = len(self.reads)
         await self.wait(60)
-        assert len(self.reads) > reads
+        assert len(self.reads) > read_count
         assert len(self.writes) == writes
         assert not {"drift", "drift-restored", "rival-writer"} & set(self.sim.kinds())
 
 
-async def stored(provider: Provider, name: str = WWW) -> RRset | None:
+async def stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
     return (await provider.read(ZONE, frozenset({name}))).rrsets.get(RRsetKey(name, "A"))
 
 
-async def edit(backend: ProviderHarness, driven: ControllerWithProvider, *values: str) -> None:
+async def edit(backend: ProviderHarness, controller: ControllerWithProvider, *values: str) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
     await backend.edit(KEY, rrset(WWW, *values) if values else None)
-    await driven.feed(ZonesPossiblyChanged((ZONE,)))
+    await controller.feed(ZonesPossiblyChanged((ZONE,)))
 
 
 class ConvergenceSuite:
     async def test_no_further_write_follows_within_a_minute_of_each_change(
         self, backend: ProviderHarness
     ) -> None:
-        driven = await ControllerWithProvider(
+        controller = await ControllerWithProvider(
             backend.provider, balancer(WWW, A, B, C, ttl=60)
         ).start()
-        await driven.assert_quiet_minute(writes=1)
-        await driven.vote(A, "down")
-        await driven.assert_quiet_minute(writes=2)
-        await driven.configure(balancer(WWW, A, B, C, ttl=90))
-        await driven.assert_quiet_minute(writes=3)
+        await controller.assert_quiet_minute(writes=1)
+        await controller.vote(A, "down")
+        await controller.assert_quiet_minute(writes=2)
+        await controller.configure(balancer(WWW, A, B, C, ttl=90))
+        await controller.assert_quiet_minute(writes=3)
         successor = ControllerWithProvider(
-            backend.provider, balancer(WWW, A, B, C, ttl=90), state=driven.sim.state
+            backend.provider, balancer(WWW, A, B, C, ttl=90), state=controller.sim.state
         )
-        await successor.start(down=A)
+        await successor.start(down_address=A)
         await successor.assert_quiet_minute(writes=0)
 
     async def test_repeated_repairs_back_off_but_withdrawals_and_restorations_do_not(
         self, backend: ProviderHarness
     ) -> None:
-        generous = CallLimits((RateLimit(100_000, 1.0),))
+        high_limits = CallLimits((RateLimit(100_000, 1.0),))
         lb = balancer(WWW, A, B, ttl=60)
-        driven = await ControllerWithProvider(backend.provider, lb, limits=generous).start()
-        driven.writes.clear()
+        controller = await ControllerWithProvider(backend.provider, lb, limits=high_limits).start()
+        controller.writes.clear()
         for _ in range(3):
-            await edit(backend, driven, A, B, FOREIGN)
-        assert len(driven.writes) == 2
-        assert "rival-writer" in driven.sim.kinds()
-        await edit(backend, driven)
-        assert len(driven.writes) == 3
-        await edit(backend, driven, A, B, FOREIGN)
-        assert len(driven.writes) == 3
-        await driven.vote(A, "down")
-        found = await stored(backend.provider)
-        assert found is not None
-        assert found.values == (B,)
-        assert "rival-writer" in driven.sim.kinds()
+            await edit(backend, controller, A, B, FOREIGN)
+        assert len(controller.writes) == 2
+        assert "rival-writer" in controller.sim.kinds()
+        await edit(backend, controller)
+        assert len(controller.writes) == 3
+        await edit(backend, controller, A, B, FOREIGN)
+        assert len(controller.writes) == 3
+        await controller.vote(A, "down")
+        current_rrset = await stored_rrset(backend.provider)
+        assert current_rrset is not None
+        assert current_rrset.values == (B,)
+        assert "rival-writer" in controller.sim.kinds()
 
     async def test_routine_calls_use_at_most_half_of_the_limit(
         self, backend: ProviderHarness
     ) -> None:
         limits = CallLimits((RateLimit(20, 60.0),))
         lb = balancer(WWW, A, B, ttl=60)
-        driven = await ControllerWithProvider(
+        controller = await ControllerWithProvider(
             backend.provider, lb, limits=limits, download_interval_s=1.0
         ).start()
-        driven.writes.clear()
-        await driven.wait(55)
-        assert sum(calls for _, calls in driven.reads[1:]) <= 10
-        assert len(driven.reads) > 2
-        await driven.vote(A, "down")
-        assert len(driven.writes) == 1
+        controller.writes.clear()
+        await controller.wait(55)
+        assert sum(calls for _, calls in controller.reads[1:]) <= 10
+        assert len(controller.reads) > 2
+        await controller.vote(A, "down")
+        assert len(controller.writes) == 1
 
     async def test_first_record_below_a_wildcard_is_held_until_approved(
         self, backend: ProviderHarness
     ) -> None:
-        served, beside, parent = (f"{one}.wild.{ZONE}" for one in ("a.b", "x.ent", "ent"))
+        served, sibling, parent = (f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent"))
         for record in (
             rrset(f"*.wild.{ZONE}", FOREIGN),
             rrset(f"*.wild.{ZONE}", "2001:db8::9"),
@@ -183,17 +183,19 @@ class ConvergenceSuite:
             rrset(f"host.ent.wild.{ZONE}", FOREIGN),
         ):
             await backend.edit(record.key, record)
-        balancers = (balancer(name, A, ttl=60) for name in (served, beside, parent))
-        driven = await ControllerWithProvider(backend.provider, *balancers).start()
-        reading = await backend.provider.read(ZONE, frozenset({served, beside, parent}))
-        assert {key.name for key in reading.rrsets} == {beside, parent}
-        (row,) = [row for row in driven.sim.status.attention if row.kind == "held-wildcard"]
-        assert row.sentence == (
+        balancers = (balancer(name, A, ttl=60) for name in (served, sibling, parent))
+        controller = await ControllerWithProvider(backend.provider, *balancers).start()
+        reading = await backend.provider.read(ZONE, frozenset({served, sibling, parent}))
+        assert {key.name for key in reading.rrsets} == {sibling, parent}
+        (alert,) = [
+            alert for alert in controller.sim.status.attention if alert.kind == "held-wildcard"
+        ]
+        assert alert.sentence == (
             f"{served} is currently answered by the wildcard *.wild.{ZONE}; its own record ({A}) "
             f"would override the wildcard, and b.wild.{ZONE} and other names below it would stop "
             "resolving. The name would lose its AAAA records"
         )
-        assert driven.sim.command("approve", row.subject).ok
-        await driven.answer()
-        assert await stored(backend.provider, served) is not None
-        assert not driven.sim.held()
+        assert controller.sim.command("approve", alert.subject).ok
+        await controller.run_pending_io()
+        assert await stored_rrset(backend.provider, served) is not None
+        assert not controller.sim.held()

@@ -14,10 +14,10 @@ from dnslb.errors import FenceLost, MarkerChanged, ProviderConflict, ProviderRef
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.ports import Fence, Provider
-from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
+from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
 
-NEXT = TOKEN._replace(term=2, nonce="next")
-THEIRS = FencingToken("others", 1, 1, "x")
+NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
+FOREIGN_TOKEN = FencingToken("others", 1, 1, "x")
 
 
 class FencedProvider(Provider, Protocol):
@@ -38,7 +38,7 @@ def fence_of(backend: FenceHarness) -> Fence:
     return fence
 
 
-async def standing(backend: FenceHarness) -> object:
+async def current_rrsets(backend: FenceHarness) -> object:
     return (await backend.provider.read(ZONE, NAMES)).rrsets
 
 
@@ -50,23 +50,23 @@ class FenceSuite:
     async def test_a_newer_token_takes_over_and_shuts_the_older_one_out(
         self, backend: FenceHarness
     ) -> None:
-        fence, before = fence_of(backend), await standing(backend)
-        await fence.take(ZONE, NEXT)
-        assert await fence.read(ZONE) == NEXT
+        fence, old_rrsets = fence_of(backend), await current_rrsets(backend)
+        await fence.take(ZONE, NEXT_TOKEN)
+        assert await fence.read(ZONE) == NEXT_TOKEN
         with pytest.raises(FenceLost):
             await fence.take(ZONE, TOKEN)
         reading = await backend.provider.read(ZONE, NAMES)
         # Where no write compares the marker, each reading has to show it.
         assert reading.shows_marker or backend.provider.capabilities.fenced
-        assert reading.marker == (NEXT if reading.shows_marker else None)
-        wanted = rrset(WWW, "192.0.2.1")
-        plan = plan_for(reading, {wanted.key: wanted})
+        assert reading.marker == (NEXT_TOKEN if reading.shows_marker else None)
+        new_rrset = rrset(WWW, "192.0.2.1")
+        plan = plan_for(reading, {new_rrset.key: new_rrset})
         with pytest.raises(FenceLost):
-            await carry_out(backend.provider, plan)
-        assert await fence.read(ZONE) == NEXT
-        assert await standing(backend) == before
-        await carry_out(backend.provider, plan, NEXT)
-        assert (await backend.provider.read(ZONE, NAMES)).rrsets[RRsetKey(WWW, "A")] == wanted
+            await apply_plan(backend.provider, plan)
+        assert await fence.read(ZONE) == NEXT_TOKEN
+        assert await current_rrsets(backend) == old_rrsets
+        await apply_plan(backend.provider, plan, NEXT_TOKEN)
+        assert (await backend.provider.read(ZONE, NAMES)).rrsets[RRsetKey(WWW, "A")] == new_rrset
 
     async def test_reacquiring_with_the_same_token_changes_nothing(
         self, backend: FenceHarness
@@ -82,35 +82,42 @@ class FenceSuite:
     async def test_singleton_takes_over_the_marker_of_its_previous_run(
         self, backend: FenceHarness
     ) -> None:
-        first = FencingToken(TOKEN.owner_id, 2, 0, "first")
-        await fence_of(backend).take(ZONE, first)
-        await fence_of(backend).take(ZONE, first._replace(nonce="second"))
-        assert await fence_of(backend).read(ZONE) == first._replace(nonce="second")
+        first_token = FencingToken(TOKEN.owner_id, 2, 0, "first")
+        await fence_of(backend).take(ZONE, first_token)
+        await fence_of(backend).take(ZONE, first_token._replace(nonce="second"))
+        assert await fence_of(backend).read(ZONE) == first_token._replace(nonce="second")
 
     async def test_singleton_with_cloned_state_cannot_take_over_the_marker(
         self, backend: FenceHarness
     ) -> None:
-        first = FencingToken(TOKEN.owner_id, 2, 0, "r1.first")
-        second, copied = first._replace(nonce="r2.second"), first._replace(nonce="r2.copied")
-        known = frozenset({first.nonce, second.nonce})
-        await fence_of(backend).take(ZONE, first, Takeover(runs=frozenset({first.nonce})))
-        await fence_of(backend).take(ZONE, second, Takeover(runs=known))
+        first_token = FencingToken(TOKEN.owner_id, 2, 0, "r1.first")
+        second_token, cloned_token = (
+            first_token._replace(nonce="r2.second"),
+            first_token._replace(nonce="r2.copied"),
+        )
+        known_nonces = frozenset({first_token.nonce, second_token.nonce})
+        await fence_of(backend).take(
+            ZONE, first_token, Takeover(runs=frozenset({first_token.nonce}))
+        )
+        await fence_of(backend).take(ZONE, second_token, Takeover(runs=known_nonces))
         with pytest.raises(FenceLost, match="a copy of this state directory"):
             await fence_of(backend).take(
-                ZONE, copied, Takeover(runs=frozenset({first.nonce, copied.nonce}))
+                ZONE,
+                cloned_token,
+                Takeover(runs=frozenset({first_token.nonce, cloned_token.nonce})),
             )
-        assert await fence_of(backend).read(ZONE) == second
+        assert await fence_of(backend).read(ZONE) == second_token
 
     async def test_names_listed_in_the_marker_are_returned_to_the_next_writer(
         self, backend: FenceHarness
     ) -> None:
         fence, names = fence_of(backend), (WWW, "old.example.org")
-        assert await fence.take(ZONE, NEXT, Takeover(names=names)) == ()
-        assert await fence.read(ZONE) == NEXT
-        wanted = rrset(WWW, "192.0.2.1")
-        plan = plan_for(await backend.provider.read(ZONE, NAMES), {wanted.key: wanted})
-        await carry_out(backend.provider, plan, NEXT)
-        assert await fence.take(ZONE, NEXT._replace(term=3)) == names
+        assert await fence.take(ZONE, NEXT_TOKEN, Takeover(names=names)) == ()
+        assert await fence.read(ZONE) == NEXT_TOKEN
+        new_rrset = rrset(WWW, "192.0.2.1")
+        plan = plan_for(await backend.provider.read(ZONE, NAMES), {new_rrset.key: new_rrset})
+        await apply_plan(backend.provider, plan, NEXT_TOKEN)
+        assert await fence.take(ZONE, NEXT_TOKEN._replace(term=3)) == names
 
     async def test_foreign_marker_is_taken_over_only_if_the_operator_names_its_owner(
         self, backend: FenceHarness
@@ -118,14 +125,14 @@ class FenceSuite:
         fence = fence_of(backend)
         await fence.reset(ZONE)
         assert await fence.read(ZONE) is None
-        await self.mark(backend, THEIRS)
+        await self.mark(backend, FOREIGN_TOKEN)
         with pytest.raises(ProviderRefusal, match="others"):
-            await fence.take(ZONE, NEXT)
+            await fence.take(ZONE, NEXT_TOKEN)
         with pytest.raises(ProviderRefusal, match="others"):
-            await fence.take(ZONE, NEXT, Takeover(over="somebody"))
-        assert await fence.read(ZONE) == THEIRS
-        await fence.take(ZONE, NEXT, Takeover(over=THEIRS.owner_id))
-        assert await fence.read(ZONE) == NEXT
+            await fence.take(ZONE, NEXT_TOKEN, Takeover(previous_owner="somebody"))
+        assert await fence.read(ZONE) == FOREIGN_TOKEN
+        await fence.take(ZONE, NEXT_TOKEN, Takeover(previous_owner=FOREIGN_TOKEN.owner_id))
+        assert await fence.read(ZONE) == NEXT_TOKEN
 
     async def mark(self, backend: FenceHarness, token: FencingToken) -> None:
         """Mark the unmarked zone as another installation would.
@@ -135,19 +142,19 @@ class FenceSuite:
         await fence_of(backend).take(ZONE, token)
 
     async def test_a_marker_that_is_gone_stops_the_writer(self, backend: FenceHarness) -> None:
-        before = await standing(backend)
+        old_rrsets = await current_rrsets(backend)
         await fence_of(backend).reset(ZONE)
-        wanted = rrset(WWW, "192.0.2.1")
-        plan = plan_for(await backend.provider.read(ZONE, NAMES), {wanted.key: wanted})
+        new_rrset = rrset(WWW, "192.0.2.1")
+        plan = plan_for(await backend.provider.read(ZONE, NAMES), {new_rrset.key: new_rrset})
         with pytest.raises(MarkerChanged, match="is missing"):
-            await carry_out(backend.provider, plan)
-        assert await standing(backend) == before
+            await apply_plan(backend.provider, plan)
+        assert await current_rrsets(backend) == old_rrsets
 
     async def test_conditional_reset_removes_only_the_expected_marker(
         self, backend: FenceHarness
     ) -> None:
         with pytest.raises(ProviderConflict, match="changed since it was read"):
-            await fence_of(backend).reset(ZONE, only=NEXT)
+            await fence_of(backend).reset(ZONE, only=NEXT_TOKEN)
         assert await fence_of(backend).read(ZONE) == TOKEN
         await fence_of(backend).reset(ZONE, only=TOKEN)
         assert await fence_of(backend).read(ZONE) is None
@@ -157,10 +164,10 @@ class FenceSuite:
         self, backend: FenceHarness
     ) -> None:
         """Only the marker differs, and in the end not even that."""
-        before = await backend.foreign(), await standing(backend)
-        await fence_of(backend).take(ZONE, NEXT)
-        assert await standing(backend) == before[1]
+        old_records = await backend.foreign(), await current_rrsets(backend)
+        await fence_of(backend).take(ZONE, NEXT_TOKEN)
+        assert await current_rrsets(backend) == old_records[1]
         await fence_of(backend).reset(ZONE)
         await fence_of(backend).reset(ZONE)
         await fence_of(backend).take(ZONE, TOKEN)
-        assert (await backend.foreign(), await standing(backend)) == before
+        assert (await backend.foreign(), await current_rrsets(backend)) == old_records

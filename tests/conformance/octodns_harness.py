@@ -11,7 +11,7 @@ import yaml
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.conformance.bind_harness import RECORDS, BindHarness
-from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW, TOKEN, WWW, ZONE
+from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 MARKER = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
@@ -52,18 +52,18 @@ class YamlHarness:
         return {name: r if isinstance(r, list) else [r] for name, r in zone.items()}
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        zone, short = self._zone(), key.name.removesuffix(ZONE).removesuffix(".")
-        records = [r for r in zone.get(short, []) if r["type"] != key.rtype]
+        zone, relative_name = self._zone(), key.name.removesuffix(ZONE).removesuffix(".")
+        records = [r for r in zone.get(relative_name, []) if r["type"] != key.rtype]
         if rrset is not None and key.rtype == "CNAME":
             records.append({"type": key.rtype, "ttl": rrset.ttl, "value": rrset.values[0]})
         elif rrset is not None:
             records.append({"type": key.rtype, "ttl": rrset.ttl, "values": list(rrset.values)})
-        self.file.write_text(yaml.safe_dump({**zone, short: records}))
+        self.file.write_text(yaml.safe_dump({**zone, relative_name: records}))
 
     async def set_cname(self, name: str, target: str) -> None:
         record = {"type": "CNAME", "value": f"{target}."}
-        short = name.removesuffix(f".{ZONE}")
-        self.file.write_text(yaml.safe_dump({**self._zone(), short: [record]}))
+        relative_name = name.removesuffix(f".{ZONE}")
+        self.file.write_text(yaml.safe_dump({**self._zone(), relative_name: [record]}))
 
     def mark(self, text: str) -> None:
         zone = {**self._zone(), "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}]}
@@ -73,9 +73,11 @@ class YamlHarness:
         self.file.write_text("www: [somebody is in the middle of something\n")
 
     async def foreign(self) -> object:
-        ours = {name.removesuffix(f".{ZONE}") for name in (WWW, API, NEW)}
+        managed_names = {name.removesuffix(f".{ZONE}") for name in (WWW, API, NEW_NAME)}
         zone = {
-            name: [r for r in records if name not in ours or r["type"] not in ("A", "AAAA")]
+            name: [
+                r for r in records if name not in managed_names or r["type"] not in ("A", "AAAA")
+            ]
             for name, records in self._zone().items()
         }
         return {name: records for name, records in zone.items() if records}

@@ -10,7 +10,7 @@ from tests.conformance.provider import (
     ALIAS_TARGET,
     API,
     INNER_ZONE,
-    NEW,
+    NEW_NAME,
     RECORDS,
     TOKEN,
     WWW,
@@ -26,7 +26,7 @@ class PowerDnsHarness:
         self.server = server
         server.add(
             ZONE,
-            *(rrset(*one.key, *one.values, ttl=one.ttl) for one in RECORDS),
+            *(rrset(*record.key, *record.values, ttl=record.ttl) for record in RECORDS),
             rrset(ALIAS, "CNAME", f"{ALIAS_TARGET}."),
             rrset(MARKER, "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300),
             rrset(WWW, "TXT", '"at our name, yet not ours"'),
@@ -43,8 +43,8 @@ class PowerDnsHarness:
         self.server.change(ZONE, rrset(name, "CNAME", f"{target}."))
 
     async def break_zone(self) -> None:
-        self.server.ask("DELETE", f"/{ZONE}.")
+        self.server.call_api("DELETE", f"/{ZONE}.")
 
     async def foreign(self) -> object:
-        ours = {(name, rtype) for name in (WWW, API, NEW) for rtype in ("A", "AAAA")}
-        return {k: v for k, v in self.server.records(ZONE).items() if k not in ours}
+        managed_keys = {(name, rtype) for name in (WWW, API, NEW_NAME) for rtype in ("A", "AAAA")}
+        return {k: v for k, v in self.server.records(ZONE).items() if k not in managed_keys}

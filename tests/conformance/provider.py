@@ -22,7 +22,7 @@ ZONE = "example.org"
 INNER_ZONE = "sub.example.org"
 WWW = "www.example.org"
 API = "api.example.org"
-NEW = "new.example.org"
+NEW_NAME = "new.example.org"
 ALIAS = "alias.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 
@@ -40,10 +40,10 @@ RECORDS = (
 ALIAS_TARGET = "elsewhere.example.net"
 
 
-def plan_for(reading: ZoneReading, wanted: Mapping[RRsetKey, RRset | None]) -> Plan:
+def plan_for(reading: ZoneReading, desired: Mapping[RRsetKey, RRset | None]) -> Plan:
     changes = tuple(
-        Change(key, reading.rrsets.get(key), after, "a test", "health", "a test empties it")
-        for key, after in wanted.items()
+        Change(key, reading.rrsets.get(key), new_rrset, "a test", "health", "a test empties it")
+        for key, new_rrset in desired.items()
     )
     return Plan(reading.zone, changes, TOKEN.term, reading.basis)
 
@@ -66,12 +66,12 @@ class ProviderHarness(Protocol):
 
 
 async def write(
-    provider: Provider, wanted: Mapping[RRsetKey, RRset | None], names: frozenset[str]
+    provider: Provider, desired: Mapping[RRsetKey, RRset | None], names: frozenset[str]
 ) -> None:
-    await carry_out(provider, plan_for(await provider.read(ZONE, names), wanted))
+    await apply_plan(provider, plan_for(await provider.read(ZONE, names), desired))
 
 
-async def carry_out(provider: Provider, plan: Plan, token: FencingToken = TOKEN) -> None:
+async def apply_plan(provider: Provider, plan: Plan, token: FencingToken = TOKEN) -> None:
     """Prepare and send a plan; an invalid one fails at either step."""
     write = await provider.prepare(plan, token)
     try:
@@ -80,7 +80,7 @@ async def carry_out(provider: Provider, plan: Plan, token: FencingToken = TOKEN)
         await write.aclose()
 
 
-NAMES = frozenset({WWW, API, NEW})
+NAMES = frozenset({WWW, API, NEW_NAME})
 LOOK_ALIKES = tuple(
     rrset(f"{label}.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3")
     for label in ("www2", "mywww", "a.www", "ww", "*", "example", "shop")
@@ -139,7 +139,7 @@ class ProviderSuite:
     ) -> None:
         reading = await backend.provider.read(ZONE, frozenset({ALIAS}))
         assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
-        values = {key: one.values for key, one in reading.rrsets.items()}
+        values = {key: record.values for key, record in reading.rrsets.items()}
         assert values == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
         assert reading.blockers == {}
 
@@ -152,170 +152,180 @@ class ProviderSuite:
         await backend.break_zone()
         with pytest.raises(ProviderError):
             await backend.provider.read(ZONE, NAMES)
-        new = rrset(NEW, "192.0.2.30")
+        new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderError):
-            await carry_out(backend.provider, plan_for(reading, {new.key: new}))
+            await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
 
     @pytest.mark.parametrize(
-        "wanted",
+        "new_rrsets",
         [
             (rrset(WWW, "192.0.2.1"),),
             (rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"),),
             (rrset(WWW, "192.0.2.77"),),
             (rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=61),),
             (rrset(WWW, "2001:db8::1", "2001:db8::ffff"),),
-            (rrset(NEW, "192.0.2.30"),),
-            (rrset(NEW, "192.0.2.30"), rrset(NEW, "2001:db8::30"), rrset(API, "192.0.2.8")),
+            (rrset(NEW_NAME, "192.0.2.30"),),
+            (
+                rrset(NEW_NAME, "192.0.2.30"),
+                rrset(NEW_NAME, "2001:db8::30"),
+                rrset(API, "192.0.2.8"),
+            ),
         ],
         ids=["withdraw", "add", "exchange", "ttl", "ipv6", "create", "several"],
     )
     async def test_write_applies_exactly_the_plan(
-        self, backend: ProviderHarness, wanted: tuple[RRset, ...]
+        self, backend: ProviderHarness, new_rrsets: tuple[RRset, ...]
     ) -> None:
-        provider, foreign = backend.provider, await backend.foreign()
+        provider, foreign_records = backend.provider, await backend.foreign()
         reading = await provider.read(ZONE, NAMES)
-        plan = plan_for(reading, {r.key: r for r in wanted})
+        plan = plan_for(reading, {r.key: r for r in new_rrsets})
         write = await provider.prepare(plan, TOKEN)
         receipt = await write.send()
         await write.aclose()
-        assert set(receipt.rrsets) == set(wanted)
+        assert set(receipt.rrsets) == set(new_rrsets)
         assert receipt.notices == ()
-        after = await provider.read(ZONE, NAMES)
-        assert dict(after.rrsets) == {**reading.rrsets, **{r.key: r for r in wanted}}
-        assert await backend.foreign() == foreign
+        new_reading = await provider.read(ZONE, NAMES)
+        assert dict(new_reading.rrsets) == {**reading.rrsets, **{r.key: r for r in new_rrsets}}
+        assert await backend.foreign() == foreign_records
 
     async def test_first_withdrawal_succeeds_if_the_readiness_check_passes(
         self, backend: ProviderHarness
     ) -> None:
-        provider, foreign = backend.provider, await backend.foreign()
+        provider, foreign_records = backend.provider, await backend.foreign()
         reading = await provider.read(ZONE, NAMES)
         assert reading.blockers == {}
         assert dict(reading.rrsets) == {r.key: r for r in RECORDS}
         # One address of two leaves; a standby replaces an only address.
-        wanted = [rrset(WWW, "192.0.2.1"), rrset(WWW, "2001:db8::2")]
-        await carry_out(provider, plan_for(reading, {r.key: r for r in wanted}))
-        after = await provider.read(ZONE, NAMES)
-        assert dict(after.rrsets) == {r.key: r for r in (*RECORDS, *wanted)}
-        assert after.blockers == {}
-        assert await backend.foreign() == foreign
+        new_rrsets = [rrset(WWW, "192.0.2.1"), rrset(WWW, "2001:db8::2")]
+        await apply_plan(provider, plan_for(reading, {r.key: r for r in new_rrsets}))
+        new_reading = await provider.read(ZONE, NAMES)
+        assert dict(new_reading.rrsets) == {r.key: r for r in (*RECORDS, *new_rrsets)}
+        assert new_reading.blockers == {}
+        assert await backend.foreign() == foreign_records
 
     async def test_rrset_can_be_deleted_and_recreated(self, backend: ProviderHarness) -> None:
-        provider, foreign = backend.provider, await backend.foreign()
+        provider, foreign_records = backend.provider, await backend.foreign()
         key = RRsetKey(API, "A")
         await write(provider, {key: None}, NAMES)
         assert key not in (await provider.read(ZONE, NAMES)).rrsets
         await write(provider, {key: rrset(API, "192.0.2.9")}, NAMES)
         assert (await provider.read(ZONE, NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
-        assert await backend.foreign() == foreign
+        assert await backend.foreign() == foreign_records
 
     @pytest.mark.parametrize("name", [WWW, ZONE], ids=["www", "apex"])
     async def test_names_that_resemble_ours_stay_unchanged(
         self, backend: ProviderHarness, name: str
     ) -> None:
         provider, key, names = backend.provider, RRsetKey(name, "A"), frozenset({name})
-        for other in LOOK_ALIKES:
-            await backend.edit(other.key, other)
+        for look_alike in LOOK_ALIKES:
+            await backend.edit(look_alike.key, look_alike)
         await backend.edit(key, None)
-        foreign, others = await backend.foreign(), (await provider.read(ZONE, names)).rrsets
-        assert key not in others
-        both, one = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
-        for wanted in (both, one, rrset(name, "192.0.2.3"), None):
-            await write(provider, {key: wanted}, names)
-            found = dict((await provider.read(ZONE, names)).rrsets)
-            stored = found.pop(key, None)
-            assert (stored and stored.values, found) == (wanted and wanted.values, others)
-        assert await backend.foreign() == foreign
-        left = await provider.read(ZONE, frozenset(other.key.name for other in LOOK_ALIKES))
-        assert {other.key: other for other in LOOK_ALIKES}.items() <= left.rrsets.items()
+        foreign_records, other_rrsets = (
+            await backend.foreign(),
+            (await provider.read(ZONE, names)).rrsets,
+        )
+        assert key not in other_rrsets
+        two_ips, one_ip = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
+        for desired in (two_ips, one_ip, rrset(name, "192.0.2.3"), None):
+            await write(provider, {key: desired}, names)
+            rrsets = dict((await provider.read(ZONE, names)).rrsets)
+            stored_rrset = rrsets.pop(key, None)
+            assert (stored_rrset and stored_rrset.values, rrsets) == (
+                desired and desired.values,
+                other_rrsets,
+            )
+        assert await backend.foreign() == foreign_records
+        reading = await provider.read(ZONE, frozenset(r.key.name for r in LOOK_ALIKES))
+        assert {r.key: r for r in LOOK_ALIKES}.items() <= reading.rrsets.items()
 
     async def test_consecutive_writes_need_no_read_in_between(
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
         key = RRsetKey(WWW, "A")
-        before = (await provider.read(ZONE, NAMES)).rrsets[key]
+        old_rrset = (await provider.read(ZONE, NAMES)).rrsets[key]
         for host in range(10, 15):
-            after = rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}")
-            change = Change(key, before, after, "a test", "health")
+            new_rrset = rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}")
+            change = Change(key, old_rrset, new_rrset, "a test", "health")
             write = await provider.prepare(Plan(ZONE, (change,), TOKEN.term), TOKEN)
             receipt = await write.send()
             await write.aclose()
-            (before,) = receipt.rrsets
-        assert (await provider.read(ZONE, NAMES)).rrsets[key] == after
+            (old_rrset,) = receipt.rrsets
+        assert (await provider.read(ZONE, NAMES)).rrsets[key] == new_rrset
 
     async def test_change_since_the_reading_is_a_conflict(self, backend: ProviderHarness) -> None:
         provider = backend.provider
         reading = await provider.read(ZONE, NAMES)
-        edited = rrset(WWW, "192.0.2.1", "192.0.2.200")
-        await backend.edit(edited.key, edited)
-        wanted = rrset(WWW, "192.0.2.1")
+        edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
+        await backend.edit(edited_rrset.key, edited_rrset)
+        new_rrset = rrset(WWW, "192.0.2.1")
         with pytest.raises(ProviderConflict):
-            await carry_out(provider, plan_for(reading, {wanted.key: wanted}))
-        assert (await provider.read(ZONE, NAMES)).rrsets[edited.key] == edited
+            await apply_plan(provider, plan_for(reading, {new_rrset.key: new_rrset}))
+        assert (await provider.read(ZONE, NAMES)).rrsets[edited_rrset.key] == edited_rrset
 
     async def test_change_since_the_preparation_is_a_conflict(
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
         reading = await provider.read(ZONE, NAMES)
-        wanted = rrset(WWW, "192.0.2.1")
-        write = await provider.prepare(plan_for(reading, {wanted.key: wanted}), TOKEN)
-        edited = rrset(WWW, "192.0.2.1", "192.0.2.200")
-        await backend.edit(edited.key, edited)
+        new_rrset = rrset(WWW, "192.0.2.1")
+        write = await provider.prepare(plan_for(reading, {new_rrset.key: new_rrset}), TOKEN)
+        edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
+        await backend.edit(edited_rrset.key, edited_rrset)
         with pytest.raises(ProviderConflict):
             await write.send()
         await write.aclose()
-        assert (await provider.read(ZONE, NAMES)).rrsets[edited.key] == edited
+        assert (await provider.read(ZONE, NAMES)).rrsets[edited_rrset.key] == edited_rrset
 
     async def test_rrset_that_has_appeared_is_a_conflict(self, backend: ProviderHarness) -> None:
         reading = await backend.provider.read(ZONE, NAMES)
-        appeared = rrset(NEW, "192.0.2.201")
-        await backend.edit(appeared.key, appeared)
-        wanted = rrset(NEW, "192.0.2.30")
+        foreign_rrset = rrset(NEW_NAME, "192.0.2.201")
+        await backend.edit(foreign_rrset.key, foreign_rrset)
+        new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
-            await carry_out(backend.provider, plan_for(reading, {wanted.key: wanted}))
+            await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
 
     async def test_cname_that_has_appeared_is_a_conflict(self, backend: ProviderHarness) -> None:
         reading = await backend.provider.read(ZONE, NAMES)
-        await backend.set_cname(NEW, ALIAS_TARGET)
-        wanted = rrset(NEW, "192.0.2.30")
+        await backend.set_cname(NEW_NAME, ALIAS_TARGET)
+        new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
-            await carry_out(backend.provider, plan_for(reading, {wanted.key: wanted}))
-        assert (await backend.provider.read(ZONE, NAMES)).cnames == {NEW: ALIAS_TARGET}
+            await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
+        assert (await backend.provider.read(ZONE, NAMES)).cnames == {NEW_NAME: ALIAS_TARGET}
 
     async def test_preparing_alone_changes_nothing(self, backend: ProviderHarness) -> None:
-        provider, foreign = backend.provider, await backend.foreign()
+        provider, foreign_records = backend.provider, await backend.foreign()
         reading = await provider.read(ZONE, NAMES)
-        wanted = rrset(WWW, "192.0.2.1")
-        write = await provider.prepare(plan_for(reading, {wanted.key: wanted}), TOKEN)
+        new_rrset = rrset(WWW, "192.0.2.1")
+        write = await provider.prepare(plan_for(reading, {new_rrset.key: new_rrset}), TOKEN)
         await write.aclose()
         await write.aclose()
         assert (await provider.read(ZONE, NAMES)).rrsets == reading.rrsets
-        assert await backend.foreign() == foreign
+        assert await backend.foreign() == foreign_records
 
     async def test_cancelled_write_is_applied_completely_or_not_at_all(
         self, backend: ProviderHarness
     ) -> None:
         provider = backend.provider
         reading = await provider.read(ZONE, NAMES)
-        wanted = rrset(WWW, "192.0.2.1")
-        write = await provider.prepare(plan_for(reading, {wanted.key: wanted}), TOKEN)
+        new_rrset = rrset(WWW, "192.0.2.1")
+        write = await provider.prepare(plan_for(reading, {new_rrset.key: new_rrset}), TOKEN)
         with trio.CancelScope() as scope:
             scope.cancel()
             await write.send()
         await write.aclose()
-        standing = (await provider.read(ZONE, NAMES)).rrsets
-        assert standing in (reading.rrsets, {**reading.rrsets, wanted.key: wanted})
+        current_rrsets = (await provider.read(ZONE, NAMES)).rrsets
+        assert current_rrsets in (reading.rrsets, {**reading.rrsets, new_rrset.key: new_rrset})
 
     async def test_plan_that_leaves_the_zone_or_empties_a_name_is_refused(
         self, backend: ProviderHarness
     ) -> None:
         reading = await backend.provider.read(ZONE, NAMES)
-        outside = rrset("www.example.net", "192.0.2.1")
+        out_of_zone = rrset("www.example.net", "192.0.2.1")
         with pytest.raises(PlanRefused):
-            await backend.provider.prepare(plan_for(reading, {outside.key: outside}), TOKEN)
+            await backend.provider.prepare(plan_for(reading, {out_of_zone.key: out_of_zone}), TOKEN)
         key = RRsetKey(API, "A")
-        emptied = Change(key, reading.rrsets[key], None, "a test", "health")
+        deletion = Change(key, reading.rrsets[key], None, "a test", "health")
         with pytest.raises(PlanRefused):
-            await backend.provider.prepare(Plan(ZONE, (emptied,), TOKEN.term), TOKEN)
+            await backend.provider.prepare(Plan(ZONE, (deletion,), TOKEN.term), TOKEN)
         assert (await backend.provider.read(ZONE, NAMES)).rrsets == reading.rrsets

@@ -44,13 +44,13 @@ DRAIN = SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain",
 PAUSE = SetPause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
 DECISIONS = RecordDecisions({KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD)
 APPROVAL = Approve((Approval("abcd", "kim", 1.0),))
-TOLD = RecordIncidents(
+INCIDENTS = RecordIncidents(
     (Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
 )
-FOUND = RecordDiscovered(
+DISCOVERED_TARGETS = RecordDiscovered(
     {"web.example": (Target("192.0.2.1", 80, name="web.example"),), "gone": None}
 )
-LEARNED = RecordAutoChecks(
+AUTO_CHECKS = RecordAutoChecks(
     {
         "www.example.org": StoredAutoCheck(
             AutoCheck("https", 443, 404, "https://a.example"), ("192.0.2.1",)
@@ -58,10 +58,18 @@ LEARNED = RecordAutoChecks(
         "gone.example.org": None,
     }
 )
-CHANGES: tuple[StateChange, ...] = (DRAIN, PAUSE, APPROVAL, DECISIONS, TOLD, FOUND, LEARNED)
+CHANGES: tuple[StateChange, ...] = (
+    DRAIN,
+    PAUSE,
+    APPROVAL,
+    DECISIONS,
+    INCIDENTS,
+    DISCOVERED_TARGETS,
+    AUTO_CHECKS,
+)
 
 
-def applied(*changes: StateChange) -> StoredState:
+def state_after(*changes: StateChange) -> StoredState:
     state = StoredState()
     for change in changes:
         state = state.apply(change)
@@ -109,14 +117,14 @@ class PublishedStates(list[tuple[StoredState, float]]):
 
 
 @asynccontextmanager
-async def running(store: StateStore) -> AsyncIterator[PublishedStates]:
-    published = PublishedStates()
+async def running_store(store: StateStore) -> AsyncIterator[PublishedStates]:
+    states = PublishedStates()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(store.run, published)
+        nursery.start_soon(store.run, states)
         with trio.fail_after(30):
-            while not published:
-                await published.updated.wait()
-        yield published
+            while not states:
+                await states.updated.wait()
+        yield states
         nursery.cancel_scope.cancel()
 
 
@@ -128,22 +136,24 @@ class StateStoreSuite:
         pytest.fail("a suite needs a bench")
 
     async def test_new_store_publishes_an_empty_state(self, storage: StateStoreHarness) -> None:
-        async with storage.open() as (_, published):
-            assert published == [(StoredState(), 0.0)]
+        async with storage.open() as (_, states):
+            assert states == [(StoredState(), 0.0)]
 
     async def test_proposed_state_survives_a_restart(self, storage: StateStoreHarness) -> None:
         async with storage.open() as (store, _):
             state = await store.propose(CHANGES)
-            assert state == applied(*CHANGES)
-        async with storage.open() as (_, published):
-            await published.wait_state(state)
+            assert state == state_after(*CHANGES)
+        async with storage.open() as (_, states):
+            await states.wait_state(state)
 
     async def test_proposals_build_on_each_other_in_order(self, storage: StateStoreHarness) -> None:
         async with storage.open() as (store, _):
-            for at in range(1, len(CHANGES) + 1):
-                assert await store.propose(CHANGES[at - 1 : at]) == applied(*CHANGES[:at])
-        async with storage.open() as (_, published):
-            await published.wait_state(applied(*CHANGES))
+            for count in range(1, len(CHANGES) + 1):
+                assert await store.propose(CHANGES[count - 1 : count]) == state_after(
+                    *CHANGES[:count]
+                )
+        async with storage.open() as (_, states):
+            await states.wait_state(state_after(*CHANGES))
 
     async def test_two_concurrent_proposals_both_take_effect(
         self, storage: StateStoreHarness
@@ -152,7 +162,7 @@ class StateStoreSuite:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(store.propose, (DRAIN,))
                 nursery.start_soon(store.propose, (PAUSE,))
-            assert await store.propose(()) in (applied(DRAIN, PAUSE), applied(PAUSE, DRAIN))
+            assert await store.propose(()) in (state_after(DRAIN, PAUSE), state_after(PAUSE, DRAIN))
 
     async def test_guard_state_ages_while_the_store_is_closed(
         self, storage: StateStoreHarness
@@ -160,13 +170,13 @@ class StateStoreSuite:
         async with storage.open() as (store, _):
             state = await store.propose((DECISIONS,))
         storage.pass_time(100.0)
-        async with storage.open() as (store, published):
-            assert await published.wait_state(state) == pytest.approx(100.0, abs=5.0)
+        async with storage.open() as (store, states):
+            assert await states.wait_state(state) == pytest.approx(100.0, abs=5.0)
             # An operator's command does not reset the age of the guard's state.
-            both = await store.propose((PAUSE,))
+            paused_state = await store.propose((PAUSE,))
         storage.pass_time(100.0)
-        async with storage.open() as (_, published):
-            assert await published.wait_state(both) == pytest.approx(200.0, abs=10.0)
+        async with storage.open() as (_, states):
+            assert await states.wait_state(paused_state) == pytest.approx(200.0, abs=10.0)
 
     async def test_failed_proposal_has_no_effect(self, storage: StateStoreHarness) -> None:
         async with storage.open() as (store, _):
@@ -177,8 +187,8 @@ class StateStoreSuite:
             assert not isinstance(caught.value, StoreUncertain)
             await storage.repair_storage()
             assert await store.propose(()) == state
-        async with storage.open() as (_, published):
-            await published.wait_state(state)
+        async with storage.open() as (_, states):
+            await states.wait_state(state)
 
     async def test_corrupt_store_raises_an_error_instead_of_loading_as_empty(
         self, storage: StateStoreHarness
@@ -186,8 +196,8 @@ class StateStoreSuite:
         async with storage.open() as (store, _):
             await store.propose(CHANGES)
         await storage.damage()
-        published = PublishedStates()
+        states = PublishedStates()
         with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
             with trio.fail_after(30):
-                await storage.start(published)
-        assert published == []
+                await storage.start(states)
+        assert states == []

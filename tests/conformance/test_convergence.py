@@ -7,8 +7,14 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.autodns_harness import AutoDnsFixtures
-from tests.conformance.bind_harness import INLINE, BindFixtures
-from tests.conformance.convergence import A, B, ControllerWithProvider, ConvergenceSuite, stored
+from tests.conformance.bind_harness import INLINE_SIGNING, BindFixtures
+from tests.conformance.convergence import (
+    A,
+    B,
+    ControllerWithProvider,
+    ConvergenceSuite,
+    stored_rrset,
+)
 from tests.conformance.octodns_harness import YamlHarness
 from tests.conformance.powerdns_harness import PowerDnsHarness
 from tests.conformance.provider import WWW, ProviderHarness, rrset
@@ -28,7 +34,7 @@ class TestZoneFiles(ConvergenceSuite):
 
 class TestBind(ConvergenceSuite):
     backend = BindFixtures.backend
-    options, ownership = INLINE, True
+    options, ownership = INLINE_SIGNING, True
 
 
 class TestBindWithTtlLimit:
@@ -38,13 +44,13 @@ class TestBindWithTtlLimit:
     async def test_ttl_that_the_server_lowers_is_written_once(
         self, backend: ProviderHarness
     ) -> None:
-        driven = await ControllerWithProvider(
+        controller = await ControllerWithProvider(
             backend.provider, balancer(WWW, A, B, ttl=7200)
         ).start()
-        await driven.assert_quiet_minute(writes=1)
-        assert await stored(backend.provider) == rrset(WWW, A, B, ttl=3600)
-        await driven.configure(balancer(WWW, A, B, ttl=9000))
-        await driven.assert_quiet_minute(writes=2)
+        await controller.assert_quiet_minute(writes=1)
+        assert await stored_rrset(backend.provider) == rrset(WWW, A, B, ttl=3600)
+        await controller.configure(balancer(WWW, A, B, ttl=9000))
+        await controller.assert_quiet_minute(writes=2)
 
 
 class TestPowerDns(ConvergenceSuite):

@@ -7,7 +7,7 @@ from tests.conformance.autodns_harness import AutoDnsFixtures, AutoDnsProviderHa
 from tests.conformance.cname import KEY, CnameSuite, read_cnames
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import (
-    NEW,
+    NEW_NAME,
     ZONE,
     ProviderSuite,
 )
@@ -26,6 +26,6 @@ class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite
     ) -> None:
         lines = ['new IN TXT "text"', 'www IN TXT "harmless beside addresses"']
         backend.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
-        blockers = (await read_cnames(backend.provider, NEW)).blockers
+        blockers = (await read_cnames(backend.provider, NEW_NAME)).blockers
         assert set(blockers) == {KEY}
         assert lines[0] in blockers[KEY].cause

@@ -28,7 +28,7 @@ from tests.conformance.provider import (
     API,
     INNER_ZONE,
     NAMES,
-    NEW,
+    NEW_NAME,
     RECORDS,
     TOKEN,
     WWW,
@@ -65,8 +65,8 @@ class ScriptHarness:
     def __init__(self, directory: Path) -> None:
         self.file = directory / ZONE
         self.file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
-        for one in (*RECORDS, cname(f"{ALIAS_TARGET}.", ALIAS)):
-            self._store(one.key, one)
+        for record in (*RECORDS, cname(f"{ALIAS_TARGET}.", ALIAS)):
+            self._store(record.key, record)
         self.mark(TOKEN)
         command = DnsCommand(shlex.join(["sh", "-c", SCRIPT, "script", str(directory)]))
         self.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
@@ -75,10 +75,12 @@ class ScriptHarness:
         lines = self.file.read_text().splitlines(keepends=True)
         return {line: (line.split()[0], line.split()[2]) for line in lines}
 
-    def _store(self, key: RRsetKey, new: RRset | None) -> None:
-        lines = [line for line, its in self._lines().items() if its != key]
-        if new is not None:
-            lines += [f"{key.name} {new.ttl} {key.rtype} {value}\n" for value in new.values]
+    def _store(self, key: RRsetKey, new_rrset: RRset | None) -> None:
+        lines = [line for line, line_key in self._lines().items() if line_key != key]
+        if new_rrset is not None:
+            lines += [
+                f"{key.name} {new_rrset.ttl} {key.rtype} {value}\n" for value in new_rrset.values
+            ]
         self.file.write_text("".join(lines))
 
     def mark(self, token: FencingToken) -> None:
@@ -95,8 +97,8 @@ class ScriptHarness:
         self.file.unlink()
 
     async def foreign(self) -> object:
-        ours = {(name, rtype) for name in (WWW, API, NEW) for rtype in ("A", "AAAA")}
-        return {line for line, key in self._lines().items() if key not in ours}
+        managed_keys = {(name, rtype) for name in (WWW, API, NEW_NAME) for rtype in ("A", "AAAA")}
+        return {line for line, key in self._lines().items() if key not in managed_keys}
 
 
 class TestExec(ProviderSuite, FenceSuite, CnameSuite):
@@ -121,8 +123,8 @@ class HostsFileHarness:
     def __init__(self, file: Path) -> None:
         self.file = file
         file.write_text(f"# {WWW}\n198.51.100.1\tnas nas.{ZONE}  # beside {WWW}\n")
-        for one in RECORDS:
-            self._store(one.key, one)
+        for record in RECORDS:
+            self._store(record.key, record)
         command = DnsCommand(shlex.join([str(EXAMPLES / "hosts"), str(file)]))
         self.provider = ExecProvider(command, (ZONE,), TOKEN.owner_id, ownership=False)
 
@@ -182,10 +184,10 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
 
 
 async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDnsHarness) -> None:
-    foreign, wanted = await lexicon.foreign(), rrset(WWW, "192.0.2.1", "192.0.2.3")
-    await write(lexicon.provider, {wanted.key: wanted}, NAMES)
-    assert lexicon.server.records(ZONE)[wanted.key] == (60, list(wanted.values))
-    assert await lexicon.foreign() == foreign
+    foreign_records, new_rrset = await lexicon.foreign(), rrset(WWW, "192.0.2.1", "192.0.2.3")
+    await write(lexicon.provider, {new_rrset.key: new_rrset}, NAMES)
+    assert lexicon.server.records(ZONE)[new_rrset.key] == (60, list(new_rrset.values))
+    assert await lexicon.foreign() == foreign_records
 
 
 _KEEPS_TTL = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
@@ -215,7 +217,7 @@ class TestLexicon(ProviderSuite, FenceSuite):
     async def test_cname_is_refused_rather_than_deleted_first(
         self, backend: ProviderHarness
     ) -> None:
-        foreign, wanted = await backend.foreign(), cname("other.example.net.", ALIAS)
+        foreign_records, new_cname = await backend.foreign(), cname("other.example.net.", ALIAS)
         with pytest.raises(OutcomeUnknown, match="cannot replace a CNAME"):
-            await write(backend.provider, {wanted.key: wanted}, frozenset({ALIAS}))
-        assert await backend.foreign() == foreign
+            await write(backend.provider, {new_cname.key: new_cname}, frozenset({ALIAS}))
+        assert await backend.foreign() == foreign_records

@@ -20,13 +20,13 @@ from tests.conformance.provider import (
 )
 from tests.doubles.memory_provider import MemoryProvider
 
-OTHER = rrset("other.example.org", "198.51.100.1")
+OTHER_RRSET = rrset("other.example.org", "198.51.100.1")
 
 
 class MemoryProviderHarness:
     def __init__(self, capabilities: Capabilities | None = None) -> None:
         self.provider = MemoryProvider(
-            {ZONE: [*RECORDS, OTHER], INNER_ZONE: []},
+            {ZONE: [*RECORDS, OTHER_RRSET], INNER_ZONE: []},
             cnames={ALIAS: ALIAS_TARGET},
             capabilities=capabilities,
         )

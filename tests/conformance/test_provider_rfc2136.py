@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.conformance.bind_harness import INLINE, RECORDS, BindFixtures, BindHarness
+from tests.conformance.bind_harness import INLINE_SIGNING, RECORDS, BindFixtures, BindHarness
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (
@@ -19,7 +19,7 @@ from tests.system.servers.knot import StartKnot, knot
 from tests.system.servers.named import CNAME_POLICY, KEY, POLICY
 
 __all__ = ["knot"]
-SIGNED = POLICY + " dnssec-policy default;"
+SIGNED_OPTIONS = POLICY + " dnssec-policy default;"
 
 
 class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
@@ -65,8 +65,8 @@ class TestRfc2136ProviderWithoutOwnership(BindFixtures, ProviderSuite):
 
 
 class TestRfc2136ProviderOfSignedZone(BindFixtures, ProviderSuite):
-    options = SIGNED
+    options = SIGNED_OPTIONS
 
 
 class TestRfc2136ProviderOfInlineSignedZone(BindFixtures, ProviderSuite, FenceSuite):
-    options = INLINE
+    options = INLINE_SIGNING

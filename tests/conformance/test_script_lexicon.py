@@ -49,7 +49,7 @@ from tests.doubles.hosted.record_services import (
 )
 
 SCRIPT = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
-BOTH = rrset(WWW, "192.0.2.1", "192.0.2.2")
+TWO_ADDRESSES = rrset(WWW, "192.0.2.1", "192.0.2.2")
 
 
 class ScriptInProcess(DnsCommand):
@@ -99,8 +99,8 @@ class LexiconHarness:
         login = {"auth_token": SECRET, "auth_password": SECRET, "auth_totp_secret": "A" * 32}
         name = api.provider_name
         self.settings.write_text(json.dumps({"provider_name": name, name: login}))
-        for one in RECORDS:
-            api.put(*one.key, one.ttl, one.values)
+        for record in RECORDS:
+            api.put(*record.key, record.ttl, record.values)
         api.put(ZONE, "MX", 300, [f"10 mail.{ZONE}"])
         api.put(WWW, "TXT", 300, ['"at our name, yet not ours"'])
         api.put(f"_dnslb.{ZONE}", "TXT", 300, [f'"{marker.format_marker(TOKEN)}"'])
@@ -110,15 +110,15 @@ class LexiconHarness:
         self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
 
     async def foreign(self) -> object:
-        ours = {(name, rtype) for name in NAMES for rtype in ("A", "AAAA")}
-        ours.add((f"_dnslb.{ZONE}", "TXT"))
-        return {key: one for key, one in self.api.rrsets().items() if key not in ours}
+        managed_keys = {(name, rtype) for name in NAMES for rtype in ("A", "AAAA")}
+        managed_keys.add((f"_dnslb.{ZONE}", "TXT"))
+        return {key: record for key, record in self.api.rrsets().items() if key not in managed_keys}
 
-    async def write(self, wanted: RRset) -> None:
-        await write(self.provider, {wanted.key: wanted}, frozenset({wanted.key.name}))
+    async def write(self, new_rrset: RRset) -> None:
+        await write(self.provider, {new_rrset.key: new_rrset}, frozenset({new_rrset.key.name}))
 
 
-@pytest.fixture(params=[Linode, DigitalOcean, Vultr, Hover], ids=lambda one: one.provider_name)
+@pytest.fixture(params=[Linode, DigitalOcean, Vultr, Hover], ids=lambda api: api.provider_name)
 def backend(request: pytest.FixtureRequest, tmp_path: Path) -> LexiconHarness:
     return LexiconHarness(request.param(), tmp_path)
 
@@ -137,8 +137,8 @@ class TestServices:
         self, backend: LexiconHarness
     ) -> None:
         await backend.write(rrset(WWW, "192.0.2.7"))
-        assert all(BOTH.key in zone for zone in backend.api.history)
-        assert backend.api.rrsets()[BOTH.key][1] == ["192.0.2.7"]
+        assert all(TWO_ADDRESSES.key in zone for zone in backend.api.history)
+        assert backend.api.rrsets()[TWO_ADDRESSES.key][1] == ["192.0.2.7"]
 
 
 async def test_failed_listing_is_an_error_and_not_an_empty_zone(linode: LexiconHarness) -> None:
@@ -151,17 +151,17 @@ async def test_unknown_ttl_is_reported_as_a_day_and_failover_goes_on(
     linode: LexiconHarness,
 ) -> None:
     """lexicon creates Linode's records with the zone's default TTL, beside those with their own."""
-    await linode.write(rrset(WWW, *BOTH.values, "192.0.2.3"))
-    assert (await linode.provider.read(ZONE, NAMES)).rrsets[BOTH.key].ttl == 86400
+    await linode.write(rrset(WWW, *TWO_ADDRESSES.values, "192.0.2.3"))
+    assert (await linode.provider.read(ZONE, NAMES)).rrsets[TWO_ADDRESSES.key].ttl == 86400
     await linode.write(rrset(WWW, "192.0.2.3"))
-    assert linode.api.rrsets()[BOTH.key] == (0, ["192.0.2.3"])
+    assert linode.api.rrsets()[TWO_ADDRESSES.key] == (0, ["192.0.2.3"])
 
 
 async def test_nothing_is_deleted_if_an_accepted_record_is_missing(linode: LexiconHarness) -> None:
     linode.api.faults.append(Fault("POST", "/records", Reply(200, {})))
     with pytest.raises(OutcomeUnknown, match=r"could not add 192\.0\.2\.7, so nothing was deleted"):
         await linode.write(rrset(WWW, "192.0.2.7"))
-    assert linode.api.rrsets()[BOTH.key][1] == list(BOTH.values)
+    assert linode.api.rrsets()[TWO_ADDRESSES.key][1] == list(TWO_ADDRESSES.values)
 
 
 @pytest.mark.parametrize("identifier", [0, 1], ids=["none", "shared"])
@@ -182,7 +182,7 @@ async def test_address_in_another_spelling_is_kept(linode: LexiconHarness) -> No
 
 async def test_text_of_another_record_cannot_break_the_read(linode: LexiconHarness) -> None:
     linode.api.put(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
-    assert (await linode.provider.read(ZONE, NAMES)).rrsets[BOTH.key] == BOTH
+    assert (await linode.provider.read(ZONE, NAMES)).rrsets[TWO_ADDRESSES.key] == TWO_ADDRESSES
 
 
 @pytest.mark.parametrize(

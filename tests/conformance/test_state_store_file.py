@@ -12,7 +12,7 @@ import trio
 from dnslb.election.singleton import STATE_NAME, StateFileStore
 from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
-from tests.conformance.state_store import PublishedStates, StateStoreSuite, running
+from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
 
 
 class FileStoreHarness:
@@ -24,8 +24,8 @@ class FileStoreHarness:
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[StateStore, PublishedStates]]:
         store = StateFileStore(self.path, self.clock)
-        async with running(store) as published:
-            yield store, published
+        async with running_store(store) as states:
+            yield store, states
 
     async def start(self, published: PublishedStates) -> None:
         await StateFileStore(self.path, self.clock).run(published)
@@ -41,9 +41,9 @@ class FileStoreHarness:
 
     async def damage(self) -> None:
         data = await trio.Path(self.path).read_bytes()
-        damaged = data.replace(b"192.0.2.1", b"192.0.2.9")
-        assert damaged != data
-        await trio.Path(self.path).write_bytes(damaged)
+        corrupt_data = data.replace(b"192.0.2.1", b"192.0.2.9")
+        assert corrupt_data != data
+        await trio.Path(self.path).write_bytes(corrupt_data)
 
 
 class TestStateFileStore(StateStoreSuite):

@@ -10,7 +10,7 @@ import pytest
 from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.errors import KubernetesTemporary
 from dnslb.ports import StateStore
-from tests.conformance.state_store import PublishedStates, StateStoreSuite, running
+from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
 from tests.doubles.kubernetes_api.direct import CallFault
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS
 from tests.election.kubernetes.state_store_harness import NAME, NAMESPACE, ConfigMapStoreHarness
@@ -26,10 +26,10 @@ class KubernetesStoreHarness:
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[StateStore, PublishedStates]]:
         holder = self.storage.holder(f"h{len(self.storage.holders)}")
-        async with running(holder.store) as published:
-            await holder.take()
-            yield holder.store, published
-        holder.lose()
+        async with running_store(holder.store) as states:
+            await holder.take_lease()
+            yield holder.store, states
+        holder.lose_lease()
 
     async def start(self, published: PublishedStates) -> None:
         await self.storage.holder("another").store.run(published)
@@ -38,16 +38,16 @@ class KubernetesStoreHarness:
         self.clock.jump_wall(seconds)
 
     async def break_storage(self) -> None:
-        gone = KubernetesTemporary("nothing listens there.")
-        self.storage.holders[-1].api_client.call_faults.append(CallFault("update", gone))
+        error = KubernetesTemporary("nothing listens there.")
+        self.storage.holders[-1].api_client.call_faults.append(CallFault("update", error))
 
     async def repair_storage(self) -> None:
         self.storage.holders[-1].api_client.call_faults.clear()
 
     async def damage(self) -> None:
-        stored = self.storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
-        stored["data"][STATE] = stored["data"][STATE].replace("192.0.2.1", "192.0.2.9", 1)
-        self.storage.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, stored, 0)
+        config_map = self.storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
+        config_map["data"][STATE] = config_map["data"][STATE].replace("192.0.2.1", "192.0.2.9", 1)
+        self.storage.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, config_map, 0)
 
 
 class TestKubernetesStateStore(StateStoreSuite):

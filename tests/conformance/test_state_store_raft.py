@@ -15,43 +15,43 @@ from dnslb.election.raft.consensus.lease import LAN
 from dnslb.errors import NoLeader
 from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
-from tests.conformance.state_store import PublishedStates, StateStoreSuite, running
+from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
 from tests.election.raft.daemons import RaftCluster, RaftDaemon
 
-NAME, OTHER = "a", "b"
+NAME, PEER_NAME = "a", "b"
 
 
 class RaftStoreHarness:
-    """A Raft store. ``other`` is a second voter, added so that stopping it loses the quorum."""
+    """A Raft store. ``peer`` is a second voter, added so that stopping it loses the quorum."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.clock = FakeClock()
-        self.is_founded = False
+        self.is_bootstrapped = False
         self.daemon = RaftDaemon(NAME, directory / NAME, self.clock)
-        self.other: RaftDaemon | None = None
-        self.street: RaftCluster | None = None
+        self.peer: RaftDaemon | None = None
+        self.cluster: RaftCluster | None = None
 
     @asynccontextmanager
     async def open(self) -> AsyncIterator[tuple[StateStore, PublishedStates]]:
         async with trio.open_nursery() as nursery:
-            daemons = [self.daemon] if self.other is None else [self.daemon, self.other]
-            self.street = RaftCluster(self.directory, nursery, {one.name: one for one in daemons})
-            founds, self.is_founded = not self.is_founded, True
-            await self.street.open(NAME, bootstrap=founds, publish=False)
+            daemons = [self.daemon] if self.peer is None else [self.daemon, self.peer]
+            self.cluster = RaftCluster(self.directory, nursery, {d.name: d for d in daemons})
+            should_bootstrap, self.is_bootstrapped = not self.is_bootstrapped, True
+            await self.cluster.open(NAME, bootstrap=should_bootstrap, publish=False)
             store = self.daemon.member.store
-            async with running(store) as published, trio.open_nursery() as elector:
+            async with running_store(store) as states, trio.open_nursery() as elector:
                 elector.start_soon(self.daemon.member.elector.run, self.daemon.leases.append)
-                if self.other is not None:
-                    await self.street.open(OTHER)
+                if self.peer is not None:
+                    await self.cluster.open(PEER_NAME)
                 await self.lead()
-                yield store, published
+                yield store, states
                 elector.cancel_scope.cancel()
             nursery.cancel_scope.cancel()
 
     async def lead(self) -> None:
-        assert self.street is not None
-        while (leader := await self.street.wait_lease()) is not self.daemon:
+        assert self.cluster is not None
+        while (leader := await self.cluster.wait_lease()) is not self.daemon:
             with contextlib.suppress(NoLeader):  # the caller retries
                 await leader.member.elector.hand_over(NAME)
 
@@ -66,16 +66,16 @@ class RaftStoreHarness:
         self.clock.suspend(seconds)
 
     async def break_storage(self) -> None:
-        assert self.street is not None
-        self.other = await self.street.open(OTHER)
-        await self.daemon.raft("add_voter", OTHER, self.other.address, "0")
-        await self.street.shut(self.other)
+        assert self.cluster is not None
+        self.peer = await self.cluster.open(PEER_NAME)
+        await self.daemon.raft("add_voter", PEER_NAME, self.peer.address, "0")
+        await self.cluster.kill(self.peer)
         await trio.sleep(LAN.lease_s * 10)
         assert self.daemon.member.node.member.role != "leader"
 
     async def repair_storage(self) -> None:
-        assert self.street is not None
-        await self.street.open(OTHER)
+        assert self.cluster is not None
+        await self.cluster.open(PEER_NAME)
         await self.lead()
 
     async def damage(self) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
-from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW, WWW, ZONE
+from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, WWW, ZONE
 
 TEXT = f"""\
 ; the zone of the examples
@@ -32,21 +32,25 @@ class ZoneFileHarness:
     def __init__(self, directory: Path, text: str = TEXT) -> None:
         self.file = directory / f"{ZONE}.zone"
         self.file.write_bytes(text.encode())
-        inner = "@ 60 SOA ns1.example.org. hostmaster.example.org. 1 2 3 4 5\n@ 60 NS ns1\n"
-        (directory / f"{INNER_ZONE}.zone").write_text(inner)
+        inner_zone_text = (
+            "@ 60 SOA ns1.example.org. hostmaster.example.org. 1 2 3 4 5\n@ 60 NS ns1\n"
+        )
+        (directory / f"{INNER_ZONE}.zone").write_text(inner_zone_text)
         # A clock far from the file's: what others write here is never "just now".
         self.provider = ZoneFileProvider(directory, clock=FakeClock(wall_at=0.0))
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         lines = self.file.read_bytes().decode().splitlines(keepends=True)
         spellings = (key.name.removesuffix(f".{ZONE}"), f"{key.name}.")
-        kept, owner = "", ""
+        kept_text, owner = "", ""
         for line in lines:
             owner = line.split()[0] if line[:1].strip() else owner
             if owner not in spellings or key.rtype not in line.partition(";")[0].split():
-                kept += line
-        new = [f"{key.name}. {rrset.ttl} {key.rtype} {v}\n" for v in rrset.values] if rrset else []
-        self.file.write_text(kept + "".join(new))
+                kept_text += line
+        new_lines = (
+            [f"{key.name}. {rrset.ttl} {key.rtype} {v}\n" for v in rrset.values] if rrset else []
+        )
+        self.file.write_text(kept_text + "".join(new_lines))
 
     async def set_cname(self, name: str, target: str) -> None:
         with self.file.open("a") as file:
@@ -56,7 +60,7 @@ class ZoneFileHarness:
         self.file.write_text("; somebody is in the middle of something\n")
 
     async def foreign(self) -> object:
-        ours = re.compile(rf"(?:{WWW}|{API}|{NEW}|www|api|new|)\.?\s.*\bA(AAA)?\s")
+        managed_pattern = re.compile(rf"(?:{WWW}|{API}|{NEW_NAME}|www|api|new|)\.?\s.*\bA(AAA)?\s")
         text = self.file.read_bytes().decode()
-        lines = [line for line in text.splitlines(keepends=True) if not ours.match(line)]
+        lines = [line for line in text.splitlines(keepends=True) if not managed_pattern.match(line)]
         return [re.sub(r"\d+ ; serial", "", line) for line in lines]

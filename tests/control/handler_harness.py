@@ -8,14 +8,14 @@ from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import Response
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
-from tests.doubles.operations import NOW, WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
 
 STATUS = make_status(
     lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
-    changes=(change(), change("old", state="applied", applied_wall=WALL - 9999)),
+    changes=(change(), change("old", state="applied", applied_wall=NOW_WALL - 9999)),
 )
-ME = PeerIdentity(credentials=UnixCredentials(1, os.getuid(), os.getgid()))
+LOCAL_PEER = PeerIdentity(credentials=UnixCredentials(1, os.getuid(), os.getgid()))
 
 
 class FrozenClock(Clock):

@@ -13,9 +13,9 @@ from dnslb.model.views.status import Status
 from tests.doubles.operations import NOW
 
 
-def preview(status: Status, *orders: Mapping[str, object]) -> messages.Preview:
+def preview(status: Status, *requests: Mapping[str, object]) -> messages.Preview:
     """Return the preview of commands that are given together."""
-    ((*commands,),) = parse_preview_request(encode({"orders": [orders]}), NOW.wall)
-    found = [one for one in find_targets(commands, status) if one is not None]
+    ((*commands,),) = parse_preview_request(encode({"orders": [requests]}), NOW.wall)
+    targets = [target for target in find_targets(commands, status) if target is not None]
     changes = [*map(change_message, status.changes)]
-    return PreviewBuilder(commands, found, status, changes, NOW).message()
+    return PreviewBuilder(commands, targets, status, changes, NOW).message()

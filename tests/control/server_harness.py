@@ -13,7 +13,7 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix
-from tests.doubles.operations import INFO, FakeOperations, ep, lb, make_status
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, make_status
 
 STATUS = make_status(
     lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
@@ -23,13 +23,14 @@ STATUS = make_status(
 class ControlServerHarness:
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.shown = FakeOperations(STATUS)
+        self.operations = FakeOperations(STATUS)
         self.errors: list[Exception] = []
         self.server = ControlServer(
-            ControlHandlers(self.shown, self.shown, INFO, FakeClock()), on_error=self.errors.append
+            ControlHandlers(self.operations, self.operations, INSTANCE_INFO, FakeClock()),
+            on_error=self.errors.append,
         )
 
-    async def ask(self, data: bytes) -> bytes:
+    async def request(self, data: bytes) -> bytes:
         """Send these bytes, and return everything received until the server closes the
         connection.
         """
@@ -45,7 +46,7 @@ async def serving(path: Path) -> AsyncIterator[ControlServerHarness]:
     control = ControlServerHarness(path)
     listener = await open_unix(path)
     async with trio.open_nursery() as nursery:
-        await nursery.start(lambda **given: control.server.serve([listener], **given))
+        await nursery.start(lambda **kwargs: control.server.serve([listener], **kwargs))
         yield control
         control.server.shutdown()
     assert control.errors == []

@@ -20,33 +20,33 @@ from dnslbctl.usage.raft_usage import COMMANDS
 
 SOCKET = "/run/dnslb/here.sock"
 PORT = AccessPolicy(SOCKET)
-HERE = PeerIdentity(address=("127.0.0.1", 9))
-AWAY = PeerIdentity(address=("192.0.2.9", 9))
+LOCAL_PEER = PeerIdentity(address=("127.0.0.1", 9))
+REMOTE_PEER = PeerIdentity(address=("192.0.2.9", 9))
 STATUS = ("GET", "/v1/status", b"")
 SYNC = ("POST", "/v1/commands", b'{"kind":"sync"}')
 LEADER = ("POST", "/v1/raft", b'{"command":"leader"}')
 REMOVE = ("POST", "/v1/raft", b'{"command":"remove_server","arguments":["a","0"]}')
-Asked = tuple[str, str, bytes]
+RequestSpec = tuple[str, str, bytes]
 
 
-def request(asked: Asked, peer: PeerIdentity) -> ServerRequest:
-    method, path, body = asked
+def request(spec: RequestSpec, peer: PeerIdentity) -> ServerRequest:
+    method, path, body = spec
     return ServerRequest(method, path, body=body, peer=peer)
 
 
-def having(*roles: str) -> PeerIdentity:
+def peer_with(*roles: str) -> PeerIdentity:
     uris = tuple(f"urn:dnslb:role:{role}" for role in roles)
     return PeerIdentity(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
 
 
-def denial(asked: Asked, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
-    with pytest.raises(AccessDenied) as denied:
-        port.check(request(asked, peer))
-    return denied.value
+def denial(spec: RequestSpec, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
+    with pytest.raises(AccessDenied) as raised:
+        port.check(request(spec, peer))
+    return raised.value
 
 
 @pytest.mark.parametrize(
-    ("roles", "looks", "steers"),
+    ("roles", "can_read", "can_write"),
     [
         (("operator",), True, True),
         (("viewer",), True, False),
@@ -60,27 +60,32 @@ def denial(asked: Asked, peer: PeerIdentity, port: AccessPolicy = PORT) -> Acces
     ],
 )
 def test_role_determines_read_and_write_access(
-    roles: tuple[str, ...], looks: bool, steers: bool
+    roles: tuple[str, ...], can_read: bool, can_write: bool
 ) -> None:
-    for asked, allowed in ((STATUS, looks), (LEADER, looks), (SYNC, steers), (REMOVE, steers)):
+    for spec, allowed in (
+        (STATUS, can_read),
+        (LEADER, can_read),
+        (SYNC, can_write),
+        (REMOVE, can_write),
+    ):
         if allowed:
-            PORT.check(request(asked, having(*roles)))
+            PORT.check(request(spec, peer_with(*roles)))
         else:
-            assert denial(asked, having(*roles)).kind == "denied"
+            assert denial(spec, peer_with(*roles)).kind == "denied"
 
 
 def test_denial_names_actual_and_required_role() -> None:
-    assert str(denial(SYNC, having("viewer"))) == (
+    assert str(denial(SYNC, peer_with("viewer"))) == (
         "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, but this "
         "request requires operator. Issue such a certificate with: "
         "dnslb pki issue NAME --role operator"
     )
-    assert str(denial(STATUS, having("agent"))) == (
+    assert str(denial(STATUS, peer_with("agent"))) == (
         "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, but this "
         "request requires viewer or operator. Issue such a certificate with: "
         "dnslb pki issue NAME --role viewer"
     )
-    assert "has no role, but" in str(denial(STATUS, having()))
+    assert "has no role, but" in str(denial(STATUS, peer_with()))
 
 
 def test_loopback_grants_no_extra_access_to_certificate() -> None:
@@ -95,27 +100,28 @@ def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     peer = PeerIdentity((host, 9))
     PORT.check(request(STATUS, peer))
     PORT.check(request(LEADER, peer))
-    for asked in (SYNC, REMOVE):
-        denied = denial(asked, peer)
-        assert (denied.kind, denied.more) == ("control-socket", {"socket": SOCKET})
-        assert f"send commands through the control socket {SOCKET}" in str(denied)
+    for spec in (SYNC, REMOVE):
+        error = denial(spec, peer)
+        assert (error.kind, error.details) == ("control-socket", {"socket": SOCKET})
+        assert f"send commands through the control socket {SOCKET}" in str(error)
 
 
 @pytest.mark.parametrize(
-    "peer", [AWAY, PeerIdentity(("fe80::1%eth0", 9)), PeerIdentity(("10.0.0.1", 9)), PeerIdentity()]
+    "peer",
+    [REMOTE_PEER, PeerIdentity(("fe80::1%eth0", 9)), PeerIdentity(("10.0.0.1", 9)), PeerIdentity()],
 )
 def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
-    for asked in (STATUS, LEADER, SYNC):
-        denied = denial(asked, peer)
-        assert (denied.kind, denied.more) == ("denied", {})
-        assert "has no TLS certificate, so it accepts only local clients" in str(denied)
+    for spec in (STATUS, LEADER, SYNC):
+        error = denial(spec, peer)
+        assert (error.kind, error.details) == ("denied", {})
+        assert "has no TLS certificate, so it accepts only local clients" in str(error)
 
 
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
     port = AccessPolicy(SOCKET, insecure=True)
-    port.check(request(STATUS, AWAY))
-    assert denial(SYNC, AWAY, port).kind == "control-socket"
-    assert denial(STATUS, having("agent"), port).kind == "denied"
+    port.check(request(STATUS, REMOTE_PEER))
+    assert denial(SYNC, REMOTE_PEER, port).kind == "control-socket"
+    assert denial(STATUS, peer_with("agent"), port).kind == "denied"
 
 
 # ------------------------------------------------------------------------- questions and commands
@@ -131,7 +137,7 @@ def test_every_raft_command_is_classified_as_read_or_write() -> None:
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "command", "question"),
+    ("method", "path", "command", "read_only"),
     [
         ("GET", "/v1/anything", "", True),
         ("HEAD", "/v1/status", "", True),
@@ -149,13 +155,13 @@ def test_every_raft_command_is_classified_as_read_or_write() -> None:
     ],
 )
 def test_unrecognized_request_is_classified_as_write(
-    method: str, path: str, command: str, question: bool
+    method: str, path: str, command: str, read_only: bool
 ) -> None:
     body = json.dumps({"command": command}).encode() if command else b""
-    assert is_read_only(ServerRequest(method, path, body=body)) is question
+    assert is_read_only(ServerRequest(method, path, body=body)) is read_only
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"command":1}', b'{"command":"stats","x":1}'])
 def test_unparsable_raft_request_is_malformed(body: bytes) -> None:
     with pytest.raises(Malformed):
-        PORT.check(request(("POST", "/v1/raft", body), HERE))
+        PORT.check(request(("POST", "/v1/raft", body), LOCAL_PEER))

@@ -16,14 +16,14 @@ def test_text_is_ignored_if_the_facts_are_known() -> None:
 
 
 def test_text_is_parsed_if_the_facts_are_unknown() -> None:
-    about = about_message(OUTAGE._replace(facts=None), NAMES)
-    assert about == {"held": ["5f1c9a02"], "names": ["www.example.org"]}
+    message = about_message(OUTAGE._replace(facts=None), NAMES)
+    assert message == {"held": ["5f1c9a02"], "names": ["www.example.org"]}
 
 
 def test_names_that_are_not_configured_here_are_left_out() -> None:
     facts = AlertFacts(("h",), "new.example.org", ("new.example.org", "api.example.org"), "s", "c")
-    about = about_message(OUTAGE._replace(facts=facts), NAMES)
-    assert about == {"held": ["h"], "names": ["api.example.org"], "server": "s", "command": "c"}
+    message = about_message(OUTAGE._replace(facts=facts), NAMES)
+    assert message == {"held": ["h"], "names": ["api.example.org"], "server": "s", "command": "c"}
 
 
 def test_name_in_the_subject_takes_precedence() -> None:

@@ -11,7 +11,7 @@ import trio
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import Command, CommandReply
 from tests.control.server_harness import get, serving
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 NOW = Stamp(7, "3-r2.ab", 100_000_000)
 
@@ -23,7 +23,7 @@ def post(query: str = "") -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("query", "latest"),
+    ("query", "expected_stamp"),
     [
         ("", NOW),
         ("?age_ms=60000", NOW._replace(issued_us=40_000_000)),
@@ -32,30 +32,34 @@ def post(query: str = "") -> bytes:
         ("?stamp=5_2-cd_999000000&age_ms=60000", Stamp(5, "2-cd", 999_000_000)),
     ],
 )
-async def test_command_gets_the_earliest_stamp(tmp_path: Path, query: str, latest: Stamp) -> None:
+async def test_command_gets_the_earliest_stamp(
+    tmp_path: Path, query: str, expected_stamp: Stamp
+) -> None:
     async with serving(tmp_path / "s") as control:
-        control.shown.stamps = NOW
-        assert b" 200 " in await control.ask(post(query))
-        given = json.loads((await control.ask(get("/v1/stamp"))).partition(b"\r\n\r\n")[2])
-    assert Stamp.from_text(given["stamp"]) == NOW
-    ((command, _),) = control.shown.commands
+        control.operations.current_stamp = NOW
+        assert b" 200 " in await control.request(post(query))
+        server_stamp = json.loads(
+            (await control.request(get("/v1/stamp"))).partition(b"\r\n\r\n")[2]
+        )
+    assert Stamp.from_text(server_stamp["stamp"]) == NOW
+    ((command, _),) = control.operations.commands
     assert command.id
     assert command.stamp is not None
-    assert command.stamp[:2] == latest[:2]
-    assert 0 <= latest.issued_us - command.stamp.issued_us < 30_000_000
+    assert command.stamp[:2] == expected_stamp[:2]
+    assert 0 <= expected_stamp.issued_us - command.stamp.issued_us < 30_000_000
 
 
 @pytest.mark.parametrize("query", ["id=a%0Ab", "stamp=7", "stamp=", "age_ms=-1", "age_ms=nan"])
 async def test_invalid_order_parameter_is_rejected_by_name(tmp_path: Path, query: str) -> None:
     async with serving(tmp_path / "s") as control:
-        response = await control.ask(post(f"?{query}"))
+        response = await control.request(post(f"?{query}"))
     assert b" 400 " in response
     assert f'"error":"{query.partition("=")[0]}: '.encode() in response
-    assert not control.shown.commands
+    assert not control.operations.commands
 
 
-@pytest.mark.parametrize("during", ["stamp", "perform"])
-async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, during: str) -> None:
+@pytest.mark.parametrize("hung_method", ["stamp", "perform"])
+async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, hung_method: str) -> None:
     entered, dropped = trio.Event(), trio.Event()
 
     async def hang(*_: object) -> None:
@@ -66,13 +70,13 @@ async def test_command_is_dropped_when_its_client_goes(tmp_path: Path, during: s
             dropped.set()
 
     async with serving(tmp_path / "s") as control:
-        setattr(control.shown, during, hang)
-        with trio.fail_after(PATIENCE_S):
+        setattr(control.operations, hung_method, hang)
+        with trio.fail_after(WAIT_TIMEOUT_S):
             async with await trio.open_unix_socket(control.path) as stream:
                 await stream.send_all(post())
                 await entered.wait()
             await dropped.wait()
-    assert not control.shown.commands
+    assert not control.operations.commands
 
 
 async def test_request_that_waited_unread_is_not_run(tmp_path: Path) -> None:
@@ -80,17 +84,17 @@ async def test_request_that_waited_unread_is_not_run(tmp_path: Path) -> None:
         async with await trio.open_unix_socket(control.path) as stream:
             await stream.send_all(post())
             stream.socket.close()
-        assert b" 200 " in await control.ask(post("?id=second"))
-    assert [command.id for command, _ in control.shown.commands] == ["second"]
+        assert b" 200 " in await control.request(post("?id=second"))
+    assert [command.id for command, _ in control.operations.commands] == ["second"]
 
 
 async def test_half_closed_client_gets_its_response(tmp_path: Path) -> None:
-    async def slow(command: Command, timeout_s: float) -> CommandReply:
+    async def slow_perform(command: Command, timeout_s: float) -> CommandReply:
         await trio.sleep(0.3)
         return CommandReply(True, ("done",))
 
     async with serving(tmp_path / "s") as control:
-        control.shown.perform = slow  # type: ignore[method-assign]
+        control.operations.perform = slow_perform  # type: ignore[method-assign]
         async with await trio.open_unix_socket(control.path) as stream:
             await stream.send_all(post())
             await stream.send_eof()

@@ -12,64 +12,64 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.watch import ForwardToLeader
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.net.http.messages import ServerRequest
-from tests.control.handler_harness import ME, STATUS, FrozenClock, body_of
-from tests.doubles.operations import INFO, FakeOperations
+from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, body_of
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations
 
-ASKED: list[tuple[str, dict[str, str]]] = []
+FORWARDED_READS: list[tuple[str, dict[str, str]]] = []
 
 
 async def leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
     await trio.lowlevel.checkpoint()
-    ASKED.append((path, dict(parameters)))
+    FORWARDED_READS.append((path, dict(parameters)))
     return b'["the leader\'s"]\n'
 
 
-async def us(path: str, parameters: Mapping[str, str]) -> bytes | None:
+async def local_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
     await trio.lowlevel.checkpoint()
     return None
 
 
-async def nobody(path: str, parameters: Mapping[str, str]) -> bytes | None:
+async def no_leader(path: str, parameters: Mapping[str, str]) -> bytes | None:
     await trio.lowlevel.checkpoint()
     raise NoLeader("no leader is known to here")
 
 
-async def ask(elsewhere: ForwardToLeader, target: str) -> tuple[object, str | None]:
-    shown = FakeOperations(STATUS)
-    handlers = ControlHandlers(shown, shown, INFO, FrozenClock(), elsewhere)
+async def get_json(forwarder: ForwardToLeader, target: str) -> tuple[object, str | None]:
+    operations = FakeOperations(STATUS)
+    handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), forwarder)
     path, _, query = target.partition("?")
-    response = await handlers(ServerRequest("GET", path, query, peer=ME))
+    response = await handlers(ServerRequest("GET", path, query, peer=LOCAL_PEER))
     assert response.status == 200
     return json.loads(await body_of(response)), dict(response.headers).get("Dnslb-Stale")
 
 
 @pytest.mark.parametrize("target", ["/v1/changes?all=1", "/v1/why/www.example.org"])
 async def test_leader_only_reads_are_forwarded_or_marked_stale(target: str) -> None:
-    ASKED.clear()
-    assert await ask(leader, target) == (["the leader's"], None)
+    FORWARDED_READS.clear()
+    assert await get_json(leader, target) == (["the leader's"], None)
     path, _, query = target.partition("?")
-    assert [(path, {"all": "1"} if query else {})] == ASKED
-    ours, stale = await ask(us, target)
-    assert ours != ["the leader's"]
+    assert [(path, {"all": "1"} if query else {})] == FORWARDED_READS
+    local_body, stale = await get_json(local_leader, target)
+    assert local_body != ["the leader's"]
     assert stale is None
-    assert await ask(nobody, target) == (ours, "no leader is known to here")
+    assert await get_json(no_leader, target) == (local_body, "no leader is known to here")
 
 
 async def test_local_reads_are_not_forwarded_to_leader() -> None:
-    ASKED.clear()
+    FORWARDED_READS.clear()
     for target in ("/v1/status", "/v1/endpoints", "/v1/overrides", "/v1/members"):
-        await ask(leader, target)
-    assert ASKED == []
+        await get_json(leader, target)
+    assert FORWARDED_READS == []
 
 
 async def test_read_forwarded_by_another_instance_is_served_locally() -> None:
-    shown = FakeOperations(STATUS)
-    handlers = ControlHandlers(shown, shown, INFO, FrozenClock(), leader)
-    every = json.loads(await handlers.serve_forwarded_read("/v1/changes", {"all": "1"}))
-    recent = json.loads(await handlers.serve_forwarded_read("/v1/changes", {}))
-    assert len(every) > len(recent) > 0
-    why = json.loads(await handlers.serve_forwarded_read("/v1/why/www.example%2Eorg", {}))
-    assert why["name"] == "www.example.org"
+    operations = FakeOperations(STATUS)
+    handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), leader)
+    all_changes = json.loads(await handlers.serve_forwarded_read("/v1/changes", {"all": "1"}))
+    recent_changes = json.loads(await handlers.serve_forwarded_read("/v1/changes", {}))
+    assert len(all_changes) > len(recent_changes) > 0
+    explanation = json.loads(await handlers.serve_forwarded_read("/v1/why/www.example%2Eorg", {}))
+    assert explanation["name"] == "www.example.org"
     with pytest.raises(CommandRefused, match="unknown load balancer nowhere"):
         await handlers.serve_forwarded_read("/v1/why/nowhere.example", {})
     with pytest.raises(CommandRefused, match="0 or 1"):

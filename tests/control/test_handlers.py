@@ -23,21 +23,21 @@ from dnslb.net.clock import Clock, FakeClock
 from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
-from tests.control.handler_harness import ME, STATUS, FrozenClock, body_of
-from tests.doubles.operations import INFO, FakeOperations, entry, ep, lb, make_status
+from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, body_of
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, entry, ep, lb, make_status
 
 
-def handlers(shown: FakeOperations) -> ControlHandlers:
-    return ControlHandlers(shown, shown, INFO, FrozenClock())
+def handlers(operations: FakeOperations) -> ControlHandlers:
+    return ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock())
 
 
-async def ask(
-    shown: FakeOperations,
+async def call_api(
+    operations: FakeOperations,
     target: str,
     body: object = None,
     *,
     method: str = "",
-    peer: PeerIdentity = ME,
+    peer: PeerIdentity = LOCAL_PEER,
 ) -> tuple[int, Any]:
     """Return the status and decoded body. Every response must be JSON, and name its sender."""
     path, _, query = target.partition("?")
@@ -48,37 +48,37 @@ async def ask(
         body=body if isinstance(body, bytes) else json.dumps(body).encode(),
         peer=peer,
     )
-    response = await handlers(shown)(request)
+    response = await handlers(operations)(request)
     assert ("Dnslb-Version", "0.1.0") in response.headers
     assert "Dnslb-Time" in dict(response.headers)
     assert response.content_type == "application/json"
     return response.status, json.loads(await body_of(response))
 
 
-def timed(round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
+def handlers_with_rtt(round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
     """Return the round-trip time that the instance with the agent a2 measured."""
-    shown, info = FakeOperations(STATUS), replace(INFO, instance_id="a2")
-    return ControlHandlers(shown, shown, info, clock, round_trip_s=round_trip_s)
+    operations, info = FakeOperations(STATUS), replace(INSTANCE_INFO, instance_id="a2")
+    return ControlHandlers(operations, operations, info, clock, round_trip_s=round_trip_s)
 
 
 async def test_reload_returns_all_errors_or_success_message() -> None:
-    one = handlers(FakeOperations(STATUS))
-    request = ServerRequest("POST", "/v1/reload", "", body=b"{}", peer=ME)
-    assert (await one(request)).status == 409
+    handler = handlers(FakeOperations(STATUS))
+    request = ServerRequest("POST", "/v1/reload", "", body=b"{}", peer=LOCAL_PEER)
+    assert (await handler(request)).status == 409
     reply = CommandReply(False, ("first: wrong", "second: wrong"))
 
     async def reload() -> CommandReply:
         await trio.lowlevel.checkpoint()
         return reply
 
-    shown = FakeOperations(STATUS)
-    one = ControlHandlers(shown, shown, INFO, FrozenClock(), reload=reload)
-    refused = await one(request)
-    assert refused.status == 409
-    assert json.loads(await body_of(refused))["error"] == "first: wrong\nsecond: wrong"
+    operations = FakeOperations(STATUS)
+    handler = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), reload=reload)
+    refusal = await handler(request)
+    assert refusal.status == 409
+    assert json.loads(await body_of(refusal))["error"] == "first: wrong\nsecond: wrong"
     reply = CommandReply(True, ("reloaded",))
-    done = json.loads(await body_of(await one(request)))
-    assert done == {"ok": True, "sentences": ["reloaded"]}
+    result = json.loads(await body_of(await handler(request)))
+    assert result == {"ok": True, "sentences": ["reloaded"]}
 
 
 async def test_only_local_agent_vote_includes_round_trip_time() -> None:
@@ -86,53 +86,55 @@ async def test_only_local_agent_vote_includes_round_trip_time() -> None:
         return 0.0123456789 if monitor.host == "192.0.2.1" else None
 
     async def votes(path: str) -> Any:
-        response = await timed(round_trip_s, FrozenClock())(ServerRequest("GET", path, "", peer=ME))
+        response = await handlers_with_rtt(round_trip_s, FrozenClock())(
+            ServerRequest("GET", path, "", peer=LOCAL_PEER)
+        )
         value = json.loads(await body_of(response))
-        return [one["votes"] for one in (value["endpoints"] if "why" in path else value)]
+        return [item["votes"] for item in (value["endpoints"] if "why" in path else value)]
 
-    of_endpoints = await votes("/v1/endpoints")
-    for first, second in (of_endpoints[:2], await votes("/v1/why/www.example.org")):
-        assert first["a2"]["round_trip_seconds"] == 0.012346
-        others = (first["a1"], first["a3"], *second.values())
-        assert all("round_trip_seconds" not in vote for vote in others)
+    endpoint_votes = await votes("/v1/endpoints")
+    for first_votes, second_votes in (endpoint_votes[:2], await votes("/v1/why/www.example.org")):
+        assert first_votes["a2"]["round_trip_seconds"] == 0.012346
+        other_votes = (first_votes["a1"], first_votes["a3"], *second_votes.values())
+        assert all("round_trip_seconds" not in vote for vote in other_votes)
 
 
 async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Clock) -> None:
-    asked: list[Monitor] = []
+    rtt_lookups: list[Monitor] = []
 
     def round_trip_s(monitor: Monitor) -> float:
-        asked.append(monitor)
-        return float(len(asked))
+        rtt_lookups.append(monitor)
+        return float(len(rtt_lookups))
 
-    request = ServerRequest("GET", "/v1/watch", "", peer=ME)
-    body = (await timed(round_trip_s, FakeClock())(request)).body
+    request = ServerRequest("GET", "/v1/watch", "", peer=LOCAL_PEER)
+    body = (await handlers_with_rtt(round_trip_s, FakeClock())(request)).body
     assert isinstance(body, AsyncGenerator)
-    told = b""
+    stream_data = b""
     with trio.fail_after(10):
-        async with aclosing(body) as pieces:
-            while told.count(b"event: delta") < 3:
-                told += await anext(pieces)
-    assert b"192.0.2.1" in told
-    assert b"round_trip" not in told
-    assert asked == []
+        async with aclosing(body) as chunks:
+            while stream_data.count(b"event: delta") < 3:
+                stream_data += await anext(chunks)
+    assert b"192.0.2.1" in stream_data
+    assert b"round_trip" not in stream_data
+    assert rtt_lookups == []
 
 
 async def test_read_routes_return_status_members_endpoints_and_explanations() -> None:
-    shown = FakeOperations(STATUS)
-    status, value = await ask(shown, "/v1/status")
+    operations = FakeOperations(STATUS)
+    status, value = await call_api(operations, "/v1/status")
     assert (status, value["instance_id"], value["role"]) == (200, "here", "leader")
-    assert (await ask(shown, "/v1/members"))[1][0]["id"] == "here"
-    assert len((await ask(shown, "/v1/endpoints"))[1]) == 3
-    assert [e["lb"] for e in (await ask(shown, "/v1/endpoints?lb=API.example.org."))[1]] == [
-        "api.example.org"
-    ]
-    assert len((await ask(shown, "/v1/endpoints?called=192.0.2.1"))[1]) == 2
-    assert [c["id"] for c in (await ask(shown, "/v1/changes"))[1]] == ["c0ffee01"]
-    assert len((await ask(shown, "/v1/changes?all=1"))[1]) == 2
-    assert (await ask(shown, "/v1/overrides"))[1] == []
-    why = (await ask(shown, "/v1/why/www.example.org"))[1]
-    assert (why["name"], len(why["endpoints"])) == ("www.example.org", 2)
-    assert (await ask(shown, "/v1/why/www.example.org?at=5m"))[1]["endpoints"] == []
+    assert (await call_api(operations, "/v1/members"))[1][0]["id"] == "here"
+    assert len((await call_api(operations, "/v1/endpoints"))[1]) == 3
+    assert [
+        e["lb"] for e in (await call_api(operations, "/v1/endpoints?lb=API.example.org."))[1]
+    ] == ["api.example.org"]
+    assert len((await call_api(operations, "/v1/endpoints?called=192.0.2.1"))[1]) == 2
+    assert [c["id"] for c in (await call_api(operations, "/v1/changes"))[1]] == ["c0ffee01"]
+    assert len((await call_api(operations, "/v1/changes?all=1"))[1]) == 2
+    assert (await call_api(operations, "/v1/overrides"))[1] == []
+    explanation = (await call_api(operations, "/v1/why/www.example.org"))[1]
+    assert (explanation["name"], len(explanation["endpoints"])) == ("www.example.org", 2)
+    assert (await call_api(operations, "/v1/why/www.example.org?at=5m"))[1]["endpoints"] == []
 
 
 @pytest.mark.parametrize(
@@ -156,39 +158,39 @@ async def test_read_routes_return_status_members_endpoints_and_explanations() ->
 async def test_invalid_request_returns_error_message(
     target: str, status: int, sentence: str
 ) -> None:
-    found, value = await ask(FakeOperations(STATUS), target)
-    assert (found, sentence in value["error"]) == (status, True), value
+    actual_status, value = await call_api(FakeOperations(STATUS), target)
+    assert (actual_status, sentence in value["error"]) == (status, True), value
 
 
 async def test_wrong_method_returns_405_with_allowed_methods() -> None:
-    status, value = await ask(FakeOperations(STATUS), "/v1/status", {})
+    status, value = await call_api(FakeOperations(STATUS), "/v1/status", {})
     assert (status, value["error"]) == (405, "Method not allowed; use GET, HEAD.")
-    assert (await ask(FakeOperations(STATUS), "/v1/commands"))[0] == 405
+    assert (await call_api(FakeOperations(STATUS), "/v1/commands"))[0] == 405
 
 
 # ------------------------------------------------------------------------------------ commands
 
 
 async def test_command_is_attributed_to_calling_user() -> None:
-    shown = FakeOperations(STATUS, answer=CommandReply(True, ("one", "two")))
+    operations = FakeOperations(STATUS, command_reply=CommandReply(True, ("one", "two")))
     request = {"kind": "drain", "subjects": ["192.0.2.1"], "reason": "r", "timeout": 3}
-    assert await ask(shown, "/v1/commands", request) == (
+    assert await call_api(operations, "/v1/commands", request) == (
         200,
         {"ok": True, "sentences": ["one", "two"]},
     )
-    me = pwd.getpwuid(os.getuid()).pw_name
-    assert shown.commands == [(Command("drain", ("192.0.2.1",), me, "r"), 3.0)]
+    username = pwd.getpwuid(os.getuid()).pw_name
+    assert operations.commands == [(Command("drain", ("192.0.2.1",), username, "r"), 3.0)]
 
 
 async def test_client_supplied_by_field_is_rejected() -> None:
-    shown = FakeOperations(STATUS)
-    status, value = await ask(shown, "/v1/commands", {"kind": "sync", "by": "root"})
-    assert (status, shown.commands) == (400, [])
+    operations = FakeOperations(STATUS)
+    status, value = await call_api(operations, "/v1/commands", {"kind": "sync", "by": "root"})
+    assert (status, operations.commands) == (400, [])
     assert "unknown key 'by'" in value["error"]
 
 
 @pytest.mark.parametrize(
-    ("peer", "by"),
+    ("peer", "author"),
     [
         (PeerIdentity(credentials=UnixCredentials(1, 4_000_000_000, 1)), "uid 4000000000"),
         (PeerIdentity(address=("192.0.2.9", 1)), "192.0.2.9:1"),
@@ -196,11 +198,11 @@ async def test_client_supplied_by_field_is_rejected() -> None:
     ],
 )
 async def test_command_author_is_derived_from_available_peer_identity(
-    peer: PeerIdentity, by: str
+    peer: PeerIdentity, author: str
 ) -> None:
-    shown = FakeOperations(STATUS)
-    await ask(shown, "/v1/commands", {"kind": "sync"}, peer=peer)
-    assert shown.commands[0][0].by == by
+    operations = FakeOperations(STATUS)
+    await call_api(operations, "/v1/commands", {"kind": "sync"}, peer=peer)
+    assert operations.commands[0][0].by == author
 
 
 async def test_hung_user_lookup_falls_back_to_uid(
@@ -211,82 +213,87 @@ async def test_hung_user_lookup_falls_back_to_uid(
         return "late"
 
     monkeypatch.setattr(trio.to_thread, "run_sync", hang)
-    shown = FakeOperations(STATUS)
+    operations = FakeOperations(STATUS)
     with trio.fail_after(2):
-        await ask(shown, "/v1/commands", {"kind": "sync"})
-    assert shown.commands[0][0].by == f"uid {os.getuid()}"
+        await call_api(operations, "/v1/commands", {"kind": "sync"})
+    assert operations.commands[0][0].by == f"uid {os.getuid()}"
 
 
 async def test_refused_command_returns_409_with_message() -> None:
-    shown = FakeOperations(STATUS, answer=CommandRefused("that is the last living endpoint"))
-    assert await ask(shown, "/v1/commands", {"kind": "sync"}) == (
+    operations = FakeOperations(
+        STATUS, command_reply=CommandRefused("that is the last living endpoint")
+    )
+    assert await call_api(operations, "/v1/commands", {"kind": "sync"}) == (
         409,
         {"error": "that is the last living endpoint", "kind": "refused"},
     )
-    shown.answer = CommandReply(False, ("not within the time",))
-    assert (await ask(shown, "/v1/commands", {"kind": "sync"}))[0] == 409
+    operations.command_reply = CommandReply(False, ("not within the time",))
+    assert (await call_api(operations, "/v1/commands", {"kind": "sync"}))[0] == 409
 
 
 async def test_command_to_a_stopping_instance_is_refused_with_409() -> None:
-    shown = FakeOperations(STATUS, answer=InstanceStopping("this instance is stopping"))
-    assert await ask(shown, "/v1/commands", {"kind": "sync"}) == (
+    operations = FakeOperations(STATUS, command_reply=InstanceStopping("this instance is stopping"))
+    assert await call_api(operations, "/v1/commands", {"kind": "sync"}) == (
         409,
         {"error": "this instance is stopping", "kind": "refused"},
     )
 
 
 async def test_command_without_leader_returns_503() -> None:
-    shown = FakeOperations(STATUS, members=ClusterView("candidate", 3, None, ()))
-    status, value = await ask(shown, "/v1/commands", {"kind": "sync"})
-    assert (status, value["kind"], shown.commands) == (503, "no-leader", [])
+    operations = FakeOperations(STATUS, members=ClusterView("candidate", 3, None, ()))
+    status, value = await call_api(operations, "/v1/commands", {"kind": "sync"})
+    assert (status, value["kind"], operations.commands) == (503, "no-leader", [])
 
 
 async def test_raft_commands_are_delegated_to_cluster() -> None:
-    shown = FakeOperations(STATUS)
-    status, value = await ask(shown, "/v1/raft", {"command": "leader"})
+    operations = FakeOperations(STATUS)
+    status, value = await call_api(operations, "/v1/raft", {"command": "leader"})
     assert (status, value["error"]) == (
         409,
         "leader: this instance is a singleton and has no members",
     )
-    assert shown.cluster_commands[0].by == pwd.getpwuid(os.getuid()).pw_name
+    assert operations.cluster_commands[0].by == pwd.getpwuid(os.getuid()).pw_name
 
 
 # -------------------------------------------------------------------------------------- events
 
 
-async def lines_of(shown: FakeOperations, target: str) -> list[dict[str, Any]]:
+async def lines_of(operations: FakeOperations, target: str) -> list[dict[str, Any]]:
     path, _, query = target.partition("?")
-    response = await handlers(shown)(ServerRequest("GET", path, query))
+    response = await handlers(operations)(ServerRequest("GET", path, query))
     assert response.content_type == "application/x-ndjson"
     return [json.loads(line) for line in (await body_of(response)).splitlines()]
 
 
 async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
-    shown = FakeOperations(STATUS)
-    for number in range(1, 501):
-        shown.append_log(entry(f"event {number}"), kept_max=300)
-    found = await lines_of(shown, "/v1/events")
-    assert [one["seq"] for one in found] == list(range(201, 501))
-    assert found[0]["message"] == "event 201"
-    assert [one["seq"] for one in await lines_of(shown, "/v1/events?after=498")] == [499, 500]
-    assert await lines_of(shown, "/v1/events?after=500") == []
+    operations = FakeOperations(STATUS)
+    for seq in range(1, 501):
+        operations.append_log(entry(f"event {seq}"), kept_max=300)
+    events = await lines_of(operations, "/v1/events")
+    assert [event["seq"] for event in events] == list(range(201, 501))
+    assert events[0]["message"] == "event 201"
+    assert [event["seq"] for event in await lines_of(operations, "/v1/events?after=498")] == [
+        499,
+        500,
+    ]
+    assert await lines_of(operations, "/v1/events?after=500") == []
     # A number from before a restart of the daemon: everything is new.
-    assert len(await lines_of(shown, "/v1/events?after=501")) == 300
+    assert len(await lines_of(operations, "/v1/events?after=501")) == 300
 
 
 async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Clock) -> None:
-    shown = FakeOperations(STATUS, entries=(entry("first"),))
+    operations = FakeOperations(STATUS, entries=(entry("first"),))
     closing = trio.Event()
     request = ServerRequest("GET", "/v1/events", "follow=1", closing=closing)
-    response = await handlers(shown)(request)
+    response = await handlers(operations)(request)
     assert not isinstance(response.body, bytes)
     stream = aiter(response.body)
     assert b'"first"' in await anext(stream)
     assert await anext(stream) == b"\n", "a heartbeat tells quiet from dead"
-    shown.append_log(entry("second"))
+    operations.append_log(entry("second"))
     assert b'"second"' in await anext(stream)
     closing.set()
-    shown.append_log(entry("last"))
+    operations.append_log(entry("last"))
     assert [part async for part in stream] != [], "what happened before the end is told"
 
 
@@ -294,37 +301,39 @@ async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Cloc
 
 
 async def test_watcher_beyond_limit_gets_503() -> None:
-    answering = handlers(FakeOperations(STATUS))
+    handler = handlers(FakeOperations(STATUS))
     open_streams = []
     for _ in range(WATCHERS_MAX):
-        response = await answering(ServerRequest("GET", "/v1/watch"))
+        response = await handler(ServerRequest("GET", "/v1/watch"))
         assert not isinstance(response.body, bytes)
         open_streams.append(response.body)
         await anext(aiter(response.body))
-    refused = await answering(ServerRequest("GET", "/v1/watch"))
-    assert refused.status == 503
-    assert b"too many consoles" in await body_of(refused)
+    refusal = await handler(ServerRequest("GET", "/v1/watch"))
+    assert refusal.status == 503
+    assert b"too many consoles" in await body_of(refusal)
     await open_streams.pop().aclose()  # type: ignore[attr-defined]
-    assert (await answering(ServerRequest("GET", "/v1/watch"))).status == 200
+    assert (await handler(ServerRequest("GET", "/v1/watch"))).status == 200
     for stream in open_streams:
         await stream.aclose()  # type: ignore[attr-defined]
 
 
 async def test_endpoint_search_yields_to_event_loop() -> None:
-    many = make_status(
+    large_status = make_status(
         *(lb(f"n{i}.example.org", ep(f"tcp://10.0.0.{i}:80")) for i in range(1, 200))
     )
-    turns = 0
+    loop_turns = 0
 
     async def count() -> None:
-        nonlocal turns
+        nonlocal loop_turns
         while True:
             await trio.lowlevel.checkpoint()
-            turns += 1
+            loop_turns += 1
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(count)
         # None matches, so nothing is sent, which would be a turn of its own.
-        assert (await ask(FakeOperations(many), "/v1/endpoints?called=192.0.2.250"))[1] == []
+        assert (await call_api(FakeOperations(large_status), "/v1/endpoints?called=192.0.2.250"))[
+            1
+        ] == []
         nursery.cancel_scope.cancel()
-    assert turns >= 100
+    assert loop_turns >= 100

@@ -16,10 +16,10 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.http.server_connection import HttpStats
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp, open_unix
 from dnslb.net.shared_port import SharedPort
-from tests.doubles.operations import INFO, FakeOperations, ep, lb, make_status
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, make_status
 
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-WATCH = b"GET /v1/watch HTTP/1.1\r\nHost: x\r\n\r\n"
+WATCH_REQUEST = b"GET /v1/watch HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
 class DaemonListeners:
@@ -27,16 +27,19 @@ class DaemonListeners:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.shown = FakeOperations(STATUS)
+        self.operations = FakeOperations(STATUS)
         self.errors: list[Exception] = []
         on_error = self.errors.append
         self.control = ControlServer(
-            ControlHandlers(self.shown, self.shown, INFO, FakeClock()), on_error=on_error
+            ControlHandlers(self.operations, self.operations, INSTANCE_INFO, FakeClock()),
+            on_error=on_error,
         )
         self.remote = make_remote_server(
             self.control.handlers, AccessPolicy(str(path)), on_error=on_error
         )
-        self.shared = SharedPort(http=self.remote.serve_stream, others=self.take_frames)
+        self.shared_port = SharedPort(
+            serve_http=self.remote.serve_stream, serve_other=self.take_frames
+        )
         self.port = 0
 
     @property
@@ -51,7 +54,7 @@ class DaemonListeners:
     async def connect(self) -> trio.SocketStream:
         return await trio.open_tcp_stream("127.0.0.1", self.port)
 
-    async def ask(self, data: bytes) -> bytes:
+    async def request(self, data: bytes) -> bytes:
         async with await self.connect() as stream:
             await stream.send_all(data)
             return b"".join([bytes(part) async for part in stream])
@@ -63,10 +66,10 @@ async def serving(path: Path) -> AsyncIterator[DaemonListeners]:
     socket, listeners = await open_unix(path), await open_tcp(0)
     daemon.port = bound_port(listeners[0])
     async with trio.open_nursery() as nursery:
-        await nursery.start(lambda **given: daemon.control.serve([socket], **given))
-        await nursery.start(daemon.shared.serve, listeners)
+        await nursery.start(lambda **kwargs: daemon.control.serve([socket], **kwargs))
+        await nursery.start(daemon.shared_port.serve, listeners)
         yield daemon
-        for server in (daemon.shared, daemon.remote, daemon.control):
+        for server in (daemon.shared_port, daemon.remote, daemon.control):
             server.shutdown()
     assert daemon.errors == []
 
@@ -82,18 +85,18 @@ def post(path: str, body: bytes) -> bytes:
 
 async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as daemon:
-        head, _, body = (await daemon.ask(get("/v1/status"))).partition(b"\r\n\r\n")
+        head, _, body = (await daemon.request(get("/v1/status"))).partition(b"\r\n\r\n")
         assert b"dnslb-version: " in head.lower()
         assert b'"instance_id":"here"' in body
-        assert b" 404 " in await daemon.ask(get("/v1/nothing"))
-        head, _, body = (await daemon.ask(post("/v1/commands", b'{"kind":"sync"}'))).partition(
+        assert b" 404 " in await daemon.request(get("/v1/nothing"))
+        head, _, body = (await daemon.request(post("/v1/commands", b'{"kind":"sync"}'))).partition(
             b"\r\n\r\n"
         )
         assert b" 403 " in head
         assert b"dnslb-time: " in head.lower()
         assert b'"kind":"control-socket","socket":"' in body
-        assert await daemon.ask(b"\0\0\0\1x") == b"\0\0\0\1x"
-    assert daemon.shown.commands == []
+        assert await daemon.request(b"\0\0\0\1x") == b"\0\0\0\1x"
+    assert daemon.operations.commands == []
 
 
 @pytest.mark.parametrize(
@@ -113,13 +116,13 @@ async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
 async def test_malformed_data_closes_only_its_own_connection(tmp_path: Path, data: bytes) -> None:
     async with serving(tmp_path / "s") as daemon:
         try:
-            answer = await daemon.ask(data)
+            response = await daemon.request(data)
         except trio.BrokenResourceError:
-            answer = b""  # closed with bytes of ours unread: a reset
-        assert answer[:10] in (b"", b"HTTP/1.1 4")
-        assert b" 200 " in await daemon.ask(get("/v1/status"))
-    assert daemon.shown.commands == []
-    assert daemon.shown.cluster_commands == []
+            response = b""  # closed with bytes of ours unread: a reset
+        assert response[:10] in (b"", b"HTTP/1.1 4")
+        assert b" 200 " in await daemon.request(get("/v1/status"))
+    assert daemon.operations.commands == []
+    assert daemon.operations.cluster_commands == []
 
 
 async def test_remote_watchers_cannot_exhaust_local_watch_slots(tmp_path: Path) -> None:
@@ -128,15 +131,15 @@ async def test_remote_watchers_cannot_exhaust_local_watch_slots(tmp_path: Path) 
         streams = []
         for _ in range(REMOTE_LIMITS.connections_per_peer_max):
             streams.append(await daemon.connect())
-            await streams[-1].send_all(WATCH)
+            await streams[-1].send_all(WATCH_REQUEST)
             assert b" 200 " in bytes(await streams[-1].receive_some(64))
         # One more from the same address is rejected,
-        async with await daemon.connect() as late:
-            await late.send_all(WATCH)
-            assert b" 503 " in bytes(await late.receive_some(64))
+        async with await daemon.connect() as excess_stream:
+            await excess_stream.send_all(WATCH_REQUEST)
+            assert b" 503 " in bytes(await excess_stream.receive_some(64))
         # and the control socket is not affected.
-        async with await trio.open_unix_socket(daemon.path) as here:
-            await here.send_all(WATCH)
-            assert b" 200 " in bytes(await here.receive_some(64))
+        async with await trio.open_unix_socket(daemon.path) as local_stream:
+            await local_stream.send_all(WATCH_REQUEST)
+            assert b" 200 " in bytes(await local_stream.receive_some(64))
         for stream in streams:
             await stream.aclose()

@@ -25,7 +25,7 @@ def command(**fields: object) -> tuple[Command, float]:
 
 
 def test_command_with_all_fields_is_parsed() -> None:
-    given_, timeout_s = command(
+    parsed_command, timeout_s = command(
         kind="drain",
         subjects=["192.0.2.1"],
         reason="kernel update",
@@ -35,7 +35,7 @@ def test_command_with_all_fields_is_parsed() -> None:
         delete=False,
         timeout=5,
     )
-    assert given_ == Command(
+    assert parsed_command == Command(
         kind="drain",
         subjects=("192.0.2.1",),
         by="kim",
@@ -49,15 +49,15 @@ def test_command_with_all_fields_is_parsed() -> None:
 
 
 def test_omitted_fields_use_defaults() -> None:
-    given_, timeout_s = command(kind="sync")
-    assert given_ == Command("sync", (), "kim")
+    parsed_command, timeout_s = command(kind="sync")
+    assert parsed_command == Command("sync", (), "kim")
     assert timeout_s == TIMEOUT_DEFAULT_S
     assert command(kind="sync", timeout=1e9)[1] == TIMEOUT_S_MAX
 
 
 def test_expires_at_is_parsed_as_absolute_time() -> None:
-    given_, _ = command(kind="pause", reason="r", expires_at="1970-01-01T01:00:00Z")
-    assert given_.expires_wall == 3600.0
+    parsed_command, _ = command(kind="pause", reason="r", expires_at="1970-01-01T01:00:00Z")
+    assert parsed_command.expires_wall == 3600.0
 
 
 @pytest.mark.parametrize(
@@ -91,9 +91,9 @@ def test_expires_at_is_parsed_as_absolute_time() -> None:
     ],
 )
 def test_invalid_command_error_names_the_key(fields: dict[str, object], sentence: str) -> None:
-    with pytest.raises(Malformed) as refused:
+    with pytest.raises(Malformed) as raised:
         command(**fields)
-    assert sentence in str(refused.value)
+    assert sentence in str(raised.value)
 
 
 @pytest.mark.parametrize(
@@ -141,11 +141,11 @@ def test_arbitrary_json_object_parses_or_raises_malformed(
 ) -> None:
     body = json.dumps({**fields, "kind": fields.get("kind", kind)}).encode()
     try:
-        found, timeout_s = parse_command(body, "kim", 0.0)
+        parsed_command, timeout_s = parse_command(body, "kim", 0.0)
     except Malformed:
         return
-    assert found.by == "kim"
-    assert found.kind in COMMAND_KINDS
+    assert parsed_command.by == "kim"
+    assert parsed_command.kind in COMMAND_KINDS
     assert 0 < timeout_s <= TIMEOUT_S_MAX
 
 
@@ -157,27 +157,30 @@ def test_oversized_body_is_rejected_before_decoding() -> None:
 
 def test_cluster_command_is_parsed_and_validated() -> None:
     body = b'{"command":"add_voter","arguments":["b","localhost:3650","0"]}'
-    found = parse_cluster_command(body, "kim")
-    assert (found.name, found.arguments, found.by) == (
+    parsed_command = parse_cluster_command(body, "kim")
+    assert (parsed_command.name, parsed_command.arguments, parsed_command.by) == (
         "add_voter",
         ("b", "localhost:3650", "0"),
         "kim",
     )
-    for wrong in (b"{}", b'{"command":""}', b'{"command":"leader","args":[]}'):
+    for invalid_body in (b"{}", b'{"command":""}', b'{"command":"leader","args":[]}'):
         with pytest.raises(Malformed):
-            parse_cluster_command(wrong, "kim")
+            parse_cluster_command(invalid_body, "kim")
 
 
 def test_only_the_data_of_apply_log_may_be_long() -> None:
-    long = "x" * 64_000
+    long_text = "x" * 64_000
 
-    def written(name: str, text: str) -> bytes:
+    def encode_body(name: str, text: str) -> bytes:
         return json.dumps({"command": name, "arguments": [text, ""]}).encode()
 
-    assert parse_cluster_command(written("apply_log", long), "kim").arguments == (long, "")
+    assert parse_cluster_command(encode_body("apply_log", long_text), "kim").arguments == (
+        long_text,
+        "",
+    )
     for name, text in (("apply_log", "x" * 70_000), ("remove_server", "x" * 1001)):
         with pytest.raises(Malformed, match="arguments: expected a string of at most"):
-            parse_cluster_command(written(name, text), "kim")
+            parse_cluster_command(encode_body(name, text), "kim")
 
 
 def test_query_flags_and_counts_are_parsed_and_validated() -> None:
@@ -185,9 +188,9 @@ def test_query_flags_and_counts_are_parsed_and_validated() -> None:
     assert not parse_flag_parameter({}, "all")
     assert parse_count_parameter({"after": "17"}, "after") == 17
     assert parse_count_parameter({}, "after") == 0
-    for wrong in ("yes", "", "2"):
+    for invalid_value in ("yes", "", "2"):
         with pytest.raises(Malformed, match="all: expected 0 or 1"):
-            parse_flag_parameter({"all": wrong}, "all")
-    for wrong in ("-1", "x", "", "9" * 30, "٣"):
+            parse_flag_parameter({"all": invalid_value}, "all")
+    for invalid_value in ("-1", "x", "", "9" * 30, "٣"):
         with pytest.raises(Malformed, match="after: expected a whole number"):
-            parse_count_parameter({"after": wrong}, "after")
+            parse_count_parameter({"after": invalid_value}, "after")

@@ -16,17 +16,17 @@ from dnslb.model.operator_commands import Approval, OperatorState, Override, Pau
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP
 from tests.doubles.operations import (
-    ALONE,
-    INFO,
+    INSTANCE_INFO,
     NOW,
-    WALL,
+    NOW_WALL,
+    SINGLETON_CLUSTER,
     agent,
     change,
     entry,
     ep,
     lb,
+    make_alert,
     make_status,
-    row,
 )
 
 STATUS_KEYS = {
@@ -48,10 +48,10 @@ MEMBER_KEYS = {
 }
 
 
-def endpoints_of(status: Status, **only: str) -> list[dict[str, object]]:
-    found = decode(b"".join(endpoint_chunks(status, NOW, None, **only)))
-    assert isinstance(found, list)
-    return found
+def endpoints_of(status: Status, **filters: str) -> list[dict[str, object]]:
+    endpoints = decode(b"".join(endpoint_chunks(status, NOW, None, **filters)))
+    assert isinstance(endpoints, list)
+    return endpoints
 
 
 def test_status_matches_api_schema() -> None:
@@ -60,9 +60,9 @@ def test_status_matches_api_schema() -> None:
         lb("b.example.org", ep("tcp://192.0.2.2:80", "down"), state="down"),
         lb("c.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown"),
         changes=(change(), change("c2", state="held"), change("c3", state="applied")),
-        attention=(row(),),
+        attention=(make_alert(),),
     )
-    message = serializers.status_message(INFO, status, ALONE, NOW)
+    message = serializers.status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)
     assert set(message) >= STATUS_KEYS
     assert message["loadbalancers"] == {
         "total": 3,
@@ -87,43 +87,47 @@ def test_status_matches_api_schema() -> None:
             "about": {},
         }
     ]
-    assert [one["name"] for one in message["troubled"]] == ["b.example.org", "c.example.org"]
+    assert [item["name"] for item in message["troubled"]] == ["b.example.org", "c.example.org"]
     assert decode(to_json(message)) == message
 
 
 def test_status_is_stale_without_leader() -> None:
-    nobody = ClusterView("candidate", 7, None, ())
-    message = serializers.status_message(INFO, make_status(), nobody, NOW)
+    leaderless_view = ClusterView("candidate", 7, None, ())
+    message = serializers.status_message(INSTANCE_INFO, make_status(), leaderless_view, NOW)
     assert (message["leader"], message["stale"], message["term"]) == (None, True, 7)
 
 
 def test_status_does_not_build_endpoint_views() -> None:
-    def draw() -> tuple[()]:
+    def build_endpoints() -> tuple[()]:
         raise AssertionError("ten thousand endpoints would be drawn for one status")
 
     status = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")))
-    lazy = replace(status.loadbalancers["a.example.org"], draw=draw, state="down")
-    status = replace(status, loadbalancers={"a.example.org": lazy})
-    assert serializers.status_message(INFO, status, ALONE, NOW)["endpoints"] == {
+    lazy_view = replace(status.loadbalancers["a.example.org"], draw=build_endpoints, state="down")
+    status = replace(status, loadbalancers={"a.example.org": lazy_view})
+    assert serializers.status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)[
+        "endpoints"
+    ] == {
         "total": 1,
         "living": 1,
     }
 
 
 def test_troubled_list_is_sorted_worst_first_and_capped() -> None:
-    one = ep("tcp://192.0.2.1:80")
-    many = [lb(f"n{i:02}.example.org", one, state="degraded") for i in range(40)]
-    worst = lb("z.example.org", one, state="down")
-    frozen = lb("y.example.org", one, state="unknown", frozen="a defect")
-    message = serializers.status_message(INFO, make_status(*many, worst, frozen), ALONE, NOW)
+    endpoint = ep("tcp://192.0.2.1:80")
+    degraded_lbs = [lb(f"n{i:02}.example.org", endpoint, state="degraded") for i in range(40)]
+    down_lb = lb("z.example.org", endpoint, state="down")
+    frozen_lb = lb("y.example.org", endpoint, state="unknown", frozen="a defect")
+    message = serializers.status_message(
+        INSTANCE_INFO, make_status(*degraded_lbs, down_lb, frozen_lb), SINGLETON_CLUSTER, NOW
+    )
     names = [summary["name"] for summary in message["troubled"]]
     assert names[:3] == ["y.example.org", "z.example.org", "n00.example.org"]
-    assert len(names) == serializers.TROUBLED_MAX
+    assert len(names) == serializers.UNHEALTHY_SHOWN_MAX
 
 
 def test_endpoints_match_api_schema() -> None:
     override = Override(
-        "www.example.org", "tcp://192.0.2.2:80", "drain", "kernel", "kim", WALL, WALL + 60
+        "www.example.org", "tcp://192.0.2.2:80", "drain", "kernel", "kim", NOW_WALL, NOW_WALL + 60
     )
     status = make_status(
         lb(
@@ -132,15 +136,15 @@ def test_endpoints_match_api_schema() -> None:
             ep("tcp://192.0.2.2:80", "down", override=override),
         )
     )
-    first, second = endpoints_of(status)
-    assert set(first) >= ENDPOINT_KEYS
-    assert first["endpoint"] == "tcp://192.0.2.1:80"
-    assert first["since"] == "2025-12-31T23:59:00Z"
-    assert first["votes"] == {
+    first_endpoint, second_endpoint = endpoints_of(status)
+    assert set(first_endpoint) >= ENDPOINT_KEYS
+    assert first_endpoint["endpoint"] == "tcp://192.0.2.1:80"
+    assert first_endpoint["since"] == "2025-12-31T23:59:00Z"
+    assert first_endpoint["votes"] == {
         name: {"vote": "up", "age_seconds": 2.0, "message": ""} for name in ("a1", "a2", "a3")
     }
-    assert second["votes"]["a1"]["message"] == "connection refused"  # type: ignore[index]
-    assert second["override"] == {
+    assert second_endpoint["votes"]["a1"]["message"] == "connection refused"  # type: ignore[index]
+    assert second_endpoint["override"] == {
         "kind": "drain",
         "reason": "kernel",
         "by": "kim",
@@ -154,31 +158,33 @@ def test_endpoints_can_be_filtered_by_address_and_load_balancer() -> None:
         lb("a.example.org", ep("tcp://192.0.2.1:80"), ep("http://192.0.2.2:8080/ready")),
         lb("b.example.org", ep("tcp://192.0.2.1:80")),
     )
-    assert [e["lb"] for e in endpoints_of(status, called="192.0.2.1")] == [
+    assert [e["lb"] for e in endpoints_of(status, selector="192.0.2.1")] == [
         "a.example.org",
         "b.example.org",
     ]
-    assert [e["lb"] for e in endpoints_of(status, called="192.0.2.1", lb="b.example.org")] == [
+    assert [e["lb"] for e in endpoints_of(status, selector="192.0.2.1", lb="b.example.org")] == [
         "b.example.org"
     ]
-    assert len(endpoints_of(status, called="192.0.2.2:8080")) == 1
-    assert endpoints_of(status, called="192.0.2.9") == []
+    assert len(endpoints_of(status, selector="192.0.2.2:8080")) == 1
+    assert endpoints_of(status, selector="192.0.2.9") == []
 
 
-@pytest.mark.parametrize("number", [0, 1, 149, 150, 151, 450])
-def test_streamed_chunks_join_to_valid_json_for_any_length(number: int) -> None:
-    rows = [ep(f"tcp://10.0.{i >> 8}.{i & 255}:80") for i in range(number)]
-    status = make_status(lb("www.example.org", *rows)) if rows else make_status()
-    found = endpoints_of(status)
-    assert [e["endpoint"] for e in found] == [e.endpoint.label for e in rows]
-    assert decode(b"".join(list_chunks(range(number), 150))) == list(range(number))
+@pytest.mark.parametrize("count", [0, 1, 149, 150, 151, 450])
+def test_streamed_chunks_join_to_valid_json_for_any_length(count: int) -> None:
+    endpoint_views = [ep(f"tcp://10.0.{i >> 8}.{i & 255}:80") for i in range(count)]
+    status = (
+        make_status(lb("www.example.org", *endpoint_views)) if endpoint_views else make_status()
+    )
+    endpoints = endpoints_of(status)
+    assert [e["endpoint"] for e in endpoints] == [e.endpoint.label for e in endpoint_views]
+    assert decode(b"".join(list_chunks(range(count), 150))) == list(range(count))
 
 
 def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
     status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-    stale = replace(status.agents[0], fresh=False, seen_mono=NOW.mono - 100)
-    never = replace(status.agents[1], fresh=False, seen_mono=None, report=None)
-    status = replace(status, agents=(stale, never, status.agents[2]))
+    stale_agent = replace(status.agents[0], fresh=False, seen_mono=NOW.mono - 100)
+    unseen_agent = replace(status.agents[1], fresh=False, seen_mono=None, report=None)
+    status = replace(status, agents=(stale_agent, unseen_agent, status.agents[2]))
     votes = endpoints_of(status)[0]["votes"]
     assert votes == {
         "a1": {
@@ -191,8 +197,10 @@ def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
     }
     view = status.loadbalancers["www.example.org"].endpoints[0]
     assert VoteLookup(status, NOW).letters(view) == "??u"
-    blind = replace(stale, is_disregarded=True, sentence="a1 sees none of its anchors")
-    votes = endpoints_of(replace(status, agents=(blind,)))[0]["votes"]
+    ignored_agent = replace(
+        stale_agent, is_disregarded=True, sentence="a1 sees none of its anchors"
+    )
+    votes = endpoints_of(replace(status, agents=(ignored_agent,)))[0]["votes"]
     assert votes["a1"]["message"] == "sees none of its anchors; its last vote was up"
 
 
@@ -201,22 +209,22 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
         lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
     )
     # This agent still reports on a list in another order, which lacks the first monitor.
-    older = MonitorList(
+    old_monitors = MonitorList(
         (Monitor.from_url("tcp://192.0.2.9:80"), Monitor.from_url("tcp://192.0.2.2:80"))
     )
-    slow = agent("a1", older, bytes([UP, DOWN]))
-    status = replace(status, agents=(slow, *status.agents[1:]))
-    first, second = endpoints_of(status)
-    assert first["votes"]["a1"]["vote"] == "unknown"  # type: ignore[index]
-    assert first["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
-    assert second["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
+    lagging_agent = agent("a1", old_monitors, bytes([UP, DOWN]))
+    status = replace(status, agents=(lagging_agent, *status.agents[1:]))
+    first_endpoint, second_endpoint = endpoints_of(status)
+    assert first_endpoint["votes"]["a1"]["vote"] == "unknown"  # type: ignore[index]
+    assert first_endpoint["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
+    assert second_endpoint["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
     views_ = status.loadbalancers["www.example.org"].endpoints
     assert [VoteLookup(status, NOW).letters(view) for view in views_] == ["?uu", "ddd"]
 
 
 def test_changes_match_api_schema() -> None:
     message = serializers.change_message(
-        change(applied_wall=WALL, plan_id="p1", not_before_wall=None, error=None)
+        change(applied_wall=NOW_WALL, plan_id="p1", not_before_wall=None, error=None)
     )
     assert set(message) >= CHANGE_KEYS
     assert (message["name"], message["type"]) == ("www.example.org", "A")
@@ -225,15 +233,17 @@ def test_changes_match_api_schema() -> None:
 
 def test_ended_changes_are_shown_for_an_hour() -> None:
     assert serializers.is_listed_by_default(change(state="held", created_wall=0.0), NOW)
-    assert serializers.is_listed_by_default(change(state="applied", applied_wall=WALL - 3599), NOW)
+    assert serializers.is_listed_by_default(
+        change(state="applied", applied_wall=NOW_WALL - 3599), NOW
+    )
     assert not serializers.is_listed_by_default(
-        change(state="applied", applied_wall=WALL - 3601), NOW
+        change(state="applied", applied_wall=NOW_WALL - 3601), NOW
     )
     assert not serializers.is_listed_by_default(change(state="superseded"), NOW)
 
 
 def test_members_match_api_schema() -> None:
-    (message,) = serializers.member_messages(ALONE)
+    (message,) = serializers.member_messages(SINGLETON_CLUSTER)
     assert set(message) == MEMBER_KEYS
     assert message["self"] is True
     assert message["last_contact_seconds"] is None
@@ -243,23 +253,23 @@ def test_all_overrides_are_listed() -> None:
     operator = OperatorState(
         overrides={
             ("www.example.org", "tcp://192.0.2.1:80"): Override(
-                "www.example.org", "tcp://192.0.2.1:80", "force-up", "r", "kim", WALL
+                "www.example.org", "tcp://192.0.2.1:80", "force-up", "r", "kim", NOW_WALL
             )
         },
-        pauses={"": Pause("", "move", "lee", WALL, WALL + 60)},
-        approvals={"h1": Approval("h1", "kim", WALL)},
-        dropped={"h2": Approval("h2", "kim", WALL)},
-        deletions={"old.example.org": Approval("old.example.org", "kim", WALL)},
+        pauses={"": Pause("", "move", "lee", NOW_WALL, NOW_WALL + 60)},
+        approvals={"h1": Approval("h1", "kim", NOW_WALL)},
+        dropped={"h2": Approval("h2", "kim", NOW_WALL)},
+        deletions={"old.example.org": Approval("old.example.org", "kim", NOW_WALL)},
     )
-    orders = serializers.active_command_messages(make_status(operator=operator))
-    assert [(order["kind"], order["subject"]) for order in orders] == [
+    overrides = serializers.active_command_messages(make_status(operator=operator))
+    assert [(item["kind"], item["subject"]) for item in overrides] == [
         ("force-up", "tcp://192.0.2.1:80"),
         ("pause", "all DNS changes"),
         ("approve", "h1"),
         ("drop", "h2"),
         ("delete", "old.example.org"),
     ]
-    assert orders[1]["expires_at"] == "2026-01-01T00:01:00Z"
+    assert overrides[1]["expires_at"] == "2026-01-01T00:01:00Z"
 
 
 def test_event_fields_never_overwrite_common_fields() -> None:

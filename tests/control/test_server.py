@@ -12,7 +12,7 @@ import trio
 
 from dnslb.net.http.server_connection import RejectionReason
 from tests.control.server_harness import STATUS, get, serving
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
 
@@ -24,11 +24,13 @@ def post(path: str, body: bytes) -> bytes:
 async def test_both_http_versions_are_served(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as control:
         for version in ("1.0", "1.1"):
-            head, _, body = (await control.ask(get("/v1/status", version))).partition(b"\r\n\r\n")
+            head, _, body = (await control.request(get("/v1/status", version))).partition(
+                b"\r\n\r\n"
+            )
             assert b" 200 " in head
             assert b"dnslb-version: 0.1.0" in head.lower()
             assert json.loads(body)["instance_id"] == "here"
-        _, _, body = (await control.ask(get("/v1/endpoints"))).partition(b"\r\n\r\n")
+        _, _, body = (await control.request(get("/v1/endpoints"))).partition(b"\r\n\r\n")
         assert len(json.loads(body)) == 2
 
 
@@ -43,54 +45,56 @@ async def test_curl_works(tmp_path: Path) -> None:
             str(control.path),
             "http://x/v1/endpoints",
         ]
-        done = await trio.run_process(command, capture_stdout=True, capture_stderr=True)
-        assert len(json.loads(done.stdout)) == 2
+        result = await trio.run_process(command, capture_stdout=True, capture_stderr=True)
+        assert len(json.loads(result.stdout)) == 2
         command = [curl, "-sS", "-i", "--unix-socket", str(control.path), "http://x/v1/nothing"]
-        done = await trio.run_process(command, capture_stdout=True, capture_stderr=True)
-        assert b'{"error":"unknown path /v1/nothing' in done.stdout
+        result = await trio.run_process(command, capture_stdout=True, capture_stderr=True)
+        assert b'{"error":"unknown path /v1/nothing' in result.stdout
 
 
 async def test_command_author_comes_from_socket_peer_credentials(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as control:
-        answer = await control.ask(post("/v1/commands", b'{"kind":"sync"}'))
-        assert answer.endswith(b'{"ok":true,"sentences":["done"]}\n')
-        assert control.shown.commands[0][0].by == pwd.getpwuid(os.getuid()).pw_name
+        response = await control.request(post("/v1/commands", b'{"kind":"sync"}'))
+        assert response.endswith(b'{"ok":true,"sentences":["done"]}\n')
+        assert control.operations.commands[0][0].by == pwd.getpwuid(os.getuid()).pw_name
 
 
 async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as control:
-        big = b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n"
-        assert b" 413 " in await control.ask(big)
-        assert b" 400 " in await control.ask(post("/v1/commands", b"[" * 10_000))
-        assert b" 400 " in await control.ask(b"\x00\xff garbage\r\n\r\n")
-        assert b" 431 " in await control.ask(b"GET /" + b"a" * 100_000)
-        assert b" 200 " in await control.ask(get("/v1/status"))
-        assert control.server.stats.refused[RejectionReason.BODY_SIZE] == 1
-        assert control.shown.commands == []
+        oversized_request = (
+            b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n"
+        )
+        assert b" 413 " in await control.request(oversized_request)
+        assert b" 400 " in await control.request(post("/v1/commands", b"[" * 10_000))
+        assert b" 400 " in await control.request(b"\x00\xff garbage\r\n\r\n")
+        assert b" 431 " in await control.request(b"GET /" + b"a" * 100_000)
+        assert b" 200 " in await control.request(get("/v1/status"))
+        assert control.server.stats.rejections[RejectionReason.BODY_SIZE] == 1
+        assert control.operations.commands == []
 
 
 async def test_stalled_watcher_does_not_block_other_clients(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as control:
-        lazy = await trio.open_unix_socket(control.path)
-        await lazy.send_all(get("/v1/watch", "1.1"))
-        with trio.fail_after(PATIENCE_S):
+        stalled_stream = await trio.open_unix_socket(control.path)
+        await stalled_stream.send_all(get("/v1/watch", "1.1"))
+        with trio.fail_after(WAIT_TIMEOUT_S):
             for _ in range(50):
-                control.shown.show(STATUS)
-                assert b" 200 " in await control.ask(get("/v1/status"))
-        await lazy.aclose()
+                control.operations.set_status(STATUS)
+                assert b" 200 " in await control.request(get("/v1/status"))
+        await stalled_stream.aclose()
 
 
 async def test_shutdown_ends_streams_and_unlinks_socket(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as control:
         async with await trio.open_unix_socket(control.path) as stream:
             await stream.send_all(get("/v1/watch", "1.1"))
-            seen = bytes(await stream.receive_some())
+            stream_data = bytes(await stream.receive_some())
             control.server.shutdown()
-            with trio.fail_after(PATIENCE_S):
+            with trio.fail_after(WAIT_TIMEOUT_S):
                 async for part in stream:
-                    seen += bytes(part)
-            assert b"event: snapshot" in seen
-            assert seen.endswith(b"0\r\n\r\n"), "the stream was cut off, not ended"
+                    stream_data += bytes(part)
+            assert b"event: snapshot" in stream_data
+            assert stream_data.endswith(b"0\r\n\r\n"), "the stream was cut off, not ended"
         assert not control.path.exists()
 
 
@@ -101,6 +105,6 @@ async def test_a_client_that_leaves_frees_its_stream(tmp_path: Path) -> None:
                 await stream.send_all(get("/v1/watch", "1.1"))
                 assert b" 200 " in bytes(await stream.receive_some(64))
                 stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\0" * 8)
-            with trio.fail_after(PATIENCE_S):
+            with trio.fail_after(WAIT_TIMEOUT_S):
                 while control.server.stats.open:  # noqa: ASYNC110  # the server has no event
                     await trio.sleep(0.001)

@@ -14,9 +14,9 @@ from hypothesis import given, strategies as st
 
 from dnslb.control.serializers import VoteLookup, watch_lb_fields, watch_row
 from dnslb.control.watch import (
+    CLIENT_LAG_S_MAX,
     HEARTBEAT_S,
-    LATE_S,
-    PACE_S,
+    SEND_INTERVAL_S,
     EndpointIndex,
     LeaderCache,
     WatchState,
@@ -28,11 +28,17 @@ from dnslb.model.election.cluster import ClusterView
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Verdict
 from dnslb.net.clock import FakeClock
-from tests.control.watch_streams import BASE, ClientState, EventReader, watch_state, with_votes
+from tests.control.watch_streams import (
+    BASE_STATUS,
+    ClientState,
+    EventReader,
+    watch_state,
+    with_votes,
+)
 from tests.doubles.operations import (
-    ALONE,
-    INFO,
+    INSTANCE_INFO,
     NOW,
+    SINGLETON_CLUSTER,
     FakeOperations,
     change,
     entry,
@@ -42,33 +48,33 @@ from tests.doubles.operations import (
 )
 
 
-def truth(status: Status) -> dict[str, Any]:
+def expected_lbs(status: Status) -> dict[str, Any]:
     votes = VoteLookup(status, NOW)
-    shown = {
+    lbs = {
         name: {**watch_lb_fields(view), "rows": [watch_row(e, votes) for e in view.endpoints]}
         for name, view in status.loadbalancers.items()
     }
-    return json.loads(json.dumps(shown))  # type: ignore[no-any-return]
+    return json.loads(json.dumps(lbs))  # type: ignore[no-any-return]
 
 
-WORDS = st.sampled_from((UNKNOWN, UP, DOWN))
+VOTES = st.sampled_from((UNKNOWN, UP, DOWN))
 
 
-def given_(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[EndpointView, ...]]:
+def returning(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[EndpointView, ...]]:
     return lambda: rows
 
 
 @st.composite
 def successors(draw: st.DrawFn) -> Status:
     """Any status of the same configuration: views are new objects only where they differ."""
-    size = len(BASE.monitors)
+    size = len(BASE_STATUS.monitors)
     votes = {
-        name: bytes(draw(st.lists(WORDS, min_size=size, max_size=size)))
+        name: bytes(draw(st.lists(VOTES, min_size=size, max_size=size)))
         for name in draw(st.sets(st.sampled_from(("a1", "a2", "a3"))))
     }
-    status = with_votes(BASE, votes)
+    status = with_votes(BASE_STATUS, votes)
     lbs: dict[str, LoadBalancerView] = {}
-    for name, view in BASE.loadbalancers.items():
+    for name, view in BASE_STATUS.loadbalancers.items():
         if draw(st.integers(0, 5)) == 0:
             continue  # it left the configuration
         rows = list(view.endpoints)
@@ -78,50 +84,52 @@ def successors(draw: st.DrawFn) -> Status:
         if draw(st.booleans()):
             rows = rows[:-1]
         sentence = draw(st.sampled_from((view.sentence, "one", "two")))
-        made = tuple(rows) if rows != list(view.endpoints) else view.endpoints
-        same = made is view.endpoints and sentence == view.sentence
-        lbs[name] = view if same else replace(view, sentence=sentence, draw=given_(made))
+        endpoints = tuple(rows) if rows != list(view.endpoints) else view.endpoints
+        is_unchanged = endpoints is view.endpoints and sentence == view.sentence
+        lbs[name] = (
+            view if is_unchanged else replace(view, sentence=sentence, draw=returning(endpoints))
+        )
     return replace(status, loadbalancers=lbs)
 
 
-def told(old: WatchState, new: WatchState, places: EndpointIndex) -> Any:
-    found = delta_between(old, new, places)
-    assert found is not None
-    return json.loads(b"".join(found.chunks(1)).partition(b"data: ")[2])
+def delta_message(old: WatchState, new: WatchState, index: EndpointIndex) -> Any:
+    delta = delta_between(old, new, index)
+    assert delta is not None
+    return json.loads(b"".join(delta.chunks(1)).partition(b"data: ")[2])
 
 
 @given(st.lists(successors(), max_size=4))
 def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None:
-    places, shown = EndpointIndex(), ClientState()
-    old = watch_state(BASE)
-    shown.take(b"".join(snapshot_chunks(1, old)))
-    list(places.rebuild(BASE))
+    index, client_state = EndpointIndex(), ClientState()
+    old_state = watch_state(BASE_STATUS)
+    client_state.apply_event(b"".join(snapshot_chunks(1, old_state)))
+    list(index.rebuild(BASE_STATUS))
     for status in statuses:
-        new = watch_state(status)
-        found = delta_between(old, new, places)
-        assert found is not None
-        shown.take(b"".join(found.chunks(shown.seq + 1)))
-        assert shown.lbs == truth(status)
-        old = new
+        new_state = watch_state(status)
+        delta = delta_between(old_state, new_state, index)
+        assert delta is not None
+        client_state.apply_event(b"".join(delta.chunks(client_state.seq + 1)))
+        assert client_state.lbs == expected_lbs(status)
+        old_state = new_state
 
 
 def test_delta_includes_changed_votes_even_if_views_are_unchanged() -> None:
-    places = EndpointIndex()
-    list(places.rebuild(BASE))
-    votes = bytes([UP] * len(BASE.monitors))
-    swapped = with_votes(BASE, {"a1": bytes([DOWN]) + votes[1:]})
-    found = told(watch_state(BASE), watch_state(swapped), places)
-    assert [row[6] for row in found["rows"]["n0"].values()] == ["duu"]
+    index = EndpointIndex()
+    list(index.rebuild(BASE_STATUS))
+    votes = bytes([UP] * len(BASE_STATUS.monitors))
+    new_status = with_votes(BASE_STATUS, {"a1": bytes([DOWN]) + votes[1:]})
+    delta = delta_message(watch_state(BASE_STATUS), watch_state(new_status), index)
+    assert [row[6] for row in delta["rows"]["n0"].values()] == ["duu"]
 
 
 def test_unchanged_status_yields_empty_delta() -> None:
-    found = delta_between(
-        watch_state(BASE), watch_state(replace(BASE, revision=9)), EndpointIndex()
+    delta = delta_between(
+        watch_state(BASE_STATUS), watch_state(replace(BASE_STATUS, revision=9)), EndpointIndex()
     )
-    assert found is not None
-    assert found.is_empty
-    assert told(
-        watch_state(BASE), watch_state(replace(BASE, revision=9)), EndpointIndex()
+    assert delta is not None
+    assert delta.is_empty
+    assert delta_message(
+        watch_state(BASE_STATUS), watch_state(replace(BASE_STATUS, revision=9)), EndpointIndex()
     ).keys() == {
         "seq",
         "at",
@@ -129,77 +137,83 @@ def test_unchanged_status_yields_empty_delta() -> None:
 
 
 def test_one_changed_endpoint_yields_one_delta_row() -> None:
-    places = EndpointIndex()
-    list(places.rebuild(BASE))
-    view = BASE.loadbalancers["n1"]
+    index = EndpointIndex()
+    list(index.rebuild(BASE_STATUS))
+    view = BASE_STATUS.loadbalancers["n1"]
     rows = (view.endpoints[0]._replace(published=False), *view.endpoints[1:])
-    new = replace(
-        BASE, loadbalancers={**BASE.loadbalancers, "n1": replace(view, draw=lambda: rows)}
+    new_status = replace(
+        BASE_STATUS,
+        loadbalancers={**BASE_STATUS.loadbalancers, "n1": replace(view, draw=lambda: rows)},
     )
-    found = told(watch_state(BASE), watch_state(new), places)
-    assert {name: [*indexes] for name, indexes in found["rows"].items()} == {"n1": ["0"]}
-    assert "lbs" not in found
+    delta = delta_message(watch_state(BASE_STATUS), watch_state(new_status), index)
+    assert {name: [*indexes] for name, indexes in delta["rows"].items()} == {"n1": ["0"]}
+    assert "lbs" not in delta
 
 
-@pytest.mark.parametrize("what", ["monitors", "freshness"])
-def test_incomparable_votes_require_new_snapshot(what: str) -> None:
-    places = EndpointIndex()
-    list(places.rebuild(BASE))
-    new = BASE
-    if what == "monitors":
-        new = make_status(*BASE.loadbalancers.values())
+@pytest.mark.parametrize("difference", ["monitors", "freshness"])
+def test_incomparable_votes_require_new_snapshot(difference: str) -> None:
+    index = EndpointIndex()
+    list(index.rebuild(BASE_STATUS))
+    new_status = BASE_STATUS
+    if difference == "monitors":
+        new_status = make_status(*BASE_STATUS.loadbalancers.values())
     else:
-        new = replace(BASE, agents=(replace(BASE.agents[0], fresh=False), *BASE.agents[1:]))
-    assert delta_between(watch_state(BASE), watch_state(new), places) is None
+        new_status = replace(
+            BASE_STATUS,
+            agents=(replace(BASE_STATUS.agents[0], fresh=False), *BASE_STATUS.agents[1:]),
+        )
+    assert delta_between(watch_state(BASE_STATUS), watch_state(new_status), index) is None
 
 
 # --------------------------------------------------------------------------------- the stream
 
 
-def watchers(shown: FakeOperations) -> WatchStreams:
+def watchers(operations: FakeOperations) -> WatchStreams:
     clock = FakeClock()
-    return WatchStreams(shown, shown, INFO, clock, LeaderCache(None, shown, clock))
+    return WatchStreams(
+        operations, operations, INSTANCE_INFO, clock, LeaderCache(None, operations, clock)
+    )
 
 
 async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) -> None:
-    shown = FakeOperations(BASE, entries=(entry(), entry()))
-    watching = watchers(shown)
-    async with aclosing(watching.stream(trio.Event())) as stream:
+    operations = FakeOperations(BASE_STATUS, entries=(entry(), entry()))
+    streams = watchers(operations)
+    async with aclosing(streams.stream(trio.Event())) as stream:
         reader = EventReader(stream)
         assert await reader.next() == "snapshot"
-        assert watching.count == 1
-        assert reader.client_state.lbs == truth(BASE)
+        assert streams.count == 1
+        assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
         assert reader.client_state.events == [1, 2]
         began_at = trio.current_time()
         for _ in range(3):
             assert await reader.next() == "delta"
         assert trio.current_time() - began_at == pytest.approx(3 * HEARTBEAT_S)
-        assert reader.client_state.lbs == truth(BASE)
-    assert watching.count == 0
+        assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
+    assert streams.count == 0
 
 
 async def test_changes_are_sent_immediately_but_rate_limited(
     autojump_clock: trio.abc.Clock,
 ) -> None:
-    shown = FakeOperations(BASE)
-    async with aclosing(watchers(shown).stream(trio.Event())) as stream:
+    operations = FakeOperations(BASE_STATUS)
+    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next()
         began_at = trio.current_time()
-        for number in range(1, 4):
-            shown.show(replace(BASE, changes=(change(f"c{number}"),)))
+        for index in range(1, 4):
+            operations.set_status(replace(BASE_STATUS, changes=(change(f"c{index}"),)))
             await reader.next()
-            assert reader.client_state.other["changes"][0]["id"] == f"c{number}"
-        assert trio.current_time() - began_at == pytest.approx(3 * PACE_S)
+            assert reader.client_state.other_fields["changes"][0]["id"] == f"c{index}"
+        assert trio.current_time() - began_at == pytest.approx(3 * SEND_INTERVAL_S)
 
 
 async def test_new_events_arrive_with_next_heartbeat(autojump_clock: trio.abc.Clock) -> None:
-    shown = FakeOperations(BASE, entries=(entry(),))
-    async with aclosing(watchers(shown).stream(trio.Event())) as stream:
+    operations = FakeOperations(BASE_STATUS, entries=(entry(),))
+    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next()
-        shown.append_log(entry("second"))
-        shown.append_log(entry("third"))
+        operations.append_log(entry("second"))
+        operations.append_log(entry("third"))
         await reader.next()
         assert reader.client_state.events == [1, 2, 3]
 
@@ -207,22 +221,22 @@ async def test_new_events_arrive_with_next_heartbeat(autojump_clock: trio.abc.Cl
 async def test_a_slow_reader_gets_the_newest_in_a_fresh_snapshot(
     autojump_clock: trio.abc.Clock,
 ) -> None:
-    shown = FakeOperations(BASE)
-    async with aclosing(watchers(shown).stream(trio.Event())) as stream:
+    operations = FakeOperations(BASE_STATUS)
+    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next()
-        for number in range(1, 50):
-            shown.show(replace(BASE, changes=(change(f"c{number}"),)))
-            await trio.sleep(LATE_S / 10)
+        for index in range(1, 50):
+            operations.set_status(replace(BASE_STATUS, changes=(change(f"c{index}"),)))
+            await trio.sleep(CLIENT_LAG_S_MAX / 10)
         assert await reader.next() == "snapshot"
-        assert reader.client_state.other["changes"][0]["id"] == "c49"
+        assert reader.client_state.other_fields["changes"][0]["id"] == "c49"
         assert reader.client_state.seq == 2
 
 
 async def test_a_stream_ends_when_the_server_closes(autojump_clock: trio.abc.Clock) -> None:
     closing = trio.Event()
-    watching = watchers(FakeOperations(BASE))
-    async with aclosing(watching.stream(closing)) as stream:
+    streams = watchers(FakeOperations(BASE_STATUS))
+    async with aclosing(streams.stream(closing)) as stream:
         reader = EventReader(stream)
         await reader.next()
         closing.set()
@@ -234,62 +248,66 @@ async def test_a_stream_that_waits_ends_within_a_heartbeat(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     closing = trio.Event()
-    watching = watchers(FakeOperations(BASE))
-    async with aclosing(watching.stream(closing)) as stream:
+    streams = watchers(FakeOperations(BASE_STATUS))
+    async with aclosing(streams.stream(closing)) as stream:
         reader = EventReader(stream)
         await reader.next()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reader.next)
-            await trio.sleep(PACE_S * 2)
+            await trio.sleep(SEND_INTERVAL_S * 2)
             closing.set()
             began_at = trio.current_time()
         with pytest.raises(StopAsyncIteration):
             await reader.next()
         assert trio.current_time() - began_at <= HEARTBEAT_S
-    assert watching.count == 0
+    assert streams.count == 0
 
 
 async def test_reload_sends_snapshot_and_deltas_resume(
     autojump_clock: trio.abc.Clock,
 ) -> None:
-    shown = FakeOperations(BASE)
-    async with aclosing(watchers(shown).stream(trio.Event())) as stream:
+    operations = FakeOperations(BASE_STATUS)
+    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next()
-        other = make_status(lb("new", ep("tcp://10.1.1.1:80"), ep("tcp://10.1.1.2:80")))
-        shown.show(other)
+        reloaded_status = make_status(lb("new", ep("tcp://10.1.1.1:80"), ep("tcp://10.1.1.2:80")))
+        operations.set_status(reloaded_status)
         assert await reader.next() == "snapshot"
-        shown.show(with_votes(other, {"a2": bytes([DOWN, UP])}))
+        operations.set_status(with_votes(reloaded_status, {"a2": bytes([DOWN, UP])}))
         assert await reader.next() == "delta"
         assert [row[6] for row in reader.client_state.lbs["new"]["rows"]] == ["udu", "uuu"]
 
 
-class Ageing(FakeOperations):
+class AgeingOperations(FakeOperations):
     """Shows a member whose last contact has a different age on each request."""
 
     def view(self) -> ClusterView:
-        (us,) = ALONE.members
-        other = replace(us, id="b", is_self=False, last_contact_s=trio.current_time() % 1)
-        return replace(ALONE, members=(us, other))
+        (local_member,) = SINGLETON_CLUSTER.members
+        peer = replace(local_member, id="b", is_self=False, last_contact_s=trio.current_time() % 1)
+        return replace(SINGLETON_CLUSTER, members=(local_member, peer))
 
 
 async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc.Clock) -> None:
-    shown = Ageing(BASE)
-    async with aclosing(watchers(shown).stream(trio.Event())) as stream:
+    operations = AgeingOperations(BASE_STATUS)
+    async with aclosing(watchers(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next()
-        began_at, seen = trio.current_time(), []
+        began_at, contact_ages = trio.current_time(), []
         async with trio.open_nursery() as nursery:
 
-            async def work() -> None:
+            async def churn_status() -> None:
                 while True:  # invisible changes create a new status ten times a second
-                    shown.show(replace(shown.status.value, revision=shown.status.revision))
-                    await trio.sleep(PACE_S)
+                    operations.set_status(
+                        replace(operations.status.value, revision=operations.status.revision)
+                    )
+                    await trio.sleep(SEND_INTERVAL_S)
 
-            nursery.start_soon(work)
+            nursery.start_soon(churn_status)
             for _ in range(3):
                 await reader.next()
-                seen.append(reader.client_state.other["members"][1]["last_contact_seconds"])
+                contact_ages.append(
+                    reader.client_state.other_fields["members"][1]["last_contact_seconds"]
+                )
             nursery.cancel_scope.cancel()
         assert trio.current_time() - began_at >= 3 * HEARTBEAT_S
-        assert len({*seen}) == 3
+        assert len({*contact_ages}) == 3

@@ -12,10 +12,10 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import Decision
-from tests.doubles.operations import NOW, WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW, NOW_WALL, change, ep, lb, make_status
 
-CONTRACT = {"name", "published", "desired", "rule", "endpoints", "term", "plan_id", "sentence"}
-V6 = RRsetKey("www.example.org", "AAAA")
+REQUIRED_KEYS = {"name", "published", "desired", "rule", "endpoints", "term", "plan_id", "sentence"}
+AAAA_KEY = RRsetKey("www.example.org", "AAAA")
 STATUS = make_status(
     lb(
         "www.example.org",
@@ -25,39 +25,43 @@ STATUS = make_status(
         desired=("192.0.2.1",),
         sentence="1 of 2 endpoints is living",
         history=(
-            Decision(WALL - 600, ("192.0.2.1", "192.0.2.2"), "verdicts", "both are living"),
-            Decision(WALL - 60, ("192.0.2.1",), "verdicts", "1 of 2 endpoints is living"),
+            Decision(NOW_WALL - 600, ("192.0.2.1", "192.0.2.2"), "verdicts", "both are living"),
+            Decision(NOW_WALL - 60, ("192.0.2.1",), "verdicts", "1 of 2 endpoints is living"),
         ),
     ),
     changes=(
         change(
-            "new", state="applied", applied_wall=WALL - 59, plan_id="p2", created_wall=WALL - 60
+            "new",
+            state="applied",
+            applied_wall=NOW_WALL - 59,
+            plan_id="p2",
+            created_wall=NOW_WALL - 60,
         ),
         change(
             "old",
             before=(),
             after=("192.0.2.1", "192.0.2.2"),
             state="applied",
-            applied_wall=WALL - 590,
-            created_wall=WALL - 600,
+            applied_wall=NOW_WALL - 590,
+            created_wall=NOW_WALL - 600,
             plan_id="p1",
         ),
         change(
             "six",
-            key=V6,
+            key=AAAA_KEY,
             before=("2001:db8::1",),
             after=(),
             state="applied",
-            applied_wall=WALL - 30,
+            applied_wall=NOW_WALL - 30,
             plan_id="p3",
-            created_wall=WALL - 31,
+            created_wall=NOW_WALL - 31,
         ),
         change("other", key=RRsetKey("x.example.org", "A")),
     ),
     operator=OperatorState(
         pauses={
-            "example.org": Pause("example.org", "move", "kim", WALL),
-            "other.org": Pause("other.org", "move", "kim", WALL),
+            "example.org": Pause("example.org", "move", "kim", NOW_WALL),
+            "other.org": Pause("other.org", "move", "kim", NOW_WALL),
         }
     ),
 )
@@ -65,33 +69,37 @@ VIEW = STATUS.loadbalancers["www.example.org"]
 
 
 def test_explanation_of_current_state_matches_api_schema() -> None:
-    why = why_message(STATUS, VIEW, NOW)
-    assert set(why) >= CONTRACT
-    assert (why["published"], why["desired"]) == (["192.0.2.1"], ["192.0.2.1"])
-    assert [e["state"] for e in why["endpoints"]] == ["up", "down"]
-    assert (why["term"], why["plan_id"], why["zone"]) == (0, "p3", "example.org")
-    assert [pause["scope"] for pause in why["pauses"]] == ["example.org"]
-    assert [one["id"] for one in why["changes"]] == ["new", "old", "six"]
-    assert len(why["history"]) == 2
+    explanation = why_message(STATUS, VIEW, NOW)
+    assert set(explanation) >= REQUIRED_KEYS
+    assert (explanation["published"], explanation["desired"]) == (["192.0.2.1"], ["192.0.2.1"])
+    assert [e["state"] for e in explanation["endpoints"]] == ["up", "down"]
+    assert (explanation["term"], explanation["plan_id"], explanation["zone"]) == (
+        0,
+        "p3",
+        "example.org",
+    )
+    assert [pause["scope"] for pause in explanation["pauses"]] == ["example.org"]
+    assert [entry["id"] for entry in explanation["changes"]] == ["new", "old", "six"]
+    assert len(explanation["history"]) == 2
 
 
 def test_response_from_a_cache_is_noted_for_healthy_endpoints_only() -> None:
     endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
     status = make_status(lb("www.example.org", *endpoints))
-    view, (first, *others) = status.loadbalancers["www.example.org"], status.agents
+    view, (agent, *other_agents) = status.loadbalancers["www.example.org"], status.agents
     assert "notes" not in why_message(status, view, NOW)
-    first = replace(first, report=replace(first.report, origins={0: "cache", 1: "cache"}))
-    (note,) = why_message(replace(status, agents=(first, *others)), view, NOW)["notes"]
+    agent = replace(agent, report=replace(agent.report, origins={0: "cache", 1: "cache"}))
+    (note,) = why_message(replace(status, agents=(agent, *other_agents)), view, NOW)["notes"]
     assert note.startswith("the response of http://192.0.2.1:80/ comes from a cache")
 
 
 def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() -> None:
     endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
     status = make_status(lb("www.example.org", *endpoints))
-    view, (first, *_) = status.loadbalancers["www.example.org"], status.agents
+    view, (first_agent, *_) = status.loadbalancers["www.example.org"], status.agents
 
-    def notes(why: Reason) -> list[str]:
-        agent = replace(first, report=replace(first.report, reasons={1: why}))
+    def notes(reason: Reason) -> list[str]:
+        agent = replace(first_agent, report=replace(first_agent.report, reasons={1: reason}))
         return why_message(replace(status, agents=(agent,)), view, NOW).get("notes", [])
 
     host, limit = notes(Reason("status", status=503))
@@ -107,28 +115,31 @@ def test_published_is_null_if_zone_was_never_read() -> None:
 
 
 def test_explanation_at_past_time_uses_decision_of_that_time() -> None:
-    why = why_message_at(STATUS, VIEW, WALL - 120, NOW)
-    assert set(why) >= CONTRACT
-    assert why["sentence"] == "both are living"
-    assert why["desired"] == ["192.0.2.1", "192.0.2.2"]
-    assert why["published"] == ["192.0.2.1", "192.0.2.2", "2001:db8::1"]
-    assert (why["endpoints"], why["pauses"]) == ([], [])
-    assert why["plan_id"] == "p1"
-    assert why["at"] == "2025-12-31T23:58:00Z"
+    explanation = why_message_at(STATUS, VIEW, NOW_WALL - 120, NOW)
+    assert set(explanation) >= REQUIRED_KEYS
+    assert explanation["sentence"] == "both are living"
+    assert explanation["desired"] == ["192.0.2.1", "192.0.2.2"]
+    assert explanation["published"] == ["192.0.2.1", "192.0.2.2", "2001:db8::1"]
+    assert (explanation["endpoints"], explanation["pauses"]) == ([], [])
+    assert explanation["plan_id"] == "p1"
+    assert explanation["at"] == "2025-12-31T23:58:00Z"
 
 
 def test_past_records_are_reconstructed_by_undoing_later_writes() -> None:
-    assert why_message_at(STATUS, VIEW, WALL - 45, NOW)["published"] == ["192.0.2.1", "2001:db8::1"]
-    assert why_message_at(STATUS, VIEW, WALL - 595, NOW)["published"] == ["2001:db8::1"]
+    assert why_message_at(STATUS, VIEW, NOW_WALL - 45, NOW)["published"] == [
+        "192.0.2.1",
+        "2001:db8::1",
+    ]
+    assert why_message_at(STATUS, VIEW, NOW_WALL - 595, NOW)["published"] == ["2001:db8::1"]
 
 
 def test_future_time_returns_current_explanation() -> None:
-    assert why_message_at(STATUS, VIEW, WALL + 60, NOW) == why_message(STATUS, VIEW, NOW)
+    assert why_message_at(STATUS, VIEW, NOW_WALL + 60, NOW) == why_message(STATUS, VIEW, NOW)
 
 
 def test_time_before_oldest_decision_is_rejected() -> None:
     with pytest.raises(HistoryUnavailable, match="its history starts at 2025-12-31T23:50:00Z"):
-        why_message_at(STATUS, VIEW, WALL - 601, NOW)
+        why_message_at(STATUS, VIEW, NOW_WALL - 601, NOW)
 
 
 def test_timestamps_times_of_day_and_durations_are_parsed() -> None:
@@ -139,9 +150,9 @@ def test_timestamps_times_of_day_and_durations_are_parsed() -> None:
     assert parse_past_time("23:59", noon) == from_time("2025-12-31T23:59:00Z")
     assert parse_past_time("15m", noon) == from_time("2026-01-01T11:45:00Z")
     assert parse_past_time("2h", noon) == from_time("2026-01-01T10:00:00Z")
-    for wrong in ("", "m", "-5m", "25:00", "yesterday", "15", "1.5h", "٣m"):
+    for invalid_text in ("", "m", "-5m", "25:00", "yesterday", "15", "1.5h", "٣m"):
         with pytest.raises(Malformed, match="invalid time"):
-            parse_past_time(wrong, noon)
+            parse_past_time(invalid_text, noon)
     with pytest.raises(
         Malformed, match="is in the future; the current time is 2026-01-01T12:00:00Z"
     ):

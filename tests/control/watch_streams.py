@@ -11,7 +11,7 @@ from dnslb.api.messages import WATCH_ROW
 from dnslb.control.serializers import status_message
 from dnslb.control.watch import WatchState
 from dnslb.model.views.status import LoadBalancerView, Status
-from tests.doubles.operations import ALONE, INFO, NOW, ep, lb, make_status
+from tests.doubles.operations import INSTANCE_INFO, NOW, SINGLETON_CLUSTER, ep, lb, make_status
 
 
 @dataclass
@@ -21,10 +21,10 @@ class ClientState:
     seq: int = 0
     kinds: list[str] = field(default_factory=list)
     lbs: dict[str, Any] = field(default_factory=dict)
-    other: dict[str, Any] = field(default_factory=dict)
+    other_fields: dict[str, Any] = field(default_factory=dict)
     events: list[int] = field(default_factory=list)
 
-    def take(self, event: bytes) -> None:
+    def apply_event(self, event: bytes) -> None:
         lines = dict(line.split(": ", 1) for line in event.decode().strip().split("\n"))
         data = json.loads(lines["data"])
         assert data["seq"] == int(lines["id"]) == self.seq + 1
@@ -32,14 +32,14 @@ class ClientState:
         self.kinds.append(lines["event"])
         if lines["event"] == "snapshot":
             assert data["row"] == list(WATCH_ROW)
-            self.lbs, self.other = {}, {}
+            self.lbs, self.other_fields = {}, {}
         for key in ("status", "agents", "members", "changes", "orders"):
             if key in data:
-                self.other[key] = data[key]
-        self.events += [one["seq"] for one in data.get("events", ())]
-        for name, new in data.get("lbs", {}).items():
-            rows = new.get("rows", self.lbs.get(name, {}).get("rows"))
-            self.lbs[name] = {**new, "rows": rows}
+                self.other_fields[key] = data[key]
+        self.events += [entry["seq"] for entry in data.get("events", ())]
+        for name, lb_update in data.get("lbs", {}).items():
+            rows = lb_update.get("rows", self.lbs.get(name, {}).get("rows"))
+            self.lbs[name] = {**lb_update, "rows": rows}
         for name, rows in data.get("rows", {}).items():
             for index, row in rows.items():
                 self.lbs[name]["rows"][int(index)] = row
@@ -48,11 +48,11 @@ class ClientState:
 
 
 def watch_state(status: Status, revision: int = 0) -> WatchState:
-    message = status_message(INFO, status, ALONE, NOW)
-    return WatchState(status, revision, ALONE, (), 0, message, NOW)
+    message = status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)
+    return WatchState(status, revision, SINGLETON_CLUSTER, (), 0, message, NOW)
 
 
-def with_votes(status: Status, votes: dict[str, bytes], **replaced: LoadBalancerView) -> Status:
+def with_votes(status: Status, votes: dict[str, bytes], **new_views: LoadBalancerView) -> Status:
     """The same monitors with other votes; views replaced by name."""
     agents = tuple(
         replace(agent, report=replace(agent.report, votes=votes[agent.name]))
@@ -60,11 +60,11 @@ def with_votes(status: Status, votes: dict[str, bytes], **replaced: LoadBalancer
         else agent
         for agent in status.agents
     )
-    lbs = {name: replaced.get(name, view) for name, view in status.loadbalancers.items()}
+    lbs = {name: new_views.get(name, view) for name, view in status.loadbalancers.items()}
     return replace(status, agents=agents, loadbalancers=lbs)
 
 
-BASE = make_status(
+BASE_STATUS = make_status(
     *(
         lb(f"n{i}", *(ep(f"tcp://10.0.{i}.{j}:80") for j in range(1, 4)), ep("tcp://10.9.9.9:80"))
         for i in range(3)
@@ -83,5 +83,5 @@ class EventReader:
         event = b""
         while not event.endswith(b"\n\n"):
             event += await anext(self.stream)
-        self.client_state.take(event)
+        self.client_state.apply_event(event)
         return self.client_state.kinds[-1]

@@ -19,55 +19,57 @@ from dnslb.control.metrics.families import Counters
 from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.net.clock import FakeClock, wall_s
 from dnslb.net.tls import TlsFiles, client_context
-from tests.doubles.operations import INFO, FakeOperations, make_status
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
 
 GET = b"GET /v1/status HTTP/1.0\r\nHost: x\r\n\r\n"
 
 
-def paths(pki: Path, name: str, role: Role = "member", **given: object) -> TlsPaths:
-    found = TlsPaths(pki / "ca.crt", pki / f"{name}.crt", pki / f"{name}.key")
-    if found.crt is not None and not found.crt.exists():
+def paths(pki: Path, name: str, role: Role = "member", **overrides: object) -> TlsPaths:
+    tls_paths = TlsPaths(pki / "ca.crt", pki / f"{name}.crt", pki / f"{name}.key")
+    if tls_paths.crt is not None and not tls_paths.crt.exists():
         hosts = ("127.0.0.1",) if role == "member" else ()
         CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
-    return replace(found, **given)  # type: ignore[arg-type]
+    return replace(tls_paths, **overrides)  # type: ignore[arg-type]
 
 
 def config(tls: TlsPaths | None = None, port: int = 0, *, insecure: bool = False) -> RaftConfig:
-    where = Address("127.0.0.1", port)
+    address = Address("127.0.0.1", port)
     files = {} if tls is None else {"ca": tls.ca, "crt": tls.crt, "key": tls.key}
-    return RaftConfig(address=where, bind=where, insecure=insecure, **files)
+    return RaftConfig(address=address, bind=address, insecure=insecure, **files)
 
 
 class RaftListenerHarness:
     """One member's Raft listener, which echoes what members send."""
 
     def __init__(self, raft: RaftConfig) -> None:
-        self.shown = FakeOperations(make_status())
+        self.operations = FakeOperations(make_status())
         self.counters = Counters()
-        self.door = RaftListener(raft, "fra-1", Path("/run/dnslb/here.sock"), self.counters)
+        self.listener = RaftListener(raft, "fra-1", Path("/run/dnslb/here.sock"), self.counters)
         self.proofs: list[tuple[str | None, ...]] = []
-        self.handlers = ControlHandlers(self.shown, self.shown, INFO, FakeClock())
+        self.handlers = ControlHandlers(
+            self.operations, self.operations, INSTANCE_INFO, FakeClock()
+        )
 
     @property
     def address(self) -> str:
-        return f"127.0.0.1:{self.door.port}"
+        return f"127.0.0.1:{self.listener.port}"
 
-    async def accept(self, stream: trio.abc.Stream, begun: bytes) -> None:
+    async def accept(self, stream: trio.abc.Stream, prefix: bytes) -> None:
         self.proofs.append(
-            tuple(self.door.tls.verify_peer(stream, name) for name in ("fra-1", "fra-2"))
+            tuple(self.listener.tls.verify_peer(stream, name) for name in ("fra-1", "fra-2"))
         )
-        await stream.send_all(begun + bytes(await stream.receive_some()))
+        await stream.send_all(prefix + bytes(await stream.receive_some()))
 
 
 @asynccontextmanager
 async def serving(raft: RaftConfig) -> AsyncIterator[RaftListenerHarness]:
     raft_port = RaftListenerHarness(raft)
-    await raft_port.door.open()
+    await raft_port.listener.open()
     async with trio.open_nursery() as nursery:
-        await nursery.start(raft_port.door.serve, raft_port.handlers, raft_port.accept)
+        await nursery.start(raft_port.listener.serve, raft_port.handlers, raft_port.accept)
         yield raft_port
-        raft_port.door.shut()
-    await raft_port.door.aclose()
+        raft_port.listener.stop_serving()
+    await raft_port.listener.aclose()
     assert raft_port.counters.faults == 0
 
 
@@ -84,7 +86,7 @@ async def dial(address: str, tls: TlsPaths) -> trio.abc.Stream:
     return stream
 
 
-async def ask(stream: trio.abc.Stream, data: bytes) -> bytes:
+async def send_request(stream: trio.abc.Stream, data: bytes) -> bytes:
     async with stream:
         await stream.send_all(data)
         return b"".join([bytes(part) async for part in stream])

@@ -67,7 +67,7 @@ def make_loop(decider: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
         elector=unused,  # type: ignore[arg-type]
         log=unused,  # type: ignore[arg-type]
         publish=unused,
-        answer=unused,
+        deliver_reply=unused,
         use_endpoints=unused,
     )
 
@@ -85,33 +85,33 @@ async def test_a_commit_does_not_wait_for_the_next_step() -> None:
     assert decider.was_asked == [False, True]
 
 
-class Diary:
+class RecordingController:
     """Records when the controller received each event."""
 
     def __init__(self) -> None:
-        self.heard: list[tuple[float, Event]] = []
+        self.events: list[tuple[float, Event]] = []
 
     def deadline(self) -> None:
         return None
 
     def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         yield
-        self.heard.append((trio.current_time(), event))
+        self.events.append((trio.current_time(), event))
         return []
 
 
 async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockClock) -> None:
-    mailbox, diary = Mailbox(), Diary()
+    mailbox, recorder = Mailbox(), RecordingController()
     first, second = ReportArrived(report("a", 1.0)), ReportArrived(report("b", 1.0))
     newer, gained = ReportArrived(report("a", 2.0)), LeaseChanged(lease())
-    began = trio.current_time()
+    start = trio.current_time()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(diary, mailbox).run)
+        nursery.start_soon(make_loop(recorder, mailbox).run)
         for event in (first, second, newer):
             mailbox.put_nowait(event)
             await trio.sleep(0.01)
         await trio.sleep(1)
-        follower, diary.heard = diary.heard, []
+        follower, recorder.events = recorder.events, []
         mailbox.put_nowait(first)
         await trio.sleep(0.01)
         mailbox.put_nowait(second)
@@ -121,12 +121,12 @@ async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockC
         await trio.sleep(0.01)
         nursery.cancel_scope.cancel()
     assert [event for _, event in follower] == [first, second, newer]
-    collected_at = began + FOLLOWER_BATCH_DELAY_S
-    assert [at for at, _ in follower] == pytest.approx([began, collected_at, collected_at])
-    assert [event for _, event in diary.heard] == [first, second, gained, newer]
+    collected_at = start + FOLLOWER_BATCH_DELAY_S
+    assert [at for at, _ in follower] == pytest.approx([start, collected_at, collected_at])
+    assert [event for _, event in recorder.events] == [first, second, gained, newer]
 
 
-class Thinker:
+class SlowController:
     """Needs a second for each event, and yields every 10 ms."""
 
     def __init__(self, clock: MockClock) -> None:
@@ -145,12 +145,12 @@ class Thinker:
 
 
 async def test_other_tasks_run_while_the_controller_works(mock_clock: MockClock) -> None:
-    mailbox, thinker = Mailbox(), Thinker(mock_clock)
+    mailbox, controller = Mailbox(), SlowController(mock_clock)
     mailbox.put_nowait(DeadlineReached())
     turns = 0
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(thinker, mailbox).run)
-        while not thinker.is_done:
+        nursery.start_soon(make_loop(controller, mailbox).run)
+        while not controller.is_done:
             turns += 1
             await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
@@ -160,11 +160,11 @@ async def test_other_tasks_run_while_the_controller_works(mock_clock: MockClock)
 async def test_the_mailbox_is_quiet_only_when_its_last_event_has_been_handled(
     mock_clock: MockClock,
 ) -> None:
-    mailbox, thinker = Mailbox(), Thinker(mock_clock)
+    mailbox, controller = Mailbox(), SlowController(mock_clock)
     mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(make_loop(thinker, mailbox).run)
+        nursery.start_soon(make_loop(controller, mailbox).run)
         await mailbox.wait_quiet()
-        assert thinker.is_done
+        assert controller.is_done
         assert mailbox.is_quiet
         nursery.cancel_scope.cancel()

@@ -23,9 +23,9 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Deliver
 from tests.config.loading import Loader
 
-ALONE = Settings(agents=("m2",))
-THREE = replace(ALONE, agents=("m2", "m3", "m1"))
-WITHOUT = replace(ALONE, agents=("m1", "m3"))
+ONE_AGENT = Settings(agents=("m2",))
+THREE_AGENTS = replace(ONE_AGENT, agents=("m2", "m3", "m1"))
+OTHER_AGENTS = replace(ONE_AGENT, agents=("m1", "m3"))
 
 
 class Prober:
@@ -62,12 +62,12 @@ def endpoint(number: int, site: str) -> Endpoint:
     return Endpoint(Monitor("tcp", address, 80), address, site=site)
 
 
-def order(lb: str, endpoint: str) -> Override:
+def make_drain(lb: str, endpoint: str) -> Override:
     return Override(lb, endpoint, "drain", "new disk", "kim", 1.0)
 
 
-def orders(*given: Override) -> OperatorState:
-    return OperatorState(overrides={one.key: one for one in given})
+def operator_state(*overrides: Override) -> OperatorState:
+    return OperatorState(overrides={one.key: one for one in overrides})
 
 
 async def test_endpoint_is_rechecked_when_its_override_ends(
@@ -83,18 +83,18 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
             "api.example.org": [(3, "fra"), (4, "ham")],
         }.items()
     )
-    settings = replace(ALONE, loadbalancers=(www, api))
+    settings = replace(ONE_AGENT, loadbalancers=(www, api))
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
     sources = HealthSources(config, Clock(), settings, *mocks, Counters())
-    one, site = order(www.name, "tcp://192.0.2.2:80"), order("", "site:fra")
-    own = order(api.name, "tcp://192.0.2.3:80")
+    one, site = make_drain(www.name, "tcp://192.0.2.2:80"), make_drain("", "site:fra")
+    own = make_drain(api.name, "tcp://192.0.2.3:80")
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
-        sources.recheck_ended_overrides(orders(), orders(one, site, own))
+        sources.recheck_ended_overrides(operator_state(), operator_state(one, site, own))
         assert prober.rechecked == []
-        sources.recheck_ended_overrides(orders(one, site, own), orders(site, own))
+        sources.recheck_ended_overrides(operator_state(one, site, own), operator_state(site, own))
         assert prober.rechecked == ["192.0.2.2"]
-        sources.recheck_ended_overrides(orders(site, own), orders(own))
+        sources.recheck_ended_overrides(operator_state(site, own), operator_state(own))
         assert prober.rechecked == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()
 
@@ -108,7 +108,7 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
     hosts = [f"192.0.2.{n}" for n in range(1, 5)]
     pages = tuple(Endpoint(Monitor("http", host, 80, interval_s=10), host) for host in hosts)
     lbs = LoadBalancer("www.example.org", pages[:3]), LoadBalancer("api.example.org", pages[3:])
-    settings = replace(ALONE, loadbalancers=lbs)
+    settings = replace(ONE_AGENT, loadbalancers=lbs)
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
     sources = HealthSources(config, Clock(), settings, *mocks, Counters())
     async with trio.open_nursery() as nursery:
@@ -127,24 +127,24 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
 ) -> None:
     probers: list[Prober] = []
 
-    def make(*_: object) -> Prober:
+    def make_prober(*_: object) -> Prober:
         probers.append(Prober())
         return probers[-1]
 
-    monkeypatch.setattr(factory, "make_prober", make)
+    monkeypatch.setattr(factory, "make_prober", make_prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = HealthSources(config, Clock(), ALONE, *mocks, Counters())
+    sources = HealthSources(config, Clock(), ONE_AGENT, *mocks, Counters())
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
-        sources.reconfigure(THREE)
+        sources.reconfigure(THREE_AGENTS)
         await trio.testing.wait_all_tasks_blocked()
         assert [(one.is_running, one.turns) for one in probers] == [(True, [(0, 1), (1, 3)])]
-        sources.reconfigure(WITHOUT)
+        sources.reconfigure(OTHER_AGENTS)
         await trio.testing.wait_all_tasks_blocked()
         assert [one.is_running for one in probers] == [False]
-        sources.reconfigure(THREE)
-        sources.reconfigure(WITHOUT)  # before the new one has begun
+        sources.reconfigure(THREE_AGENTS)
+        sources.reconfigure(OTHER_AGENTS)  # before the new one has begun
         await trio.testing.wait_all_tasks_blocked()
         assert [one.is_running for one in probers] == [False, False]
         sources.stop()

@@ -20,7 +20,7 @@ from dnslb.model.operator_commands import Command
 from tests.daemon.sample_data import lease, report
 
 
-def taken(mailbox: Mailbox) -> list[Event]:
+def take_events(mailbox: Mailbox) -> list[Event]:
     events = []
     while (event := mailbox.get_nowait()) is not None:
         events.append(event)
@@ -38,7 +38,7 @@ def test_events_are_returned_in_fifo_order() -> None:
     ]
     for event in events:
         mailbox.put_nowait(event)
-    assert taken(mailbox) == events
+    assert take_events(mailbox) == events
     assert mailbox.get_nowait() is None
 
 
@@ -48,8 +48,8 @@ def test_the_newest_report_of_an_agent_replaces_its_older_one_and_goes_last() ->
     for event in (ReportArrived(older), ReportArrived(other), LoopStalled(0.2)):
         mailbox.put_nowait(event)
     mailbox.put_nowait(ReportArrived(newer))
-    assert taken(mailbox) == [ReportArrived(other), LoopStalled(0.2), ReportArrived(newer)]
-    assert mailbox.coalesced == 1
+    assert take_events(mailbox) == [ReportArrived(other), LoopStalled(0.2), ReportArrived(newer)]
+    assert mailbox.coalesced_count == 1
 
 
 def test_delayed_report_does_not_replace_newer_one() -> None:
@@ -57,14 +57,14 @@ def test_delayed_report_does_not_replace_newer_one() -> None:
     younger, late = report("a", 10.0), report("a", 10.5, age_s=3.0)
     mailbox.put_nowait(ReportArrived(younger))
     mailbox.put_nowait(ReportArrived(late))
-    assert taken(mailbox) == [ReportArrived(younger)]
+    assert take_events(mailbox) == [ReportArrived(younger)]
 
 
 def test_equal_events_other_than_reports_are_all_kept() -> None:
     mailbox = Mailbox()
     for _ in range(3):
         mailbox.put_nowait(LeaseChanged(None))
-    assert len(taken(mailbox)) == 3
+    assert len(take_events(mailbox)) == 3
 
 
 def test_reports_of_more_agents_than_can_be_configured_are_refused_and_counted() -> None:
@@ -72,10 +72,10 @@ def test_reports_of_more_agents_than_can_be_configured_are_refused_and_counted()
     for number in range(5):
         mailbox.put_nowait(ReportArrived(report(f"agent-{number}", 1.0)))
     assert len(mailbox) == 3
-    assert mailbox.refused == 2
+    assert mailbox.refused_count == 2
     mailbox.put_nowait(ReportArrived(report("agent-0", 2.0)))
-    assert mailbox.coalesced == 1
-    taken(mailbox)
+    assert mailbox.coalesced_count == 1
+    take_events(mailbox)
     mailbox.put_nowait(ReportArrived(report("agent-4", 1.0)))
     assert len(mailbox) == 1
 
@@ -92,13 +92,13 @@ def test_full_mailbox_raises_error() -> None:
 async def test_wait_filled_returns_on_first_event(autojump_clock: MockClock) -> None:
     mailbox = Mailbox()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(mailbox.wait_filled)
+        nursery.start_soon(mailbox.wait_not_empty)
         await trio.sleep(5)
         assert nursery.child_tasks
         mailbox.put_nowait(DeadlineReached())
         with trio.fail_after(1):
             await trio.testing.wait_all_tasks_blocked()
-    await mailbox.wait_filled()
+    await mailbox.wait_not_empty()
 
 
 async def test_delivering_a_report_is_a_checkpoint() -> None:

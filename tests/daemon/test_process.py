@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
-HUNG = """
+HUNG_SCRIPT = """
 import logging, os, sys
 import trio
 from dnslb.daemon import process
@@ -35,20 +35,20 @@ trio.run(main)
 
 
 @pytest.mark.parametrize("hangs", ["pipe", "log"])
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_stop_signal_ends_process_even_if_event_loop_hangs(
-    tmp_path: Path, hangs: str, number: signal.Signals
+    tmp_path: Path, hangs: str, signum: signal.Signals
 ) -> None:
     if hangs == "pipe":
         os.mkfifo(tmp_path / "pipe")
         hangs = str(tmp_path / "pipe")
     read, write = os.pipe()
-    command = [sys.executable, "-c", HUNG, hangs]
+    command = [sys.executable, "-c", HUNG_SCRIPT, hangs]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
         time.sleep(0.2)
-        process.send_signal(number)
-        assert process.wait(PATIENCE_S) == 1
+        process.send_signal(signum)
+        assert process.wait(WAIT_TIMEOUT_S) == 1
     os.close(write)
     os.close(read)

@@ -10,17 +10,19 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
 KEY = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
 
 
-def made(loader: Loader, toml: str, environ: Mapping[str, str] | None = None) -> ProviderBundle:
+def make_bundle(
+    loader: Loader, toml: str, environ: Mapping[str, str] | None = None
+) -> ProviderBundle:
     return factory.make_provider_bundle(loader.load(toml, environ=environ), Clock())
 
 
 async def test_zone_files_keep_no_marker(loader: Loader, tmp_path: Path) -> None:
-    bundle = made(loader, f'provider = "file"\nfile-dir = "{tmp_path}"')
+    bundle = make_bundle(loader, f'provider = "file"\nfile-dir = "{tmp_path}"')
     assert bundle.fence is None
     assert not bundle.provider.capabilities.shared
     await bundle.aclose()
@@ -33,7 +35,7 @@ async def test_a_dry_run_runs_no_reload_command(loader: Loader, tmp_path: Path) 
     file.write_text("@ 300 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 300 NS ns1\n")
     config = loader.load(
         f'provider = "file"\nfile-dir = "{file.parent}"\nfile-reload-command = "touch {ran}"',
-        (*MINIMAL, "-dry-run"),
+        (*MINIMAL_ARGV, "-dry-run"),
     )
     bundle = factory.make_provider_bundle(config, Clock())
     bundle.reload(config)
@@ -55,11 +57,11 @@ async def test_bind_is_fenced_by_default(loader: Loader, tmp_path: Path) -> None
     toml = (
         f'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\nbind-key-file = "{key}"\n'
     )
-    bundle = made(loader, toml)
+    bundle = make_bundle(loader, toml)
     assert bundle.fence is not None
     assert bundle.provider.capabilities.fenced
     await bundle.aclose()
-    bundle = made(loader, f'{toml}bind-ownership = "off"')
+    bundle = make_bundle(loader, f'{toml}bind-ownership = "off"')
     assert bundle.fence is None
     assert not bundle.provider.capabilities.fenced
     assert bundle.provider.capabilities.write_s_max > 0  # safety rule 2.4
@@ -68,7 +70,7 @@ async def test_bind_is_fenced_by_default(loader: Loader, tmp_path: Path) -> None
 
 async def test_autodns_keeps_a_marker_and_is_not_fenced(loader: Loader) -> None:
     toml = 'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "p"'
-    bundle = made(loader, toml)
+    bundle = make_bundle(loader, toml)
     assert bundle.fence is not None
     assert not bundle.provider.capabilities.fenced
     assert bundle.provider.capabilities.calls_per_s == 2.5
@@ -80,12 +82,12 @@ async def test_octodns_keeps_a_marker_by_default(loader: Loader) -> None:
         'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
         '[octodns]\ntoken = "env:TOKEN"\ndnslb-zones = ["example.org"]\n'
     )
-    bundle = made(loader, toml, {"TOKEN": "geheim"})
+    bundle = make_bundle(loader, toml, {"TOKEN": "geheim"})
     assert bundle.fence is not None
     assert not bundle.provider.capabilities.fenced
     assert bundle.provider.capabilities.write_s_max > 0
     assert await bundle.provider.find_zone("www.example.org") == "example.org"
     await bundle.aclose()
-    bundle = made(loader, f"{toml}dnslb-ownership = false", {"TOKEN": "geheim"})
+    bundle = make_bundle(loader, f"{toml}dnslb-ownership = false", {"TOKEN": "geheim"})
     assert bundle.fence is None
     await bundle.aclose()

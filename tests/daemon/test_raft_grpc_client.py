@@ -14,7 +14,7 @@ from dnslb.cli.certificates.ca import create_ca
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import PeerIdentity
 from dnslb.net.shared_port import SharedPort
-from tests.daemon.raft_listener_harness import ask, config, dial, paths, serving, tcp
+from tests.daemon.raft_listener_harness import config, dial, paths, send_request, serving, tcp
 
 # The HTTP/2 connection preface (RFC 9113 3.4), followed by an empty SETTINGS frame.
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
@@ -39,13 +39,13 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
             )
             # Closing a socket with unread data resets the connection.
             with contextlib.suppress(trio.BrokenResourceError):
-                await ask(stream, PREFACE)
+                await send_request(stream, PREFACE)
     [warning] = warnings(caplog)
     assert warning.startswith("a connection to the Raft port from ")
     assert "127.0.0.1:" in warning
     assert "gRPC" in warning
     assert "use the raftadmin that is installed with dnslb" in warning
-    assert raft_port.counters.refused == {("raft", "http2"): 3}
+    assert raft_port.counters.refused_clients == {("raft", "http2"): 3}
 
 
 @pytest.mark.parametrize("sent", [b"POST / HTTP/1.1\r\n", b"PRI * HTTP/1.1\r\n", b"PRI"])
@@ -60,5 +60,5 @@ async def test_data_that_only_starts_like_the_preface_reaches_the_http_server_in
     client, server = trio.testing.memory_stream_pair()
     await client.send_all(sent)
     await client.send_eof()
-    await SharedPort(http=serve, others=serve).serve_stream(server)
+    await SharedPort(serve_http=serve, serve_other=serve).serve_stream(server)
     assert served == [sent]

@@ -26,10 +26,10 @@ from dnslb.net.tls import TlsError, describe_handshake_error
 from tests.daemon.raft_listener_harness import (
     GET,
     RaftListenerHarness,
-    ask,
     config,
     dial,
     paths,
+    send_request,
     serving,
     tcp,
 )
@@ -46,15 +46,15 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def door_of(raft: RaftConfig, name: str = "fra-1") -> RaftListener:
+def make_listener(raft: RaftConfig, name: str = "fra-1") -> RaftListener:
     return RaftListener(raft, name, Path("unused"), Counters())
 
 
 async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None:
     async with serving(config(paths(pki, "fra-1"))) as raft_port:
-        other = door_of(config(paths(pki, "fra-2")), "fra-2")
+        other = make_listener(config(paths(pki, "fra-2")), "fra-2")
         await other.open()
-        stream = await other.tls.secured(tcp)(raft_port.address)
+        stream = await other.tls.with_tls(tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         assert other.tls.verify_peer(stream, "fra-1") is None
@@ -75,27 +75,27 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
             assert await stream.receive_some() == MAGIC
             await trio.aclose_forcefully(stream)
             assert all(
-                why and f"has role {role}, but the role member is" in why
-                for why in raft_port.proofs[-1]
+                reason and f"has role {role}, but the role member is" in reason
+                for reason in raft_port.proofs[-1]
             )
     plain, _ = trio.testing.memory_stream_pair()
-    assert raft_port.door.tls.verify_peer(plain, "fra-1") == "the connection does not use TLS"
+    assert raft_port.listener.tls.verify_peer(plain, "fra-1") == "the connection does not use TLS"
 
 
 async def test_api_access_follows_certificate_role(pki: Path) -> None:
     async with serving(config(paths(pki, "fra-1"))) as raft_port:
-        people: list[tuple[Role, bytes, bytes]] = [
+        cases: list[tuple[Role, bytes, bytes]] = [
             ("operator", b" 200 ", b" 200 "),
             ("viewer", b" 200 ", b" 403 "),
             ("member", b" 200 ", b" 403 "),
             ("agent", b" 403 ", b" 403 "),
         ]
-        for role, looks, steers in people:
-            person = paths(pki, role, role)
-            for data, wanted in ((GET, looks), (SYNC, steers)):
-                answer = await ask(await dial(raft_port.address, person), data)
-                assert wanted in answer.partition(b"\r\n")[0]
-    assert [command.by for command, _ in raft_port.shown.commands] == ["operator"]
+        for role, read_status, write_status in cases:
+            tls_paths = paths(pki, role, role)
+            for data, expected in ((GET, read_status), (SYNC, write_status)):
+                response = await send_request(await dial(raft_port.address, tls_paths), data)
+                assert expected in response.partition(b"\r\n")[0]
+    assert [command.by for command, _ in raft_port.operations.commands] == ["operator"]
 
 
 async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
@@ -106,16 +106,18 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     async with serving(config(paths(pki, "fra-1"))) as raft_port:
         for _ in range(3):
             stream = await dial(raft_port.address, foreign)
-            with pytest.raises(trio.BrokenResourceError) as broken:
+            with pytest.raises(trio.BrokenResourceError) as raised:
                 await stream.receive_some()
-            assert describe_handshake_error(broken.value) == (
+            assert describe_handshake_error(raised.value) == (
                 "the peer rejected our certificate, because it does not trust our CA"
             )
             await trio.aclose_forcefully(stream)
-    assert raft_port.counters.refused[("raft", "handshake_failed")] == 3
-    told = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
-    assert len(told) == 1
-    assert "the client's certificate comes from an unknown CA" in told[0]
+    assert raft_port.counters.refused_clients[("raft", "handshake_failed")] == 3
+    messages = [
+        record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING
+    ]
+    assert len(messages) == 1
+    assert "the client's certificate comes from an unknown CA" in messages[0]
 
 
 async def test_renewed_certificate_is_used_for_new_connections(
@@ -128,33 +130,35 @@ async def test_renewed_certificate_is_used_for_new_connections(
         tls.crt.write_text("half a f")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(knock, raft_port)
-        assert "not a PEM file" in str(raft_port.door.tls.server.problem)
+        assert "not a PEM file" in str(raft_port.listener.tls.server.problem)
         assert caplog.records == [], "the alert is logged instead"
         tls.crt.unlink()
         os.unlink(str(tls.key))
         paths(tmp_path, "fra-1")
         await knock(raft_port)
-        assert raft_port.door.tls.server.problem is None
+        assert raft_port.listener.tls.server.problem is None
 
 
 async def knock(raft_port: RaftListenerHarness) -> None:
-    stream = await raft_port.door.tls.secured(tcp)(raft_port.address)
-    assert b" 200 " in await ask(stream, GET)
+    stream = await raft_port.listener.tls.with_tls(tcp)(raft_port.address)
+    assert b" 200 " in await send_request(stream, GET)
 
 
 async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureFixture) -> None:
     async with serving(config()) as raft_port:
-        stream = await raft_port.door.tls.secured(tcp)(raft_port.address)
+        stream = await raft_port.listener.tls.with_tls(tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         await stream.aclose()
-        assert b" 200 " in await ask(await tcp(raft_port.address), GET)
-        answer = await ask(await tcp(raft_port.address), SYNC)
-        assert b'"kind":"control-socket","socket":"/run/dnslb/here.sock"' in answer
-        away = ServerRequest("GET", "/v1/status", peer=PeerIdentity(("192.0.2.1", 1)))
-        assert (await raft_port.handlers(away, permission=raft_port.door.permission)).status == 403
+        assert b" 200 " in await send_request(await tcp(raft_port.address), GET)
+        response = await send_request(await tcp(raft_port.address), SYNC)
+        assert b'"kind":"control-socket","socket":"/run/dnslb/here.sock"' in response
+        remote_request = ServerRequest("GET", "/v1/status", peer=PeerIdentity(("192.0.2.1", 1)))
+        assert (
+            await raft_port.handlers(remote_request, permission=raft_port.listener.access_policy)
+        ).status == 403
     assert raft_port.proofs == [(None, None)]
-    assert raft_port.shown.commands == []
+    assert raft_port.operations.commands == []
     assert caplog.records == []
 
 
@@ -169,18 +173,18 @@ async def test_insecure_warning_mentions_binding_to_all_addresses(
 ) -> None:
     named = replace(config(insecure=True), address=Address("node.example", 1), bind=Address("", 0))
     with patch("dnslb.daemon.listeners.raft.open_tcp", return_value=[]) as opened:
-        await door_of(named).open()
+        await make_listener(named).open()
     opened.assert_awaited_once_with(0, "")
     assert "anyone who can reach port 0 on any address of this machine can" in caplog.text
 
 
 async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_path: Path) -> None:
     with pytest.raises(TlsError, match="none cannot be read"):
-        await door_of(config(paths(pki, "fra-1", crt=tmp_path / "none"))).open()
+        await make_listener(config(paths(pki, "fra-1", crt=tmp_path / "none"))).open()
     (taken,) = await open_tcp(0)
     port = taken.socket.getsockname()[1]
     with pytest.raises(ListenError, match="already in use"):
-        await door_of(config(port=port)).open()
+        await make_listener(config(port=port)).open()
     await taken.aclose()
 
 
@@ -188,7 +192,7 @@ async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_p
 
 
 @pytest.mark.parametrize(
-    ("name", "role", "hosts", "instance_id", "told"),
+    ("name", "role", "hosts", "instance_id", "message"),
     [
         ("a", "member", ("127.0.0.1",), "b", "is for member 'a', not for 'b'"),
         ("c", "viewer", (), "c", "it is not valid for this purpose"),
@@ -196,28 +200,28 @@ async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_p
     ],
 )
 async def test_certificate_that_peers_would_reject_fails_startup(
-    pki: Path, name: str, role: Role, hosts: tuple[str, ...], instance_id: str, told: str
+    pki: Path, name: str, role: Role, hosts: tuple[str, ...], instance_id: str, message: str
 ) -> None:
     if not (pki / f"{name}.crt").exists():
         CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
-    with pytest.raises(TlsError) as refused:
-        await door_of(config(paths(pki, name)), instance_id).open()
-    assert str(refused.value).startswith(str(pki / f"{name}.crt"))
-    assert told in str(refused.value)
-    words = str(refused.value).partition("dnslb pki issue ")[2].split()
-    for ending in ("crt", "key"):
-        (pki / f"{words[0]}.{ending}").unlink(missing_ok=True)
-    assert words[1:4] == ["--role", "member", "--host"]
+    with pytest.raises(TlsError) as raised:
+        await make_listener(config(paths(pki, name)), instance_id).open()
+    assert str(raised.value).startswith(str(pki / f"{name}.crt"))
+    assert message in str(raised.value)
+    args = str(raised.value).partition("dnslb pki issue ")[2].split()
+    for suffix in ("crt", "key"):
+        (pki / f"{args[0]}.{suffix}").unlink(missing_ok=True)
+    assert args[1:4] == ["--role", "member", "--host"]
     CertificateAuthority(pki, wall_s()).issue_to_files(
-        CertificateRequest(words[0], "member", (words[4],))
+        CertificateRequest(args[0], "member", (args[4],))
     )
-    door_of(config(paths(pki, words[0])), instance_id).tls.load_certificates()
+    make_listener(config(paths(pki, args[0])), instance_id).tls.load_certificates()
 
 
 async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Path) -> None:
     create_ca(tmp_path, 30, wall_s())
     with pytest.raises(TlsError, match="it is not signed by"):
-        await door_of(config(paths(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
+        await make_listener(config(paths(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
 
 
 async def test_replacement_certificate_of_another_member_is_not_loaded(
@@ -232,12 +236,12 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
             assert ours is not None
             assert theirs is not None
             theirs.replace(ours)
-        raft_port.door.tls.check_certificate(alerts, wall_s())
-        (row,) = alerts.merge_into(make_status()).attention
-        assert (row.severity, row.kind) == ("warning", "certificate-not-in-force")
-        assert "the certificate is for member 'fra-2', not for 'fra-1'" in row.sentence
+        raft_port.listener.tls.check_certificate(alerts, wall_s())
+        (alert,) = alerts.merge_into(make_status()).attention
+        assert (alert.severity, alert.kind) == ("warning", "certificate-not-in-force")
+        assert "the certificate is for member 'fra-2', not for 'fra-1'" in alert.sentence
         # As a client, too, it goes on with the old one.
-        stream = await raft_port.door.tls.secured(tcp)(raft_port.address)
+        stream = await raft_port.listener.tls.with_tls(tcp)(raft_port.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
         await trio.aclose_forcefully(stream)
@@ -255,7 +259,7 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 200)
     )
     async with serving(config(paths(tmp_path, "fra-1"))) as raft_port:
-        for days, severity, told in (
+        for days, severity, message in (
             (0, "", ""),
             (169, "", ""),
             (171, "warning", "expires at 20"),
@@ -264,15 +268,17 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
             (-1, "critical", "is not valid before 20"),
             (10, "", ""),
         ):
-            raft_port.door.tls.check_certificate(alerts, now + days * DAY_S)
-            rows = alerts.merge_into(make_status()).attention
-            assert [row.severity for row in rows] == ([severity] if severity else [])
-            assert all(told in row.sentence and row.subject == "fra-1" for row in rows)
+            raft_port.listener.tls.check_certificate(alerts, now + days * DAY_S)
+            firing_alerts = alerts.merge_into(make_status()).attention
+            assert [alert.severity for alert in firing_alerts] == ([severity] if severity else [])
+            assert all(
+                message in alert.sentence and alert.subject == "fra-1" for alert in firing_alerts
+            )
 
 
-@pytest.mark.parametrize(("days", "told"), [(7, False), (9, True)])
+@pytest.mark.parametrize(("days", "has_alert"), [(7, False), (9, True)])
 async def test_short_lived_certificate_alerts_only_close_to_expiry(
-    tmp_path: Path, days: int, told: bool
+    tmp_path: Path, days: int, has_alert: bool
 ) -> None:
     now = wall_s()
     create_ca(tmp_path, 400, now)
@@ -281,24 +287,26 @@ async def test_short_lived_certificate_alerts_only_close_to_expiry(
     )
     alerts = ActiveAlerts(wall_s, lambda: None)
     async with serving(config(paths(tmp_path, "fra-1"))) as raft_port:
-        raft_port.door.tls.check_certificate(alerts, now + days * DAY_S)
-        assert bool(alerts.merge_into(make_status()).attention) is told
+        raft_port.listener.tls.check_certificate(alerts, now + days * DAY_S)
+        assert bool(alerts.merge_into(make_status()).attention) is has_alert
 
 
 async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Path) -> None:
-    began = wall_s() - 20 * DAY_S
-    create_ca(tmp_path, 400, began)
-    CertificateAuthority(tmp_path, began).issue_to_files(
+    issued_wall = wall_s() - 20 * DAY_S
+    create_ca(tmp_path, 400, issued_wall)
+    CertificateAuthority(tmp_path, issued_wall).issue_to_files(
         CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
     )
     async with serving(config(paths(tmp_path, "fra-1"))) as raft_port:
         alerts = ActiveAlerts(wall_s, lambda: None)
-        raft_port.door.tls.check_certificate(alerts, wall_s())
-        assert [row.severity for row in alerts.merge_into(make_status()).attention] == ["critical"]
+        raft_port.listener.tls.check_certificate(alerts, wall_s())
+        assert [alert.severity for alert in alerts.merge_into(make_status()).attention] == [
+            "critical"
+        ]
 
 
 async def test_no_certificate_alerts_without_tls() -> None:
     async with serving(config()) as raft_port:
         alerts = ActiveAlerts(wall_s, lambda: None)
-        raft_port.door.tls.check_certificate(alerts, wall_s())
+        raft_port.listener.tls.check_certificate(alerts, wall_s())
         assert alerts.merge_into(make_status()).attention == make_status().attention

@@ -18,31 +18,38 @@ from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.election.raft.consensus.messages import RequestVote, StaleTermMessage
 from dnslb.election.raft.network import transport
 from dnslb.election.raft.network.handshake import MAGIC, Hello, greeting_frame
-from dnslb.election.raft.network.transport import GREETINGS_EACH_MAX, Transport, dial_tcp
+from dnslb.election.raft.network.transport import GREETINGS_PER_HOST_MAX, Transport, dial_tcp
 from dnslb.errors import CommandRefused
 from dnslb.net.clock import wall_s
-from tests.daemon.raft_listener_harness import GET, RaftListenerHarness, ask, config, dial, paths
+from tests.daemon.raft_listener_harness import (
+    GET,
+    RaftListenerHarness,
+    config,
+    dial,
+    paths,
+    send_request,
+)
 from tests.election.raft.memory_network import Driver, identity
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 class Member(RaftListenerHarness):
-    """A listener with a transport behind it. ``tells`` is the identity that it claims."""
+    """A listener with a transport behind it. ``claimed_name`` is the identity that it claims."""
 
-    def __init__(self, name: str, tls: TlsPaths | None, tells: str = "") -> None:
+    def __init__(self, name: str, tls: TlsPaths | None, claimed_name: str = "") -> None:
         super().__init__(config(tls))
-        self.door = RaftListener(config(tls), name, Path("/run/dnslb/x.sock"), Counters())
-        self.driver = Driver(identity(tells or name))
+        self.listener = RaftListener(config(tls), name, Path("/run/dnslb/x.sock"), Counters())
+        self.driver = Driver(identity(claimed_name or name))
         self.transport = Transport(
             self.driver,
-            dial=self.door.tls.secured(dial_tcp),
-            verify_peer=self.door.tls.verify_peer,
+            dial=self.listener.tls.with_tls(dial_tcp),
+            verify_peer=self.listener.tls.verify_peer,
             rng=random.Random(7),
         )
 
-    async def wait_told(self, what: object) -> None:
-        with trio.fail_after(PATIENCE_S):
-            while what not in self.driver.told:  # noqa: ASYNC110  # the double has no event
+    async def wait_for_event(self, event: object) -> None:
+        with trio.fail_after(WAIT_TIMEOUT_S):
+            while event not in self.driver.events:  # noqa: ASYNC110  # the double has no event
                 await trio.sleep(0.002)
 
 
@@ -50,15 +57,15 @@ class Member(RaftListenerHarness):
 async def running(*members: Member) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         for member in members:
-            await member.door.open()
+            await member.listener.open()
             await nursery.start(member.transport.run)
-            await nursery.start(member.door.serve, member.handlers, member.transport.accept)
+            await nursery.start(member.listener.serve, member.handlers, member.transport.accept)
         yield
         for member in members:
-            member.door.shut()
+            member.listener.stop_serving()
         nursery.cancel_scope.cancel()
     for member in members:
-        await member.door.aclose()
+        await member.listener.aclose()
 
 
 @pytest.fixture(scope="module")
@@ -74,31 +81,31 @@ async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: b
     two = Member("fra-2", paths(pki, "fra-2") if secured else None)
     async with running(one, two):
         two.transport.set_peers({"fra-1": one.address})
-        await one.wait_told(("connected", "fra-2"))
-        await two.wait_told(("connected", "fra-1"))
+        await one.wait_for_event(("connected", "fra-2"))
+        await two.wait_for_event(("connected", "fra-1"))
         one.transport.send("fra-2", StaleTermMessage(3))
         two.transport.send("fra-1", RequestVote(4, 5, 6))
-        await one.wait_told(("fra-2", RequestVote(4, 5, 6)))
-        await two.wait_told(("fra-1", StaleTermMessage(3)))
+        await one.wait_for_event(("fra-2", RequestVote(4, 5, 6)))
+        await two.wait_for_event(("fra-1", StaleTermMessage(3)))
         stream = await (
             dial(one.address, paths(pki, "viewer", "viewer")) if secured else dial_tcp(one.address)
         )
-        assert b" 200 " in await ask(stream, GET)
+        assert b" 200 " in await send_request(stream, GET)
 
 
 async def test_member_cannot_impersonate_another(pki: Path) -> None:
     one = Member("fra-1", paths(pki, "fra-1"))
-    liar = Member("fra-2", paths(pki, "fra-2"), tells="fra-3")
-    async with running(one, liar):
+    impostor = Member("fra-2", paths(pki, "fra-2"), claimed_name="fra-3")
+    async with running(one, impostor):
         with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
-            await liar.transport.probe("fra-1", one.address)
+            await impostor.transport.probe("fra-1", one.address)
         # Nor is a peer trusted that responds at another member's address.
         with pytest.raises(
             CommandRefused, match=r"identity of fra-3 .* cannot be verified.*'fra-2'"
         ):
-            await one.transport.probe("fra-3", liar.address)
-    [told] = one.driver.sentences()
-    assert "the certificate is for member 'fra-2', not for 'fra-3'" in told
+            await one.transport.probe("fra-3", impostor.address)
+    [message] = one.driver.refusal_messages()
+    assert "the certificate is for member 'fra-2', not for 'fra-3'" in message
 
 
 async def test_flood_with_another_certificate_does_not_evict_member(
@@ -106,20 +113,20 @@ async def test_flood_with_another_certificate_does_not_evict_member(
 ) -> None:
     """Behind a NAT all share one address, but a slow handshake is evicted only by its own kind."""
     # The flood's handshakes may take a slow machine longer than a greeting may take.
-    monkeypatch.setattr(transport, "GREETING_S", PATIENCE_S)
+    monkeypatch.setattr(transport, "GREETING_TIMEOUT_S", WAIT_TIMEOUT_S)
     one = Member("fra-1", paths(pki, "fra-1"))
     greeting = MAGIC + greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
     async with running(one):
         slow = await dial(one.address, paths(pki, "fra-2"))
         await slow.send_all(greeting[:-1])
         flood = []
-        for _ in range(3 * GREETINGS_EACH_MAX):
+        for _ in range(3 * GREETINGS_PER_HOST_MAX):
             flood.append(await dial(one.address, paths(pki, "agent", "agent")))
             await flood[-1].send_all(MAGIC)
-        with trio.fail_after(PATIENCE_S), contextlib.suppress(trio.BrokenResourceError):
+        with trio.fail_after(WAIT_TIMEOUT_S), contextlib.suppress(trio.BrokenResourceError):
             assert await flood[0].receive_some() == b""
         await slow.send_all(greeting[-1:])
-        await one.wait_told(("connected", "fra-2"))
+        await one.wait_for_event(("connected", "fra-2"))
         for stream in (slow, *flood):
             await trio.aclose_forcefully(stream)
 

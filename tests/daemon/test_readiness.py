@@ -17,7 +17,7 @@ from dnslb.daemon.instance import Instance
 @pytest.mark.parametrize("corrected", ["never", "during startup", "after startup"])
 async def test_ready_once_config_is_corrected(tmp_path: Path, corrected: str) -> None:
     path = tmp_path / "dnslb.toml"
-    valid = (
+    valid_toml = (
         'election = "singleton"\ninstance-identifier = "a"\nlisten = "127.0.0.1"\n'
         f'provider = "file"\nfile-dir = "{tmp_path}"\nstate-dir = "{tmp_path}/state"\n'
         f'control-socket = "{tmp_path}/s"\n[lb."www.example.org"]\n'
@@ -25,10 +25,10 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, corrected: str) ->
     load = partial(load_config, ["--config", str(path)], {})
     with trio.socket.socket() as endpoint:
         await endpoint.bind(("127.0.0.1", 0))
-        valid += f'endpoints = ["tcp://127.0.0.1:{endpoint.getsockname()[1]}"]\n'
-        path.write_text(f"{valid}ttl = 0\n")
-        instance = Instance(replace(load(at_start=True), port_given=False))
-        path.write_text(valid)
+        valid_toml += f'endpoints = ["tcp://127.0.0.1:{endpoint.getsockname()[1]}"]\n'
+        path.write_text(f"{valid_toml}ttl = 0\n")
+        instance = Instance(replace(load(at_start=True), is_port_explicit=False))
+        path.write_text(valid_toml)
         async with trio.open_nursery() as nursery, httpx.AsyncClient(trust_env=False) as client:
             nursery.start_soon(instance.run)
             if corrected == "during startup":
@@ -38,5 +38,5 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, corrected: str) ->
                 instance.reconfigure(load())
             response = await client.get(f"http://127.0.0.1:{instance.listeners.info.port}/readyz")
             instance.stop()
-    status, text = (503, instance.config.faults[0]) if corrected == "never" else (200, "ready")
+    status, text = (503, instance.config.lb_errors[0]) if corrected == "never" else (200, "ready")
     assert (response.status_code, response.text) == (status, f"{text}\n")

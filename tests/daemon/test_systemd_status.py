@@ -15,31 +15,33 @@ from trio.testing import MockClock
 from dnslb.daemon import reload as reloading
 from dnslb.daemon.reload import summarize_status
 from dnslb.net.system.sdnotify import SystemdNotifier
-from tests.doubles.operations import ep, lb, make_status, row
+from tests.doubles.operations import ep, lb, make_alert, make_status
 
-CALM = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
+HEALTHY_STATUS = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
 
 
 def test_status_line_shows_write_authority_and_health_counts() -> None:
-    assert summarize_status(CALM) == "DNS writes enabled; 1 load balancer, 1 healthy"
-    assert summarize_status(replace(CALM, lease=None)).startswith(
+    assert summarize_status(HEALTHY_STATUS) == "DNS writes enabled; 1 load balancer, 1 healthy"
+    assert summarize_status(replace(HEALTHY_STATUS, lease=None)).startswith(
         "DNS writes disabled (no lease); "
     )
-    assert summarize_status(replace(CALM, dry_run=True)).startswith("dry run; ")
+    assert summarize_status(replace(HEALTHY_STATUS, dry_run=True)).startswith("dry run; ")
 
 
 def test_status_line_names_closed_write_gate() -> None:
-    assert summarize_status(replace(CALM, gate="cold start")).endswith(
+    assert summarize_status(replace(HEALTHY_STATUS, gate="cold start")).endswith(
         "; nothing is written yet: cold start"
     )
 
 
 def test_status_line_shows_most_severe_alert_and_omits_info() -> None:
-    info, warning, critical = row("info"), row("warning"), row()
-    assert summarize_status(replace(CALM, attention=(info,))) == summarize_status(CALM)
-    both = summarize_status(replace(CALM, attention=(info, warning, critical)))
+    info, warning, critical = make_alert("info"), make_alert("warning"), make_alert()
+    assert summarize_status(replace(HEALTHY_STATUS, attention=(info,))) == summarize_status(
+        HEALTHY_STATUS
+    )
+    both = summarize_status(replace(HEALTHY_STATUS, attention=(info, warning, critical)))
     assert both.endswith(f"; 1 critical: {critical.sentence}")
-    two = summarize_status(replace(CALM, attention=(warning, warning)))
+    two = summarize_status(replace(HEALTHY_STATUS, attention=(warning, warning)))
     assert two.endswith(f"; 2 warning: {warning.sentence}")
 
 

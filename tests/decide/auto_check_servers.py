@@ -10,12 +10,12 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 WWW = "www.example.org"
 REFUSED = "connection refused"
 CLOSED = "closed since the last page"
-Answers = Mapping[str, tuple[str, str]]
+Responses = Mapping[str, tuple[str, str]]
 
 
 def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) -> LoadBalancer:
@@ -25,31 +25,33 @@ def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) ->
     return LoadBalancer(name, visits.checks, given, visits=visits)
 
 
-def result(monitor: Monitor, answers: tuple[str, str]) -> str:
+def result(monitor: Monitor, responses: tuple[str, str]) -> str:
     """Return a check's message for a server with these https and http responses; "" if it passes.
 
     A number is a status code.
     """
-    answer = answers[monitor.protocol == "http" or monitor.port == 80]
-    if answer == CLOSED:
+    response = responses[monitor.protocol == "http" or monitor.port == 80]
+    if response == CLOSED:
         return REFUSED if monitor.protocol == "tcp" else ""
-    if not answer.isdigit():
-        return "" if monitor.protocol == "tcp" and answer != REFUSED else answer
+    if not response.isdigit():
+        return "" if monitor.protocol == "tcp" and response != REFUSED else response
     if monitor.protocol == "tcp":
         return ""
     ranges = zip(monitor.expect[::2], monitor.expect[1::2], strict=True)
-    good = any(low <= int(answer) <= high for low, high in ranges)
-    return "" if good else f"status code is `{answer}`"
+    is_expected = any(low <= int(response) <= high for low, high in ranges)
+    return "" if is_expected else f"status code is `{response}`"
 
 
-def report(sim: ControllerSim, answers: Answers, *agents: str) -> None:
-    """Build a report from ``answers``, the https and http responses by address."""
+def report(sim: ControllerSim, responses: Responses, *agents: str) -> None:
+    """Build a report from ``responses``, the https and http responses by address."""
     monitors = sim.status.monitors
-    said = {i: result(m, answers[m.host]) for i, m in enumerate(monitors.monitors)}
-    votes = bytes(DOWN if text else UP for text in said.values())
-    texts = {i: text for i, text in said.items() if text}
+    results = {i: result(m, responses[m.host]) for i, m in enumerate(monitors.monitors)}
+    votes = bytes(DOWN if text else UP for text in results.values())
+    texts = {i: text for i, text in results.items() if text}
     for agent in agents or sim.settings.agents:
-        at = sim.now
+        now = sim.now
         sim.feed(
-            ReportArrived(Report(agent, monitors, votes, at.mono, at.wall, reasons=decoded(texts)))
+            ReportArrived(
+                Report(agent, monitors, votes, now.mono, now.wall, reasons=decode_reasons(texts))
+            )
         )

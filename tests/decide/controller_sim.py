@@ -68,14 +68,14 @@ from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.providers.common import marker
 from dnslbctl.cli import UsageError, parse
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 _KINDS: dict[type[ProviderError], FailureKind] = {
     MarkerChanged: "unmarked",
     FenceLost: "fenced",
     ProviderRefusal: "refused",
 }
-WORDS = {"up": UP, "down": DOWN, "unknown": UNKNOWN}
+VOTE_BY_NAME = {"up": UP, "down": DOWN, "unknown": UNKNOWN}
 
 
 def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
@@ -102,17 +102,17 @@ def check_commands(step: str) -> None:
     """Assert that `dnslbctl` accepts each command in an alert's next step, ignoring
     trailing words.
     """
-    for said in step.split("dnslbctl ")[1:]:
-        words = [word.rstrip(",;") for word in said.replace("...", "1h").split()]
-        refused = ""
-        for end in range(1, len(words) + 1):
+    for command_text in step.split("dnslbctl ")[1:]:
+        args = [word.rstrip(",;") for word in command_text.replace("...", "1h").split()]
+        error_text = ""
+        for end in range(1, len(args) + 1):
             try:
-                if parse(words[:end]).command:
+                if parse(args[:end]).command:
                     break
             except UsageError as error:
-                refused = str(error)
+                error_text = str(error)
         else:
-            raise AssertionError(f"{step!r}: {refused}")
+            raise AssertionError(f"{step!r}: {error_text}")
 
 
 @dataclass
@@ -192,18 +192,18 @@ class ControllerSim:
         """Pass events to the controller, and execute its actions until there are no more."""
         if isinstance(event, LeaseChanged) and event.lease is not None:
             self.token = event.lease.token
-        seen: list[Action] = []
+        all_actions: list[Action] = []
         queue = deque([event])
         for _ in range(100_000):
             if not queue:
-                due = self.controller.deadline()
-                if due is None or due > self.now.mono:
-                    return seen
+                deadline = self.controller.deadline()
+                if deadline is None or deadline > self.now.mono:
+                    return all_actions
                 queue.append(DeadlineReached())
-            intents = self.controller.step(queue.popleft(), self.now)
-            seen += [i for i in intents if not isinstance(i, PublishStatus)]
-            for intent in intents:
-                queue.extend(self._carry_out(intent))
+            actions = self.controller.step(queue.popleft(), self.now)
+            all_actions += [i for i in actions if not isinstance(i, PublishStatus)]
+            for action in actions:
+                queue.extend(self._carry_out(action))
         raise AssertionError("the simulation does not settle")
 
     def _carry_out(self, intent: Action) -> Iterable[Event]:
@@ -212,9 +212,9 @@ class ControllerSim:
                 self.checked = in_effect.monitors
             case PublishStatus(status):
                 assert status.monitors == self.checked, "the agents check another monitor list"
-                for row in status.attention:
-                    check_commands(row.next)
-                    assert row.severity in entry_of(row.kind).severities
+                for alert in status.attention:
+                    check_commands(alert.next)
+                    assert alert.severity in entry_of(alert.kind).severities
             case FindZones(names):
                 failure = Failure("temporary", self.fail_find) if self.fail_find else None
                 return [ZoneLookupEnded(n, failure or longest_zone(n, self.zones)) for n in names]
@@ -255,8 +255,8 @@ class ControllerSim:
                 return [WriteEnded(WriteOutcome(plan, gated)) for plan in recalled]
             case RespondToCommand(ticket):
                 self.answers[ticket] = intent
-            case GiveUpLease(why):
-                self.resigned.append(why)
+            case GiveUpLease(reason):
+                self.resigned.append(reason)
             case Log(entry):
                 self.log.append((entry.kind, entry.message))
             case PublishStatus():
@@ -316,8 +316,8 @@ class ControllerSim:
             self.refused += 1
             return WriteEnded(WriteOutcome(plan, self._writes_refused))
         for change in plan.changes:
-            before = change.before
-            if self.records.get(change.key) != (before and (before.ttl, before.values)):
+            old_rrset = change.before
+            if self.records.get(change.key) != (old_rrset and (old_rrset.ttl, old_rrset.values)):
                 conflict = Failure("conflict", f"{change.key} is not as it was read")
                 return WriteEnded(WriteOutcome(plan, conflict))
         for change in plan.changes:
@@ -349,8 +349,8 @@ class ControllerSim:
     def finish_commits(self) -> None:
         """Complete the deferred commits, in order."""
         self.hold_commits = False
-        held, self.commits_held = self.commits_held, []
-        for commit in held:
+        commits, self.commits_held = self.commits_held, []
+        for commit in commits:
             for event in self._carry_out(commit):
                 self.feed(event)
 
@@ -363,17 +363,17 @@ class ControllerSim:
         """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
         report.
         """
-        said = self._votes.setdefault(agent, {})
+        host_votes = self._votes.setdefault(agent, {})
         monitors = self.status.monitors
         for monitor in monitors.monitors:
             if isinstance(votes, str):
-                said[monitor.host] = WORDS[votes]
+                host_votes[monitor.host] = VOTE_BY_NAME[votes]
             elif monitor.host in votes:
-                said[monitor.host] = WORDS[votes[monitor.host]]
-        listed = bytes(said.get(m.host, UNKNOWN) for m in monitors.monitors)
-        texts = {i: "connection refused" for i, v in enumerate(listed) if v == DOWN}
+                host_votes[monitor.host] = VOTE_BY_NAME[votes[monitor.host]]
+        vote_bytes = bytes(host_votes.get(m.host, UNKNOWN) for m in monitors.monitors)
+        texts = {i: "connection refused" for i, v in enumerate(vote_bytes) if v == DOWN}
         report = Report(
-            agent, monitors, listed, self.now.mono, self.now.wall, reasons=decoded(texts)
+            agent, monitors, vote_bytes, self.now.mono, self.now.wall, reasons=decode_reasons(texts)
         )
         self.feed(ReportArrived(replace(report, **options)))  # type: ignore[arg-type]
 
@@ -389,10 +389,12 @@ class ControllerSim:
         every_s = 10.0 if seconds < 100 else 30.0
         refresh = self.now.mono + every_s
         for _ in range(10_000):
-            due = self.controller.deadline()
-            at = min(end, refresh if keep_fresh else end, end if due is None else max(due, 0.0))
-            at = max(at, self.now.mono)
-            self.now = self.now.later(at - self.now.mono)
+            deadline = self.controller.deadline()
+            wake_mono = min(
+                end, refresh if keep_fresh else end, end if deadline is None else max(deadline, 0.0)
+            )
+            wake_mono = max(wake_mono, self.now.mono)
+            self.now = self.now.later(wake_mono - self.now.mono)
             if keep_fresh and self.now.mono >= refresh:
                 refresh += every_s
                 for agent in list(self._votes):
@@ -408,10 +410,10 @@ class ControllerSim:
         *subjects: str,
         by: str = "kim",
         reason: str = "test",
-        **more: object,
+        **command_fields: object,
     ) -> RespondToCommand:
         self._tickets += 1
-        command = Command(kind, subjects, by, reason, **more)  # type: ignore[arg-type]
+        command = Command(kind, subjects, by, reason, **command_fields)  # type: ignore[arg-type]
         self.feed(CommandReceived(self._tickets, command))
         return self.answers[self._tickets]
 
@@ -428,7 +430,7 @@ class ControllerSim:
 
     def kinds(self) -> list[str]:
         """Return the kinds of the current alerts."""
-        return [row.kind for row in self.status.attention]
+        return [alert.kind for alert in self.status.attention]
 
     def held(self) -> list[str]:
         return [view.id for view in self.status.changes if view.state == "held"]
@@ -446,10 +448,10 @@ def settings(*loadbalancers: LoadBalancer, **options: object) -> Settings:
 
     ``options`` may include the provider's.
     """
-    given: dict[str, object] = {
+    values: dict[str, object] = {
         "agents": ("a1", "a2", "a3"),
         "providers": (provider(options),),
         "upload_interval_s": 0.0,
     }
-    given.update(options)
-    return Settings(loadbalancers=loadbalancers, **given)  # type: ignore[arg-type]
+    values.update(options)
+    return Settings(loadbalancers=loadbalancers, **values)  # type: ignore[arg-type]

@@ -117,7 +117,7 @@ class DeferredControllerSim:
         self.state_age_at = self.now
         self.configurations = configurations()
         self.settings = self._settings(self.configurations[0])
-        self.ever = {lb.name for lb in self.settings.loadbalancers}
+        self.all_names = {lb.name for lb in self.settings.loadbalancers}
         self.term = 0
         self.applied = 0
         self.begin()
@@ -140,7 +140,7 @@ class DeferredControllerSim:
         self.commits: deque[Commit] = deque()
         self.open_commands: set[int] = set()
         self.reports: dict[str, Report] = {}
-        self.silent: set[str] = set()
+        self.muted_agents: set[str] = set()
         self.rounds: set[str] = set()
         self.lease: Lease | None = None
         self.told_ours: dict[str, FencingToken] = {}
@@ -160,27 +160,27 @@ class DeferredControllerSim:
         queue: deque[Event] = deque([event])
         for _ in range(STEPS_AT_ONCE_MAX):
             if not queue:
-                due = self.controller.deadline()
-                if due is None or due > self.now.mono:
+                deadline = self.controller.deadline()
+                if deadline is None or deadline > self.now.mono:
                     return
                 queue.append(DeadlineReached())
-            for intent in self.controller.step(queue.popleft(), self.now):
-                self._queue(intent, queue)
+            for action in self.controller.step(queue.popleft(), self.now):
+                self._queue(action, queue)
         raise AssertionError("never comes to rest")
 
-    def _queue(self, intent: Action, events: deque[Event]) -> None:
-        match intent:
+    def _queue(self, action: Action, events: deque[Event]) -> None:
+        match action:
             case FindZones(names):
                 self.searches.extend(names)
             case ClaimMarker(zone, token):
                 assert self.lease is not None
                 assert token == self.lease.token
-                self.workers.setdefault(zone, _Worker()).jobs.append(intent)
+                self.workers.setdefault(zone, _Worker()).jobs.append(action)
             case ReadZone(zone, _):
                 # A paused zone is read without its marker, which may not be written.
                 if {"", zone}.isdisjoint(self.state.operator.pauses):
                     self.check_marker(zone)
-                self.workers.setdefault(zone, _Worker()).jobs.append(intent)
+                self.workers.setdefault(zone, _Worker()).jobs.append(action)
             case ApplyPlan(plan):
                 self.check_marker(plan.zone)
                 self.on_plan(plan)
@@ -195,7 +195,7 @@ class DeferredControllerSim:
                     gated = Failure("gated", "nothing is to be changed any more")
                     events.append(WriteEnded(WriteOutcome(plan, gated)))
             case Commit():
-                self.commits.append(intent)
+                self.commits.append(action)
             case RespondToCommand(ticket):
                 self.open_commands.discard(ticket)
             case GiveUpLease():
@@ -221,7 +221,7 @@ class DeferredControllerSim:
         self.markers[job.zone] = job.token
         return None
 
-    def take_away(self, zone: str) -> None:
+    def steal_marker(self, zone: str) -> None:
         """Take a zone's marker, as a newly elected instance of the same installation would."""
         rival = FencingToken("owner", 1, self.term + 1, "rival")
         if (held := self.markers.get(zone)) is None or held.term <= self.term:
@@ -264,8 +264,8 @@ class DeferredControllerSim:
         if self.capabilities.fenced and self.markers.get(plan.zone) != self.lease.token:
             return Failure("fenced", "another writer holds the fence")
         for change in plan.changes:
-            before = change.before and (change.before.ttl, change.before.values)
-            if self.compares and self.records.get(change.key) != before:
+            expected = change.before and (change.before.ttl, change.before.values)
+            if self.compares and self.records.get(change.key) != expected:
                 return Failure("conflict", f"{change.key} is not as it was read")
         for change in plan.changes:
             if change.after is None:
@@ -326,17 +326,19 @@ class DeferredControllerSim:
     def wait(self, seconds: float, repeat: bool = True, *, every_s: float = 10.0) -> None:
         """Advance time, while the agents repeat their reports every ``every_s``."""
         end = self.now.mono + seconds
-        again = self.now.mono + every_s
+        repeat_mono = self.now.mono + every_s
         for _ in range(5000):
-            due = self.controller.deadline()
-            assert due is None or due > self.now.mono, "the last step left something to do"
-            at = min(end, again, end if due is None else due)
-            self.now = self.now.later(max(0.0, at - self.now.mono))
-            if repeat and self.now.mono >= again:
-                for agent in sorted(self.reports.keys() - self.silent):
-                    self.report(agent, self.said(agent))
-            if self.now.mono >= again:
-                again += every_s
+            deadline = self.controller.deadline()
+            assert deadline is None or deadline > self.now.mono, (
+                "the last step left something to do"
+            )
+            wake_mono = min(end, repeat_mono, end if deadline is None else deadline)
+            self.now = self.now.later(max(0.0, wake_mono - self.now.mono))
+            if repeat and self.now.mono >= repeat_mono:
+                for agent in sorted(self.reports.keys() - self.muted_agents):
+                    self.report(agent, self.last_votes(agent))
+            if self.now.mono >= repeat_mono:
+                repeat_mono += every_s
             self.step(DeadlineReached())
             if self.now.mono >= end:
                 return
@@ -346,29 +348,29 @@ class DeferredControllerSim:
         self.reports[agent] = Report(
             agent, self.settings.monitors, votes, self.now.mono, self.now.wall
         )
-        self.silent.discard(agent)
+        self.muted_agents.discard(agent)
         self.rounds.add(agent)
         if self.since_stall is not None:
             self.since_stall.add(agent)
         self.step(ReportArrived(self.reports[agent]))
 
-    def command(self, kind: CommandKind, *subjects: str, **more: object) -> None:
+    def command(self, kind: CommandKind, *subjects: str, **fields: object) -> None:
         self.tickets += 1
         self.open_commands.add(self.tickets)
-        command = Command(kind, subjects, "kim", "test", **more)  # type: ignore[arg-type]
+        command = Command(kind, subjects, "kim", "test", **fields)  # type: ignore[arg-type]
         self.step(CommandReceived(self.tickets, command))
 
     def reload(self, lbs: tuple[LoadBalancer, ...]) -> None:
         self.settings = self._settings(lbs)
-        self.ever |= {lb.name for lb in lbs}
+        self.all_names |= {lb.name for lb in lbs}
         self.step(SettingsChanged(self.settings))
-        for agent in sorted(self.reports.keys() - self.silent):
-            self.report(agent, self.said(agent))
+        for agent in sorted(self.reports.keys() - self.muted_agents):
+            self.report(agent, self.last_votes(agent))
 
-    def said(self, agent: str) -> bytes:
+    def last_votes(self, agent: str) -> bytes:
         """Return the agent's last votes for the current monitors."""
         monitors = self.settings.monitors.monitors
         if (report := self.reports.get(agent)) is None:
             return bytes(len(monitors))
-        places = [report.monitors.index_of.get(monitor) for monitor in monitors]
-        return bytes(UNKNOWN if p is None else report.votes[p] for p in places)
+        indexes = [report.monitors.index_of.get(monitor) for monitor in monitors]
+        return bytes(UNKNOWN if p is None else report.votes[p] for p in indexes)

@@ -8,7 +8,7 @@ NAME = "www.example.org"
 THREE = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 
-def started(**options: object) -> ControllerSim:
+def start_sim(**options: object) -> ControllerSim:
     sim = ControllerSim(settings(balancer(NAME, *THREE), **options)).start()
     sim.vote_all("up")
     sim.wait(4)

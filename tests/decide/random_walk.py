@@ -16,7 +16,7 @@ from dnslb.model.operator_commands import CommandKind
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.deferred_sim import AGENTS, FOREIGN, ZONES, DeferredControllerSim
 
-WORDS = (UP, UP, UP, DOWN, DOWN, UNKNOWN)
+VOTE_CHOICES = (UP, UP, UP, DOWN, DOWN, UNKNOWN)
 
 
 class Walk(DeferredControllerSim):
@@ -31,22 +31,22 @@ class Walk(DeferredControllerSim):
 
     # ---------------------------------------------------------------------------- the oracle
 
-    def verdict(self, lb: LoadBalancer, address: str) -> str:
+    def health_state(self, lb: LoadBalancer, address: str) -> str:
         """Return the health state: a majority of all agents, from reports at most 45
         seconds old.
         """
-        words = []
+        states = []
         for one in lb.endpoints:
             if one.address != address:
                 continue
-            said = []
+            votes = []
             for report in self.reports.values():
-                place = report.monitors.index_of.get(one.monitor)
-                if self.now.mono < report.arrived_mono + 45 and place is not None:
-                    said.append(report.votes[place])
-            up, down = said.count(UP) * 2 > len(AGENTS), said.count(DOWN) * 2 > len(AGENTS)
-            words.append("up" if up else "down" if down else "unknown")
-        return "down" if "down" in words else "unknown" if "unknown" in words else "up"
+                index = report.monitors.index_of.get(one.monitor)
+                if self.now.mono < report.arrived_mono + 45 and index is not None:
+                    votes.append(report.votes[index])
+            up, down = votes.count(UP) * 2 > len(AGENTS), votes.count(DOWN) * 2 > len(AGENTS)
+            states.append("up" if up else "down" if down else "unknown")
+        return "down" if "down" in states else "unknown" if "unknown" in states else "up"
 
     def on_plan(self, plan: Plan) -> None:
         """Check a plan's invariants when it is dispatched."""
@@ -56,7 +56,7 @@ class Walk(DeferredControllerSim):
         assert not self.is_paused(plan), "a plan in spite of a pause"
         for change in plan.changes:
             assert change.key not in FOREIGN, f"touches {change.key}"
-            assert change.key.name in self.ever, f"touches {change.key}"
+            assert change.key.name in self.all_names, f"touches {change.key}"
             assert longest_zone(change.key.name, ZONES) == plan.zone
             lb = self.settings.by_name.get(change.key.name)
             if lb is None:
@@ -67,34 +67,40 @@ class Walk(DeferredControllerSim):
 
     def judge_change(self, lb: LoadBalancer, change: Change, plan: Plan) -> None:
         overrides = self.state.operator.overrides
-        states = {a: self.verdict(lb, a) for a in lb.addresses}
+        states = {a: self.health_state(lb, a) for a in lb.addresses}
         priority = {e.address: e.priority for e in lb.endpoints}
-        words = {e.address: o.kind for e in lb.endpoints if (o := overrides.get((lb.name, e.id)))}
-        lives = {a for a in lb.addresses if words.get(a, "") == "force-up"}
-        lives |= {a for a in lb.addresses if a not in words and states[a] == "up"}
+        kinds = {e.address: o.kind for e in lb.endpoints if (o := overrides.get((lb.name, e.id)))}
+        up_addresses = {a for a in lb.addresses if kinds.get(a, "") == "force-up"}
+        up_addresses |= {a for a in lb.addresses if a not in kinds and states[a] == "up"}
         for address in change.withdrawn:
-            if address not in lb.addresses or words.get(address) in ("drain", "force-down"):
+            if address not in lb.addresses or kinds.get(address) in ("drain", "force-down"):
                 continue
             stalled = self.since_stall is not None and len(self.since_stall) < 2
             assert not stalled or self.state.operator.approvals, "withdraws after a stall"
-            better = {a for a in lives if priority[a] < priority[address]}
-            if words.get(address) == "force-up" or states[address] != "down":
+            better = {a for a in up_addresses if priority[a] < priority[address]}
+            if kinds.get(address) == "force-up" or states[address] != "down":
                 assert better, f"withdraws {address} of {lb.name}, which is {states[address]}"
         if change.after is None:
-            other = "A" if change.key.rtype == "AAAA" else "AAAA"
-            also = next((c for c in plan.changes if c.key == RRsetKey(lb.name, other)), None)
+            other_rtype = "A" if change.key.rtype == "AAAA" else "AAAA"
+            other_change = next(
+                (c for c in plan.changes if c.key == RRsetKey(lb.name, other_rtype)), None
+            )
             # Judged by the last read: a manual edit is invisible until the next one.
             known = self.controller._zones.by_name[plan.zone].rrsets
-            stays = also.after is not None if also else RRsetKey(lb.name, other) in known
+            stays = (
+                other_change.after is not None
+                if other_change
+                else RRsetKey(lb.name, other_rtype) in known
+            )
             assert stays or lb.policy.when_all_down == "none", f"empties {change.key}"
-        self.judge_charges(lb, change, words)
+        self.judge_charges(lb, change, kinds)
 
-    def judge_charges(self, lb: LoadBalancer, change: Change, words: Mapping[str, str]) -> None:
+    def judge_charges(self, lb: LoadBalancer, change: Change, kinds: Mapping[str, str]) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
         window = self.state.checkpoint.guard.window
         charged = window.withdrawn if window else frozenset()
         for address in change.withdrawn:
-            if words.get(address) in ("drain", "force-down") or self.state.operator.approvals:
+            if kinds.get(address) in ("drain", "force-down") or self.state.operator.approvals:
                 continue
             if self.is_failback(lb, change, address):
                 continue
@@ -103,7 +109,7 @@ class Walk(DeferredControllerSim):
     def is_failback(self, lb: LoadBalancer, change: Change, address: str) -> bool:
         """Return whether a healthy standby leaves for a recovered address (`safety.md` 4.4)."""
         priorities = {
-            e.address: e.priority for e in lb.endpoints if self.verdict(lb, e.address) == "up"
+            e.address: e.priority for e in lb.endpoints if self.health_state(lb, e.address) == "up"
         }
         new_values = change.after.values if change.after else ()
         recovered_addresses = self.failed_after_publication.intersection(priorities, new_values)
@@ -120,7 +126,9 @@ class Walk(DeferredControllerSim):
         self.ever_published.update(*(values for _, values in self.records.values()))
         for lb in self.settings.by_name.values():
             addresses = self.ever_published.intersection(lb.addresses)
-            self.failed_after_publication |= {a for a in addresses if self.verdict(lb, a) == "down"}
+            self.failed_after_publication |= {
+                a for a in addresses if self.health_state(lb, a) == "down"
+            }
 
     def on_commit(self) -> None:
         """Check that stored budgets are shares of what was published when the window opened."""
@@ -141,25 +149,29 @@ class Walk(DeferredControllerSim):
 
     def check(self) -> None:
         """Check the invariants that hold after every step."""
-        for key, held in FOREIGN.items():
-            assert self.records.get(key) == held, f"{key} was touched"
+        for key, record in FOREIGN.items():
+            assert self.records.get(key) == record, f"{key} was touched"
         for zone in self.controller._zones.by_name.values():
-            assert len(zone.outstanding) <= 2
-        ledger = self.controller._history
-        assert len(ledger._created_wall) <= 100
-        assert len(ledger.failures) <= 100
-        assert {key.name for key in self.state.checkpoint.owned} <= self.ever
+            assert len(zone.plans_in_flight) <= 2
+        history = self.controller._history
+        assert len(history._created_wall) <= 100
+        assert len(history.failures) <= 100
+        assert {key.name for key in self.state.checkpoint.owned} <= self.all_names
 
     # ------------------------------------------------------------------------------ the walk
 
     def go(self, steps: int) -> None:
         """Apply random events, and record them in the trail for debugging."""
-        ways = [(name, way) for name, weight, way in self._ways() for _ in range(weight)]
+        actions = [
+            (name, action)
+            for name, weight, action in self._weighted_actions()
+            for _ in range(weight)
+        ]
         for _ in range(steps):
-            name, way = self.rng.choice(ways)
+            name, action = self.rng.choice(actions)
             before = self.latched()
             self.trace.append(name)
-            way()
+            action()
             if name == "wait":
                 self.check_latch(before)
             self.check()
@@ -169,17 +181,17 @@ class Walk(DeferredControllerSim):
         for key, address in before - self.latched():
             _, values = self.records.get(key, (0, ()))
             lb = self.settings.by_name.get(key.name)
-            returned = lb and address in lb.addresses and self.verdict(lb, address) == "up"
+            returned = lb and address in lb.addresses and self.health_state(lb, address) == "up"
             overridden = any(name == key.name for name, _ in self.state.operator.overrides)
             assert address not in values or returned or overridden or self.state.operator.approvals
 
-    def _ways(self) -> list[tuple[str, int, Callable[[], object]]]:
+    def _weighted_actions(self) -> list[tuple[str, int, Callable[[], object]]]:
         rng = self.rng
         return [
             ("flip", 14, self._flip),
-            ("agent", 4, lambda: self._say(rng.choice(AGENTS), rng.choice(WORDS))),
-            ("agents", 2, self._say_all),
-            ("silence", 1, lambda: self.silent.add(rng.choice(AGENTS))),
+            ("agent", 4, lambda: self._vote(rng.choice(AGENTS), rng.choice(VOTE_CHOICES))),
+            ("agents", 2, self._vote_all),
+            ("silence", 1, lambda: self.muted_agents.add(rng.choice(AGENTS))),
             ("wait", 12, lambda: self.wait(rng.choice((0.1, 1.0, 4.0, 15.0, 61.0, 400.0)))),
             ("work", 16, lambda: self.work(rng.choice(ZONES))),
             ("fault", 4, self._fault),
@@ -191,26 +203,26 @@ class Walk(DeferredControllerSim):
             ("renewed", 1, lambda: self.step(LeaseChanged(self.lease))),
             ("restart", 1, self.begin),
             ("reload", 2, lambda: self.reload(rng.choice(self.configurations))),
-            ("steer", 5, self._steer),
+            ("steer", 5, self._random_command),
             ("edit", 2, self._edit),
             ("stall", 1, self._stall),
-            ("rival", 1, lambda: self.take_away(rng.choice(ZONES))),
+            ("rival", 1, lambda: self.steal_marker(rng.choice(ZONES))),
         ]
 
-    def _say(self, agent: str, vote: int) -> None:
+    def _vote(self, agent: str, vote: int) -> None:
         self.report(agent, bytes([vote]) * len(self.settings.monitors))
 
-    def _say_all(self) -> None:
+    def _vote_all(self) -> None:
         for agent in AGENTS:
-            self._say(agent, self.rng.choice((UP, UP, DOWN)))
+            self._vote(agent, self.rng.choice((UP, UP, DOWN)))
 
     def _flip(self) -> None:
         """Flip one monitor's state for most agents."""
         monitors = self.settings.monitors
-        place, vote = self.rng.randrange(len(monitors)), self.rng.choice(WORDS)
+        index, vote = self.rng.randrange(len(monitors)), self.rng.choice(VOTE_CHOICES)
         for agent in self.rng.sample(AGENTS, self.rng.choice((1, 2, 3, 3))):
-            votes = bytearray(self.said(agent))
-            votes[place] = vote
+            votes = bytearray(self.last_votes(agent))
+            votes[index] = vote
             self.report(agent, bytes(votes))
 
     def _fault(self) -> None:
@@ -226,18 +238,18 @@ class Walk(DeferredControllerSim):
             self.lease = None
             self.step(LeaseChanged(None))
 
-    def _steer(self) -> None:
+    def _random_command(self) -> None:
         rng, lb = self.rng, self.rng.choice(self.settings.loadbalancers)
         address, end = rng.choice(lb.addresses), rng.choice((None, self.now.wall + 30))
         kind: CommandKind = rng.choice(("drain", "force-up", "force-down", "clear", "clear"))
-        held = [c.id for c in self.status.changes if c.state == "held"]
+        held_ids = [c.id for c in self.status.changes if c.state == "held"]
         match rng.randrange(6):
             case 0:
                 self.command("pause", *rng.choice(((), (lb.name,))), expires_wall=end)
             case 1:
                 self.command("resume")
-            case 2 if held:
-                self.command(rng.choice(("approve", "approve", "drop")), rng.choice(held))
+            case 2 if held_ids:
+                self.command(rng.choice(("approve", "approve", "drop")), rng.choice(held_ids))
             case 3:
                 self.command("sync")
             case 4 if self.status.released:
@@ -251,8 +263,8 @@ class Walk(DeferredControllerSim):
         """Edit one of our names externally."""
         lb = self.rng.choice(self.settings.loadbalancers)
         key = RRsetKey(lb.name, "A")
-        four = [a for a in lb.addresses if ":" not in a] + ["203.0.113.99"]
-        values = tuple(sorted(self.rng.sample(four, self.rng.randrange(len(four)))))
+        ipv4s = [a for a in lb.addresses if ":" not in a] + ["203.0.113.99"]
+        values = tuple(sorted(self.rng.sample(ipv4s, self.rng.randrange(len(ipv4s)))))
         if values:
             self.records[key] = (60, values)
         else:
@@ -282,7 +294,7 @@ class Walk(DeferredControllerSim):
             self.drain()
         self.reload(self.configurations[0])
         for agent in AGENTS:
-            self._say(agent, UP)
+            self._vote(agent, UP)
         for _ in range(65):  # minutes: some alerts last for an hour
             self.drain()
             if self.lease is None:
@@ -294,18 +306,20 @@ class Walk(DeferredControllerSim):
                     self.command("approve", change.id)
                     self.drain()
         for lb in self.settings.loadbalancers:
-            best = min(e.priority for e in lb.endpoints)
-            wanted = {e.address for e in lb.endpoints if e.priority == best}
+            best_priority = min(e.priority for e in lb.endpoints)
+            expected = {e.address for e in lb.endpoints if e.priority == best_priority}
             keys = (RRsetKey(lb.name, "A"), RRsetKey(lb.name, "AAAA"))
-            shown = {a for key in keys if key in self.records for a in self.records[key][1]}
-            assert shown == wanted, f"{lb.name}: {self.status.loadbalancers[lb.name].sentence}"
+            published = {a for key in keys if key in self.records for a in self.records[key][1]}
+            assert published == expected, (
+                f"{lb.name}: {self.status.loadbalancers[lb.name].sentence}"
+            )
         assert not [c for c in self.status.changes if c.state in ("pending", "held", "applying")]
-        assert {row.kind for row in self.status.attention} <= {"released"}
+        assert {alert.kind for alert in self.status.attention} <= {"released"}
         assert not self.state.operator.approvals
         assert not self.state.operator.dropped
         assert not self.open_commands
         writer, store = self.controller._writer, self.controller._store
         assert not writer.in_flight.approvals
         assert not store._commands
-        assert not store._spent_ids
+        assert not store._consumed_ids
         assert not self.latched()

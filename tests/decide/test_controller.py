@@ -26,8 +26,8 @@ A, B = "192.0.2.1", "192.0.2.2"
 
 def rivalled(sim: ControllerSim) -> None:
     """Let another writer overwrite the RRset repeatedly, until dnslb delays its repairs."""
-    for last in range(7, 12):
-        sim.publish(WWW, f"203.0.113.{last}")
+    for octet in range(7, 12):
+        sim.publish(WWW, f"203.0.113.{octet}")
         sim.feed(ZonesPossiblyChanged(("example.org",)))
 
 
@@ -91,9 +91,9 @@ def test_drain_raises_a_warning_before_it_expires() -> None:
     sim.wait(539)
     assert sim.kinds() == []
     sim.wait(1)
-    (row,) = sim.status.attention
-    assert (row.severity, row.kind) == ("warning", "ending-drain")
-    assert "drain" in row.next
+    (alert,) = sim.status.attention
+    assert (alert.severity, alert.kind) == ("warning", "ending-drain")
+    assert "drain" in alert.next
     sim.wait(60)
     assert sim.kinds() == []
     # One of five minutes ends without a warning, which would come too late to be of use.
@@ -102,18 +102,18 @@ def test_drain_raises_a_warning_before_it_expires() -> None:
     assert sim.kinds() == []
 
 
-@pytest.mark.parametrize("where", ["read", "write"])
-def test_fenced_out_instance_stops_writing(where: str) -> None:
+@pytest.mark.parametrize("operation", ["read", "write"])
+def test_fenced_out_instance_stops_writing(operation: str) -> None:
     """This also holds before the elector gives up the lease, however often that is extended."""
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    lost = Failure("fenced", "the marker of example.org holds the token of another writer")
-    (sim.fail_read if where == "read" else sim.fail_write).append(lost)
+    failure = Failure("fenced", "the marker of example.org holds the token of another writer")
+    (sim.fail_read if operation == "read" else sim.fail_write).append(failure)
     sim.command("sync")
     sim.vote_all({A: "down"})
-    assert sim.resigned == [lost.sentence]
-    assert lost.sentence in " ".join(row.sentence for row in sim.status.attention)
+    assert sim.resigned == [failure.sentence]
+    assert failure.sentence in " ".join(alert.sentence for alert in sim.status.attention)
     for _ in range(3):
         sim.feed(LeaseChanged(sim.lease()))
         sim.wait(30)
@@ -150,13 +150,13 @@ def test_follower_lists_no_held_changes() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down"})
-    held = sim.held()
-    assert held
+    held_ids = sim.held()
+    assert held_ids
     sim.feed(LeaseChanged(None))
     assert not sim.held()
     assert "held-withdrawal" not in sim.kinds()
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    assert sim.held() == held
+    assert sim.held() == held_ids
 
 
 def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
@@ -185,8 +185,8 @@ def test_short_stalls_are_logged_once_a_minute() -> None:
     sim.feed(LoopStalled(0.2))
     sim.wait(61)
     sim.feed(LoopStalled(0.2))
-    told = [text.removeprefix("dnslb was unresponsive for ") for _, text in stalls(sim)]
-    assert told == [
+    messages = [text.removeprefix("dnslb was unresponsive for ") for _, text in stalls(sim)]
+    assert messages == [
         "0.20 s (event loop stall); if this is frequent, check the host's CPU load",
         (
             "2.50 s (event loop stall), and 2 more times for up to 0.50 s "
@@ -208,12 +208,12 @@ def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(60)
-    before = sim.status.counters["living_changes"]
+    old_count = sim.status.counters["living_changes"]
     sim.wait(60)
-    assert sim.status.counters["living_changes"] == before
+    assert sim.status.counters["living_changes"] == old_count
     sim.vote_all({A: "down"})
     sim.wait(60)
-    assert sim.status.counters["living_changes"] == before + 1
+    assert sim.status.counters["living_changes"] == old_count + 1
 
 
 def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> None:
@@ -226,16 +226,16 @@ def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> N
     def note(frame: FrameType, event: str, argument: object) -> None:
         entered.add(frame.f_code.co_filename)
 
-    before = sys.getprofile()
+    old_profiler = sys.getprofile()
     sys.setprofile(note)
     try:
         sim.vote_all({A: "up", B: "down"})
     finally:
-        sys.setprofile(before)
+        sys.setprofile(old_profiler)
     assert sim.dns(WWW) == (A,)
     page = (ROOT / "docs/internals/architecture.md").read_text()
-    way = page.partition("## From a report to DNS")[2].partition("\n## ")[0]
+    section = page.partition("## From a report to DNS")[2].partition("\n## ")[0]
     decide = ROOT / "dnslb/decide"
     files = [path.relative_to(decide) for path in map(Path, entered) if decide in path.parents]
     assert Path("changes/holds.py") in files
-    assert {path.parts[0] for path in files} <= set(re.findall(r"decide/([\w.]+)", way))
+    assert {path.parts[0] for path in files} <= set(re.findall(r"decide/([\w.]+)", section))

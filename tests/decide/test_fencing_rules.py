@@ -20,11 +20,11 @@ from dnslb.model.dns.records import Capabilities, Failure, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.state.decision_settings import ProviderSettings
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.decide.healthy_setup import NAME, THREE, started
+from tests.decide.healthy_setup import NAME, THREE, start_sim
 
 FENCED = Capabilities(fenced=True, marked=True, shared=True)
 NET = "www.example.net"
-THEIRS = FencingToken("others", 9, 9, "x")
+FOREIGN_TOKEN = FencingToken("others", 9, 9, "x")
 
 
 def two_zones(capabilities: Capabilities = FENCED) -> ControllerSim:
@@ -39,13 +39,13 @@ def two_zones(capabilities: Capabilities = FENCED) -> ControllerSim:
     return sim
 
 
-def fenced(**options: object) -> ControllerSim:
-    return started(capabilities=FENCED, **options)
+def fenced_sim(**options: object) -> ControllerSim:
+    return start_sim(capabilities=FENCED, **options)
 
 
 def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     """Rule 2.1 of `safety.md`."""
-    sim = fenced()
+    sim = fenced_sim()
     sim.markers["example.org"] = sim.token._replace(term=1, nonce="n2")
     sim.vote_all({"192.0.2.1": "down"})
     assert sim.dns(NAME) == THREE
@@ -63,7 +63,7 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
 
 def test_marker_is_acquired_once_per_lease() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = fenced()
+    sim = fenced_sim()
     assert sim.markers == {"example.org": sim.token}
     sim.wait(900)
     sim.command("sync")
@@ -78,19 +78,19 @@ def test_marker_is_acquired_once_per_lease() -> None:
 
 
 @pytest.mark.parametrize(
-    "stands",
+    "token",
     [None, FencingToken("owner", 0, 0, "a person's"), FencingToken("owner", 1, 0, "r1.before")],
     ids=["gone", "adopted", "restored"],
 )
 def test_missing_or_older_marker_is_reacquired(
-    stands: FencingToken | None,
+    token: FencingToken | None,
 ) -> None:
     """Rule 2.2: a recreated or restored zone affects only that zone, and needs no operator."""
     sim = two_zones()
     sim.runs = frozenset({"r1.before", sim.token.nonce})
     sim.markers.pop("example.org")
-    if stands is not None:
-        sim.markers["example.org"] = stands
+    if token is not None:
+        sim.markers["example.org"] = token
     sim.publish(NAME)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
@@ -109,52 +109,52 @@ def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None
     sim.wait(600)
     assert (sim.markers["example.org"], sim.dns(NAME)) == (copy, THREE)
     assert len(sim.resigned) == 1
-    row = sim.status.attention[0]
-    assert (row.kind, row.severity) == ("resigned", "critical")
-    assert "a copy of this state directory" in row.sentence
-    assert "dnslb fence reset ZONE --config FILE" in row.next
+    alert = sim.status.attention[0]
+    assert (alert.kind, alert.severity) == ("resigned", "critical")
+    assert "a copy of this state directory" in alert.sentence
+    assert "dnslb fence reset ZONE --config FILE" in alert.next
 
 
 def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     """Rule 2.3 of `safety.md`."""
     sim = two_zones()
-    sim.markers["example.org"] = THEIRS
+    sim.markers["example.org"] = FOREIGN_TOKEN
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET)) == (THREE, THREE[1:])
-    assert (sim.markers["example.org"], sim.resigned) == (THEIRS, [])
-    (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-    assert "dnslb adopt example.org --config FILE" in row.sentence
+    assert (sim.markers["example.org"], sim.resigned) == (FOREIGN_TOKEN, [])
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert "dnslb adopt example.org --config FILE" in alert.sentence
 
 
 def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     """Rule 2.3 of `safety.md`."""
     sim = two_zones()
-    sim.markers["example.org"] = THEIRS
+    sim.markers["example.org"] = FOREIGN_TOKEN
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-    assert "dnslb adopt example.org --config FILE" in row.sentence
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert "dnslb adopt example.org --config FILE" in alert.sentence
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
     assert (sim.dns(NAME), sim.dns(NET)) == (THREE, THREE[1:])
-    assert (sim.markers["example.org"], sim.resigned) == (THEIRS, [])
+    assert (sim.markers["example.org"], sim.resigned) == (FOREIGN_TOKEN, [])
 
 
-@pytest.mark.parametrize("stands", [THEIRS, None], ids=["foreign", "gone"])
+@pytest.mark.parametrize("token", [FOREIGN_TOKEN, None], ids=["foreign", "gone"])
 def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
-    stands: FencingToken | None,
+    token: FencingToken | None,
 ) -> None:
     """Rule 2.2 of `safety.md`."""
     sim = two_zones(Capabilities(marked=True, shared=True))
     sim.wait(900)
     assert (sim.kinds(), sim.fences) == ([], 2)
-    if stands is None:
+    if token is None:
         del sim.markers["example.org"]
     else:
-        sim.markers["example.org"] = stands
+        sim.markers["example.org"] = token
     sim.wait(300)
-    assert sim.markers["example.org"] == (stands or sim.token)
-    assert sim.kinds() == ([] if stands is None else ["zone-error"])
+    assert sim.markers["example.org"] == (token or sim.token)
+    assert sim.kinds() == ([] if token is None else ["zone-error"])
     assert (sim.resigned, sim.dns(NAME)) == ([], THREE)
 
 
@@ -170,13 +170,13 @@ def test_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
 def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
     """Rule 2.2 of `safety.md`."""
     sim = two_zones()
-    before = sim.kinds()
+    old_kinds = sim.kinds()
     sim.feed(ZonesPossiblyChanged(("example.org", "example.net")))
-    sim.markers["example.org"] = THEIRS
+    sim.markers["example.org"] = FOREIGN_TOKEN
     sim.fail_marker.append(Failure("temporary", "the server is busy"))
     sim.feed(ZonesPossiblyChanged(("example.org",)))
     assert not sim.fail_marker
-    assert (sim.kinds(), sim.resigned, sim.fences) == (before, [], 2)
+    assert (sim.kinds(), sim.resigned, sim.fences) == (old_kinds, [], 2)
     sim.markers["example.org"] = sim.token
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
@@ -207,17 +207,17 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     """Rule 2.3 of `safety.md`."""
     balancers = balancer(NAME, *THREE), balancer("www.example.net", "192.0.2.9")
     sim = ControllerSim(settings(*balancers, capabilities=FENCED), ("example.org", "example.net"))
-    sim.markers["example.org"] = THEIRS
+    sim.markers["example.org"] = FOREIGN_TOKEN
     sim.start()
     sim.vote_all("up")
     sim.wait(600)
     assert sim.dns(NAME) == ()
-    assert sim.markers["example.org"] == THEIRS
+    assert sim.markers["example.org"] == FOREIGN_TOKEN
     assert sim.dns("www.example.net") == ("192.0.2.9",)
     assert sim.resigned == []
-    (row,) = [row for row in sim.status.attention if row.kind == "zone-error"]
-    assert row.severity == "critical"
-    assert "dnslb adopt example.org --config FILE" in row.sentence
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
+    assert alert.severity == "critical"
+    assert "dnslb adopt example.org --config FILE" in alert.sentence
     sim.markers["example.org"] = FencingToken("owner", 0, 0, "adopted")
     sim.command("sync")
     assert sim.dns(NAME) == THREE
@@ -227,8 +227,8 @@ def test_the_marker_is_taken_before_the_zone_is_read() -> None:
     """Rule 3.1 of `safety.md`."""
     sim = ControllerSim(settings(balancer(NAME, *THREE), capabilities=FENCED))
     sim.fail_fence.append(Failure("temporary", "the server is busy"))
-    intents: list[Action] = sim.start(lease=False).feed(LeaseChanged(sim.lease()))
-    assert [type(i) for i in intents if isinstance(i, ClaimMarker | ReadZone)] == [ClaimMarker]
+    actions: list[Action] = sim.start(lease=False).feed(LeaseChanged(sim.lease()))
+    assert [type(i) for i in actions if isinstance(i, ClaimMarker | ReadZone)] == [ClaimMarker]
     sim.wait(0.3)
     assert sim.fences == 1
     sim.vote_all("up")
@@ -238,13 +238,13 @@ def test_the_marker_is_taken_before_the_zone_is_read() -> None:
 
 def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = fenced()
+    sim = fenced_sim()
     sim.hold_reads = True
     sim.command("sync")
     sim.publish(NAME, "192.0.2.3")
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    (asked,) = sim.reads_held
-    sim.finish_read(ZoneReading("example.org", asked.names, {}))
+    (request,) = sim.reads_held
+    sim.finish_read(ZoneReading("example.org", request.names, {}))
     assert sim.applied[1:] == []
     assert len(sim.reads_held) == 1
     sim.finish_read()
@@ -254,7 +254,7 @@ def test_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
 
 def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = started(capabilities=Capabilities(marked=True, shared=True))
+    sim = start_sim(capabilities=Capabilities(marked=True, shared=True))
     sim.hold_reads = True
     del sim.markers["example.org"]
     sim.wait(300)
@@ -293,12 +293,12 @@ def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     sim = SlowFence(settings(balancer(NAME, *THREE), capabilities=FENCED))
     sim.start()
     sim.wait(60)
-    old = sim.token
+    old_token = sim.token
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     sim.hold_reads = True
-    sim.feed(MarkerClaimEnded("example.org", old, None))
+    sim.feed(MarkerClaimEnded("example.org", old_token, None))
     sim.wait(60)
-    assert sim.taking == [old, sim.token]  # type: ignore[attr-defined]
+    assert sim.taking == [old_token, sim.token]  # type: ignore[attr-defined]
     assert sim.reads_held == []
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
     assert len(sim.reads_held) == 1

@@ -13,7 +13,7 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     SettingsChanged,
 )
-from dnslb.decide.status.change_history import DONE_MAX
+from dnslb.decide.status.change_history import FINISHED_CHANGES_MAX
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import GuardSettings
@@ -25,16 +25,16 @@ OLD, A, B = "www.old.example", "192.0.2.1", "192.0.2.2"
 COUNT = 300
 
 
-def own(i: int) -> str:
+def address_of(i: int) -> str:
     return f"10.0.{i // 250}.{i % 250 + 1}"
 
 
-def others(zone: str = "example.org", count: int = COUNT) -> list:
-    return [balancer(f"n{i}.{zone}", own(i)) for i in range(count)]
+def other_lbs(zone: str = "example.org", count: int = COUNT) -> list:
+    return [balancer(f"n{i}.{zone}", address_of(i)) for i in range(count)]
 
 
-def started(*more, kind: type[ControllerSim] = ControllerSim, **options) -> ControllerSim:
-    lbs = (balancer(OLD, A, B), *more)
+def start_sim(*extra_lbs, kind: type[ControllerSim] = ControllerSim, **options) -> ControllerSim:
+    lbs = (balancer(OLD, A, B), *extra_lbs)
     sim = kind(settings(*lbs, agents=("a1",), **options), zones=("old.example", "example.org"))
     sim.start().vote_all("up")
     sim.wait(5)
@@ -46,27 +46,25 @@ def configure(sim: ControllerSim, lbs, **options) -> None:
     sim.feed(SettingsChanged(sim.settings))
 
 
-def report(sim: ControllerSim, *dead: str) -> ReportArrived:
+def report(sim: ControllerSim, *down_hosts: str) -> ReportArrived:
     monitors, now = sim.settings.monitors, sim.now
-    votes = bytes(DOWN if m.host in dead else UP for m in monitors.monitors)
+    votes = bytes(DOWN if m.host in down_hosts else UP for m in monitors.monitors)
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
 def passes_until(sim: ControllerSim, event: Event, is_done) -> int:
-    waiting, count = deque([event]), 0
+    queue, count = deque([event]), 0
     while not is_done():
         count += 1
         assert count < 100
-        for action in sim.controller.step(
-            waiting.popleft() if waiting else DeadlineReached(), sim.now
-        ):
-            waiting.extend(sim._carry_out(action))
+        for action in sim.controller.step(queue.popleft() if queue else DeadlineReached(), sim.now):
+            queue.extend(sim._carry_out(action))
     return count
 
 
 def test_failover_does_not_wait_for_new_names() -> None:
-    sim = started()
-    configure(sim, [balancer(OLD, A, B), *others(count=1000)])
+    sim = start_sim()
+    configure(sim, [balancer(OLD, A, B), *other_lbs(count=1000)])
     # One report has the first votes on all new names, and the failure.
     assert passes_until(sim, report(sim, A), lambda: sim.dns(OLD) == (B,)) == 2
 
@@ -74,16 +72,16 @@ def test_failover_does_not_wait_for_new_names() -> None:
 def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names() -> None:
     """Of two failed addresses one may be withdrawn: that of the name which keeps a healthy one."""
     lone = balancer("lone.example.org", "192.0.2.3", when_all_down="none", min_published=0)
-    sim = started(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
-    configure(sim, [balancer(OLD, A, B), lone, *others("old.example")])
+    sim = start_sim(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
+    configure(sim, [balancer(OLD, A, B), lone, *other_lbs("old.example")])
     sim.feed(report(sim, A, "192.0.2.3"))
     assert (sim.dns(OLD), sim.dns(lone.name)) == ((B,), ("192.0.2.3",))
 
 
 def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
-    sim = started(kind=RejectingSim)
+    sim = start_sim(kind=RejectingSim)
     sim.bad, sim.slow = ("n7.old.example",), True
-    configure(sim, [balancer(OLD, A, B), *others("old.example")])
+    configure(sim, [balancer(OLD, A, B), *other_lbs("old.example")])
     sim.vote_all("up")
     sim.wait(4)
     sim.finish_writes()
@@ -100,35 +98,35 @@ def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
 
 
 def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
-    sim = started(*others())
-    before = sim.status.loadbalancers
-    configure(sim, [balancer(OLD, A, "192.0.2.9"), *others()])
+    sim = start_sim(*other_lbs())
+    old_views = sim.status.loadbalancers
+    configure(sim, [balancer(OLD, A, "192.0.2.9"), *other_lbs()])
     sim.wait(1)
-    after = sim.status.loadbalancers
-    assert [name for name in after if after[name] is not before[name]] == [OLD]
+    new_views = sim.status.loadbalancers
+    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD]
 
 
 def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
-    sim = started(*others(count=3))
-    configure(sim, [balancer(OLD, A, B, "192.0.2.9"), *others(count=3)])
+    sim = start_sim(*other_lbs(count=3))
+    configure(sim, [balancer(OLD, A, B, "192.0.2.9"), *other_lbs(count=3)])
     for view in sim.status.loadbalancers.values():
         for one in view.endpoints:
             assert sim.status.monitors.monitors[one.monitor_index] == one.endpoint.monitor
 
 
 def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:
-    sim = started(*others())
-    before, read_wall = sim.status.loadbalancers, sim.status.zones["example.org"].last_read_wall
+    sim = start_sim(*other_lbs())
+    old_views, read_wall = sim.status.loadbalancers, sim.status.zones["example.org"].last_read_wall
     sim.records[RRsetKey(OLD, "A")] = (60, ("198.51.100.1",))
     sim.wait(310)
-    after = sim.status.loadbalancers
+    new_views = sim.status.loadbalancers
     assert sim.status.zones["example.org"].last_read_wall > read_wall
-    assert [name for name in after if after[name] is not before[name]] == [OLD]
+    assert [name for name in new_views if new_views[name] is not old_views[name]] == [OLD]
     assert sim.dns(OLD) == (A, B)
 
 
 def test_status_updates_are_throttled_except_after_a_command() -> None:
-    sim = started(*others())
+    sim = start_sim(*other_lbs())
 
     def is_shown(event: Event) -> bool:
         actions = sim.controller.step(event, sim.now)
@@ -136,14 +134,14 @@ def test_status_updates_are_throttled_except_after_a_command() -> None:
 
     sim.now = sim.now.later(1)
     assert is_shown(DeadlineReached())
-    assert not is_shown(report(sim, own(0)))
+    assert not is_shown(report(sim, address_of(0)))
     assert sim.controller.deadline() <= sim.now.mono + 0.2
     assert is_shown(CommandReceived(1, Command("sync", (), "kim")))
     assert sim.status.loadbalancers["n0.example.org"].state == "down"
 
 
 def test_a_single_write_is_shown_while_it_is_under_way() -> None:
-    sim = started(*others())
+    sim = start_sim(*other_lbs())
     sim.vote_all({A: "down"})
     sim.wait(1)
     sim.slow = True
@@ -153,12 +151,12 @@ def test_a_single_write_is_shown_while_it_is_under_way() -> None:
 
 def test_each_change_of_a_large_write_is_listed_as_applied_once() -> None:
     """The journal knows changes from the status."""
-    sim = started()
-    configure(sim, [balancer(OLD, A, B), *others()])
+    sim = start_sim()
+    configure(sim, [balancer(OLD, A, B), *other_lbs()])
     sim.vote_all("up")
     sim.wait(4)
     applied = {c.key.name for c in sim.status.changes if c.state == "applied"}
-    assert len(applied - {OLD}) == COUNT > DONE_MAX
+    assert len(applied - {OLD}) == COUNT > FINISHED_CHANGES_MAX
     sim.vote_all({A: "down"})
     sim.wait(1)
-    assert len(sim.status.changes) == DONE_MAX
+    assert len(sim.status.changes) == FINISHED_CHANGES_MAX

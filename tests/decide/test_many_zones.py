@@ -37,11 +37,11 @@ def sim_of(share: float = 1.0) -> ControllerSim:
     sim = ControllerSim(settings(*lbs, agents=("a1",), guard=guard), zones=zones).start()
     sim.vote_all("up")
     sim.wait(5)
-    assert left(sim) == COUNT
+    assert published_count(sim) == COUNT
     return sim
 
 
-def left(sim: ControllerSim) -> int:
+def published_count(sim: ControllerSim) -> int:
     return sum(SHARED in values for _, values in sim.records.values())
 
 
@@ -57,12 +57,12 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     sim = sim_of()
     for _ in range(60):
         # The agents are heard again, and there is time for one more step before the next stall.
-        waiting: deque[Event] = deque([LoopStalled(2.0), report(sim), DeadlineReached()])
-        while waiting:
-            for intent in sim.controller.step(waiting.popleft(), sim.now):
-                waiting.extend(sim._carry_out(intent))
+        queue: deque[Event] = deque([LoopStalled(2.0), report(sim), DeadlineReached()])
+        while queue:
+            for action in sim.controller.step(queue.popleft(), sim.now):
+                queue.extend(sim._carry_out(action))
         sim.now = sim.now.later(2.0)
-    assert left(sim) == 0
+    assert published_count(sim) == 0
 
 
 @pytest.mark.parametrize("share", [0.1, 0.5])
@@ -71,7 +71,7 @@ def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
 ) -> None:
     sim = sim_of(share)
     sim.feed(report(sim))
-    assert COUNT - left(sim) == round(share * 2 * COUNT)
+    assert COUNT - published_count(sim) == round(share * 2 * COUNT)
 
 
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
@@ -79,11 +79,11 @@ def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> No
     sim.controller.step(report(sim), sim.now)
     sim.controller.step(DeadlineReached(), sim.now)
     assert sim.controller.deadline() == sim.now.mono
-    seen = sim.feed(LoopStalled(2.0))
-    assert not [intent for intent in seen if isinstance(intent, ApplyPlan)]
-    assert left(sim) == COUNT
+    actions = sim.feed(LoopStalled(2.0))
+    assert not [action for action in actions if isinstance(action, ApplyPlan)]
+    assert published_count(sim) == COUNT
     sim.feed(report(sim))
-    assert left(sim) == 0
+    assert published_count(sim) == 0
 
 
 def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> None:
@@ -96,7 +96,7 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     sim.controller.step(report(sim, UP), sim.now)
     assert sim.controller.deadline() == sim.now.mono
     sim.finish_commits()
-    assert left(sim) == COUNT
+    assert published_count(sim) == COUNT
     sim.wait(1)
     assert not [change for change in sim.status.changes if change.state == "pending"]
 
@@ -104,10 +104,10 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
 def test_many_writes_are_batched_into_few_state_store_records() -> None:
     """Each record carries the whole memory of the guard."""
     sim = sim_of()
-    before = len(sim.commits)
+    commit_count = len(sim.commits)
     sim.feed(report(sim))
-    assert left(sim) == 0
-    records = [change for commit in sim.commits[before:] for change in commit.changes]
+    assert published_count(sim) == 0
+    records = [change for commit in sim.commits[commit_count:] for change in commit.changes]
     assert all(isinstance(record, RecordDecisions) for record in records)
     assert sum(any(o and o.intended for o in r.owned.values()) for r in records) == 2
 
@@ -118,9 +118,9 @@ def test_name_server_responses_do_not_delay_writes() -> None:
     sightings = ZoneResultBatch(
         tuple(PublicationChecked(VerificationReport(zone, unasked=("ns",))) for zone in sim.zones)
     )
-    waiting: deque[Event] = deque([report(sim)])
+    queue: deque[Event] = deque([report(sim)])
     for _ in range(60):
-        for event in (waiting.popleft() if waiting else DeadlineReached(), sightings):
-            for intent in sim.controller.step(event, sim.now):
-                waiting.extend(sim._carry_out(intent))
-    assert left(sim) == 0
+        for event in (queue.popleft() if queue else DeadlineReached(), sightings):
+            for action in sim.controller.step(event, sim.now):
+                queue.extend(sim._carry_out(action))
+    assert published_count(sim) == 0

@@ -18,38 +18,40 @@ ONE = balancer("www.example.org", "192.0.2.1", "192.0.2.2")
 TWO = balancer("api.example.org", "192.0.2.3")
 
 
-def keeping(*names: object, **more: object) -> Settings:
-    return replace(settings(*names, **more), keeps_monitor_list=True)  # type: ignore[arg-type]
+def keeping(*names: object, **options: object) -> Settings:
+    return replace(settings(*names, **options), keeps_monitor_list=True)  # type: ignore[arg-type]
 
 
-def said(intents: list[Action]) -> list[PublishMonitorList]:
-    return [intent for intent in intents if isinstance(intent, PublishMonitorList)]
+def list_updates(actions: list[Action]) -> list[PublishMonitorList]:
+    return [action for action in actions if isinstance(action, PublishMonitorList)]
 
 
 def test_monitor_list_is_maintained_only_while_holding_the_lease() -> None:
     sim = ControllerSim(keeping(ONE))
-    assert said(sim.feed(SettingsChanged(sim.settings))) == []
+    assert list_updates(sim.feed(SettingsChanged(sim.settings))) == []
     lease = sim.lease()
-    assert said(sim.feed(LeaseChanged(lease))) == [
+    assert list_updates(sim.feed(LeaseChanged(lease))) == [
         PublishMonitorList(sim.settings.monitors, lease.token)
     ]
     prolonged = replace(lease, good_until_boot=5000.0)
-    assert said(sim.feed(LeaseChanged(prolonged))) == []
-    assert said(sim.feed(LeaseChanged(None))) == [PublishMonitorList(sim.settings.monitors, None)]
+    assert list_updates(sim.feed(LeaseChanged(prolonged))) == []
+    assert list_updates(sim.feed(LeaseChanged(None))) == [
+        PublishMonitorList(sim.settings.monitors, None)
+    ]
 
 
 def test_reload_updates_the_stored_monitor_list() -> None:
     sim = ControllerSim(keeping(ONE)).start()
     newer = keeping(ONE, TWO)
-    assert said(sim.feed(SettingsChanged(newer))) == [
+    assert list_updates(sim.feed(SettingsChanged(newer))) == [
         PublishMonitorList(newer.monitors, sim.lease().token)
     ]
 
 
 def test_no_monitor_list_action_is_emitted_without_a_store() -> None:
     sim = ControllerSim(settings(ONE))
-    assert said(sim.feed(SettingsChanged(sim.settings))) == []
-    assert said(sim.feed(LeaseChanged(sim.lease()))) == []
+    assert list_updates(sim.feed(SettingsChanged(sim.settings))) == []
+    assert list_updates(sim.feed(LeaseChanged(sim.lease()))) == []
 
 
 def test_agents_get_the_slowed_checks_of_a_server_with_many_names_at_first_start() -> None:

@@ -27,9 +27,9 @@ FOREIGN = {
 WALKS = bounds(suppress_health_check=[HealthCheck.too_slow])
 
 
-def verdict(votes: tuple[int, ...]) -> str:
-    counted = count_votes([bytes([v]) for v in votes if v != UNKNOWN], 1, len(votes))
-    return counted.verdict(0).state
+def health_state(votes: tuple[int, ...]) -> str:
+    tally = count_votes([bytes([v]) for v in votes if v != UNKNOWN], 1, len(votes))
+    return tally.verdict(0).state
 
 
 @pytest.mark.parametrize("agents", range(1, 8))
@@ -37,7 +37,7 @@ def test_more_than_half_of_all_configured_agents_decide(agents: int) -> None:
     for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
         ups, downs = votes.count(UP), votes.count(DOWN)
         expected = "up" if ups * 2 > agents else "down" if downs * 2 > agents else "unknown"
-        assert verdict(votes) == expected, votes
+        assert health_state(votes) == expected, votes
 
 
 @given(st.lists(st.tuples(*[st.sampled_from((UNKNOWN, UP, DOWN))] * 4)))
@@ -52,18 +52,18 @@ def test_changed_since_lists_exactly_the_monitors_whose_vote_result_differs(moni
 @pytest.mark.parametrize("agents", range(1, 8))
 def test_losing_an_agent_never_turns_an_endpoint_down(agents: int) -> None:
     for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
-        for lost in range(agents):
-            silent = (*votes[:lost], UNKNOWN, *votes[lost + 1 :])
-            if verdict(silent) == "down":
-                assert verdict(votes) == "down", (votes, lost)
+        for index in range(agents):
+            silent = (*votes[:index], UNKNOWN, *votes[index + 1 :])
+            if health_state(silent) == "down":
+                assert health_state(votes) == "down", (votes, index)
 
 
 @pytest.mark.parametrize("agents", range(3, 8))
 def test_one_agent_of_three_or_more_never_decides_alone(agents: int) -> None:
     for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
-        word = verdict(votes)
-        if word != "unknown":
-            assert votes.count(UP if word == "up" else DOWN) >= 2, votes
+        state = health_state(votes)
+        if state != "unknown":
+            assert votes.count(UP if state == "up" else DOWN) >= 2, votes
 
 
 @pytest.mark.parametrize("agents", [3, 4, 5, 7])
@@ -73,12 +73,12 @@ def test_agents_that_stop_reporting_never_change_dns(agents: int) -> None:
         sim = ControllerSim(settings(balancer(NAME, *ADDRESSES), agents=names)).start()
         sim.vote_all("up")
         sim.wait(5)
-        before = dict(sim.records)
+        old_records = dict(sim.records)
         for name in names[:silent]:
             sim.vote(name, "up", arrived_mono=sim.now.mono - 100)
             sim._votes.pop(name)
         sim.wait(120)
-        assert sim.records == before
+        assert sim.records == old_records
 
 
 def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:
@@ -114,17 +114,21 @@ class Walk:
         self.sim = self._new(None)
         self.sim.start()
 
-    def _new(self, old: ControllerSim | None) -> ControllerSim:
-        made = ControllerSim(
+    def _new(self, old_sim: ControllerSim | None) -> ControllerSim:
+        new_sim = ControllerSim(
             settings(balancer(NAME, *ADDRESSES, **self.policy)), records=dict(FOREIGN)
         )
-        if old is not None:
-            made.records, made.state, made.now = old.records, old.state, old.now.later(1)
-        return made
+        if old_sim is not None:
+            new_sim.records, new_sim.state, new_sim.now = (
+                old_sim.records,
+                old_sim.state,
+                old_sim.now.later(1),
+            )
+        return new_sim
 
     def take(self, step: tuple[object, ...]) -> None:
         sim = self.sim
-        plans = len(sim.applied)
+        plan_count = len(sim.applied)
         match step:
             case ("vote", str(agent), str(address), str(vote)):
                 sim.vote(agent, {address: vote})
@@ -147,20 +151,20 @@ class Walk:
                 sim.fail_commit.append("no space left on device")
             case ("restart",):
                 self.sim = self._new(sim).start()
-                plans = 0
-        self.check(self.sim.applied[plans:], step)
+                plan_count = 0
+        self.check(self.sim.applied[plan_count:], step)
 
     def check(self, plans: list[Plan], step: tuple[object, ...]) -> None:
         sim = self.sim
-        for key, held in FOREIGN.items():
-            assert sim.records[key] == held
+        for key, record in FOREIGN.items():
+            assert sim.records[key] == record
         owned = {key for key in sim.records if key not in FOREIGN}
         assert {key.name for key in owned} <= {NAME}
         assert all(c.key.name == NAME for plan in plans for c in plan.changes), step
         if plans:
-            left = sim.dns(NAME) + sim.dns(NAME, "AAAA")
-            assert left, f"{step} emptied the name"
-            assert set(left) <= set(ADDRESSES)
+            addresses = sim.dns(NAME) + sim.dns(NAME, "AAAA")
+            assert addresses, f"{step} emptied the name"
+            assert set(addresses) <= set(ADDRESSES)
 
 
 @WALKS
@@ -202,19 +206,21 @@ def test_healthy_addresses_are_republished_after_any_event_sequence(
 def test_result_is_independent_of_the_order_of_agents_and_addresses(
     agents: list[int], addresses: list[int]
 ) -> None:
-    ends = []
-    for order, places in ((range(3), range(4)), (agents, addresses)):
-        shuffled = [ADDRESSES[i] for i in places]
+    outcomes = []
+    for order, indexes in ((range(3), range(4)), (agents, addresses)):
+        shuffled = [ADDRESSES[i] for i in indexes]
         lbs = [balancer(NAME, *shuffled), balancer("api.example.org", *reversed(shuffled))]
-        if places is not range(4):
+        if indexes is not range(4):
             lbs.reverse()
         sim = ControllerSim(settings(*lbs)).start()
         sim.vote_all("up")
         sim.wait(5)
         for i in order:
             sim.vote(f"a{i + 1}", {"192.0.2.1": "down", "2001:db8::1": "down"})
-        ends.append((sim.records, {c.key: c.after for p in sim.applied[-1:] for c in p.changes}))
-    assert ends[0] == ends[1]
+        outcomes.append(
+            (sim.records, {c.key: c.after for p in sim.applied[-1:] for c in p.changes})
+        )
+    assert outcomes[0] == outcomes[1]
 
 
 @WALKS
@@ -228,8 +234,8 @@ def test_withdrawals_per_window_never_exceed_the_limit(dead: set[int], share: fl
     sim.wait(5)
     for i in sorted(dead):
         sim.vote_all({f"192.0.2.{i}": "down"})
-    lost = 20 - len(sim.dns(NAME))
-    assert lost <= -(-int(share * 100) * 20 // 100)
+    withdrawn_count = 20 - len(sim.dns(NAME))
+    assert withdrawn_count <= -(-int(share * 100) * 20 // 100)
     for _ in range(2):
         sim.wait(61)
-    assert 20 - len(sim.dns(NAME)) == lost, "a held withdrawal was released by time"
+    assert 20 - len(sim.dns(NAME)) == withdrawn_count, "a held withdrawal was released by time"

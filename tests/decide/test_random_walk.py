@@ -13,15 +13,17 @@ STEPS = 150
 
 
 def walk(seed: int, steps: int) -> Walk:
-    made = Walk(seed, compares=seed % 3 > 0, fenced=seed % 2 > 0)
+    random_walk = Walk(seed, compares=seed % 3 > 0, fenced=seed % 2 > 0)
     try:
-        made.go(steps)
-        made.trace.append("heal")
-        made.heal()
-    except AssertionError as failed:
-        trace = ", ".join(made.trace[-40:])
-        raise AssertionError(f"seed {seed}, step {len(made.trace)}: {failed}\n{trace}") from failed
-    return made
+        random_walk.go(steps)
+        random_walk.trace.append("heal")
+        random_walk.heal()
+    except AssertionError as error:
+        trace = ", ".join(random_walk.trace[-40:])
+        raise AssertionError(
+            f"seed {seed}, step {len(random_walk.trace)}: {error}\n{trace}"
+        ) from error
+    return random_walk
 
 
 # Six seeds are all kinds of walks once.

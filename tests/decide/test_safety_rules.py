@@ -19,7 +19,7 @@ from dnslb.model.dns.records import Capabilities, Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.votes.health import Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.decide.healthy_setup import NAME, THREE, started
+from tests.decide.healthy_setup import NAME, THREE, start_sim
 
 
 def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
@@ -77,7 +77,7 @@ def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
 
 def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.feed(LoopStalled(5.0))
     sim.now = sim.now.later(0.1)
@@ -92,7 +92,7 @@ def test_after_a_long_stall_withdrawals_wait_for_a_new_round() -> None:
 
 def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     ended_mono = sim.now.mono
     sim.now = sim.now.later(0.2)  # other events came first
     sim.feed(LoopStalled(5.0, ended_mono))
@@ -103,7 +103,7 @@ def test_round_reported_after_a_stall_but_before_its_handling_counts() -> None:
 
 def test_a_short_stall_delays_no_withdrawal() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.feed(LoopStalled(1.9))
     sim.vote("a2", {"192.0.2.1": "down"}, complete=False)
@@ -154,7 +154,7 @@ def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt: bool) -> N
 
 def test_name_removed_from_the_config_keeps_its_records() -> None:
     """Rule 3.4 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     sim.settings = settings(balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(600)
@@ -200,8 +200,8 @@ def test_dry_run_writes_nothing_even_with_the_lease() -> None:
 
 def report(**options: object) -> Report:
     monitors = MonitorList.of([balancer(NAME, *THREE)])
-    given: dict[str, object] = {"arrived_mono": 1000.0, "arrived_wall": 5000.0, **options}
-    return Report("a1", monitors, b"\1\1\1", **given)  # type: ignore[arg-type]
+    fields: dict[str, object] = {"arrived_mono": 1000.0, "arrived_wall": 5000.0, **options}
+    return Report("a1", monitors, b"\1\1\1", **fields)  # type: ignore[arg-type]
 
 
 def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
@@ -219,18 +219,18 @@ def test_report_expiry_depends_on_arrival_time_age_and_clock_skew() -> None:
 
 def test_large_agent_clock_skew_raises_an_alert() -> None:
     """Rule 4.2 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     sim.vote("a3", "down", sent_wall=sim.now.wall - 30)
     sim._votes.pop("a3")
     sim.wait(15)
-    row = next(r for r in sim.status.attention if r.subject == "a3")
-    assert "clock" in row.sentence
+    alert = next(r for r in sim.status.attention if r.subject == "a3")
+    assert "clock" in alert.sentence
     assert sim.dns(NAME) == THREE
 
 
 def test_older_report_does_not_replace_a_newer_one() -> None:
     """Rule 4.2 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     sim.vote("a1", {"192.0.2.1": "down"})
     sim.vote("a2", {"192.0.2.1": "down"}, age_s=20.0)
     assert sim.dns(NAME) == THREE
@@ -238,7 +238,7 @@ def test_older_report_does_not_replace_a_newer_one() -> None:
 
 def test_pause_takes_precedence_over_force_and_force_over_health() -> None:
     """Rule 4.3 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     assert sim.command("force-down", "192.0.2.1").ok
     assert sim.dns(NAME) == THREE[1:]
     assert sim.command("force-up", "192.0.2.1").ok
@@ -285,18 +285,18 @@ def test_drain_is_exempt_from_the_withdrawal_limit() -> None:
 
 def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
     """Rule 4.5 of `safety.md`."""
-    sim = started()
-    seen: list[Commit | ApplyPlan] = []
+    sim = start_sim()
+    recorded_actions: list[Commit | ApplyPlan] = []
     step = sim.controller.step
 
-    def watched(event: object, now: object) -> object:
-        intents = step(event, now)  # type: ignore[arg-type]
-        seen.extend(i for i in intents if isinstance(i, Commit | ApplyPlan))
-        return intents
+    def recording_step(event: object, now: object) -> object:
+        actions = step(event, now)  # type: ignore[arg-type]
+        recorded_actions.extend(i for i in actions if isinstance(i, Commit | ApplyPlan))
+        return actions
 
-    sim.controller.step = watched  # type: ignore[method-assign,assignment]
+    sim.controller.step = recording_step  # type: ignore[method-assign,assignment]
     sim.vote_all({"192.0.2.1": "down"})
-    kinds = [type(intent) for intent in seen]
+    kinds = [type(action) for action in recorded_actions]
     assert kinds[:2] == [Commit, ApplyPlan]
     window = sim.state.checkpoint.guard.window
     assert window is not None
@@ -309,7 +309,7 @@ def test_guard_state_is_stored_before_a_withdrawal_is_sent() -> None:
 
 def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
     """Rule 1.8 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     sim.hold_commits = True
     sim.vote_all({"192.0.2.1": "down"})
     made_boot = sim.now.boot
@@ -319,20 +319,22 @@ def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
     assert sim.applied[-1].made_boot == made_boot
 
 
-@pytest.mark.parametrize(("also_dies", "is_made_anew"), [("192.0.2.1", False), ("192.0.2.2", True)])
-def test_unchanged_plan_keeps_its_creation_time(also_dies: str, is_made_anew: bool) -> None:
+@pytest.mark.parametrize(
+    ("second_failure", "is_new_plan"), [("192.0.2.1", False), ("192.0.2.2", True)]
+)
+def test_unchanged_plan_keeps_its_creation_time(second_failure: str, is_new_plan: bool) -> None:
     """Rule 1.8: the heartbeat round that stored the decision can then also confirm it."""
-    sim = started()
+    sim = start_sim()
     sim.hold_commits = True
     first, second, third = sim.settings.agents
-    sim.vote(first, {"192.0.2.1": "down", also_dies: "down"})
+    sim.vote(first, {"192.0.2.1": "down", second_failure: "down"})
     sim.vote(second, {"192.0.2.1": "down"})
     made_boot = sim.now.boot
     sim.wait(0.01)
-    sim.vote(third, {"192.0.2.1": "down", also_dies: "down"})
+    sim.vote(third, {"192.0.2.1": "down", second_failure: "down"})
     sim.finish_commits()
     assert "192.0.2.1" not in sim.dns(NAME)
-    assert sim.applied[-1].made_boot == made_boot + (0.01 if is_made_anew else 0.0)
+    assert sim.applied[-1].made_boot == made_boot + (0.01 if is_new_plan else 0.0)
 
 
 def test_an_approval_is_for_exactly_what_was_shown() -> None:
@@ -341,10 +343,10 @@ def test_an_approval_is_for_exactly_what_was_shown() -> None:
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
-    (first,) = sim.held()
+    (held_id,) = sim.held()
     sim.vote_all({"192.0.2.2": "down"})
-    assert sim.held() != [first]
-    assert not sim.command("approve", first).ok
+    assert sim.held() != [held_id]
+    assert not sim.command("approve", held_id).ok
     assert sim.dns(NAME) == THREE
     assert sim.command("approve", *sim.held()).ok
     assert sim.dns(NAME) == ("192.0.2.3",)
@@ -356,13 +358,13 @@ def test_change_that_is_held_again_needs_a_new_approval() -> None:
     sim = ControllerSim(settings(balancer(NAME, *THREE, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
-    held = []
+    held_ids = []
     for _ in range(2):
         sim.vote_all({"192.0.2.1": "down"})
-        held += sim.held()
+        held_ids += sim.held()
         sim.vote_all("up")
         sim.wait(4)
-    assert len(set(held)) == 2
+    assert len(set(held_ids)) == 2
 
 
 def test_approval_expires_after_ten_minutes() -> None:
@@ -380,15 +382,15 @@ def test_approval_expires_after_ten_minutes() -> None:
 
 def test_each_flap_doubles_the_recovery_delay_and_stability_halves_it() -> None:
     """Rule 4.7 of `safety.md`."""
-    sim = started()
+    sim = start_sim()
     waits = []
     for _ in range(3):
         sim.vote_all({"192.0.2.1": "down"})
         sim.vote_all({"192.0.2.1": "up"})
-        began = sim.now.mono
+        start_mono = sim.now.mono
         while sim.dns(NAME) != THREE:
             sim.wait(0.5)
-        waits.append(sim.now.mono - began)
+        waits.append(sim.now.mono - start_mono)
     assert waits == pytest.approx([0, 6, 12], abs=1)
     sim.wait(1300)
     sim.vote_all({"192.0.2.1": "down"})
@@ -408,12 +410,12 @@ def test_exception_in_one_load_balancer_freezes_only_that_one(
 
     evaluate = Balancer.evaluate
 
-    def broken(self, *arguments):
+    def failing_evaluate(self, *arguments):
         if self.lb.name == NAME:
             raise RuntimeError("a defect")
         return evaluate(self, *arguments)
 
-    monkeypatch.setattr(Balancer, "evaluate", broken)
+    monkeypatch.setattr(Balancer, "evaluate", failing_evaluate)
     sim.vote_all({"192.0.2.1": "down", "192.0.2.9": "down"})
     assert sim.dns(NAME) == THREE
     assert sim.dns("api.example.org") == ("192.0.2.10",)
@@ -421,7 +423,7 @@ def test_exception_in_one_load_balancer_freezes_only_that_one(
 
 
 def test_expired_drain_is_removed_and_the_address_is_republished() -> None:
-    sim = started()
+    sim = start_sim()
     assert sim.command("drain", "192.0.2.1", expires_wall=sim.now.wall + 60).ok
     assert sim.dns(NAME) == THREE[1:]
     sim.wait(61)
@@ -430,12 +432,14 @@ def test_expired_drain_is_removed_and_the_address_is_republished() -> None:
 
 
 def test_without_the_lease_nothing_is_written() -> None:
-    sim = started()
+    sim = start_sim()
     sim.feed(LeaseChanged(None))
     sim.vote_all({"192.0.2.1": "down"})
     assert sim.dns(NAME) == THREE
-    over = Lease("here", FencingToken("owner", 1, 0, "n2"), good_until_boot=sim.now.boot - 1)
-    sim.feed(LeaseChanged(over))
+    expired_lease = Lease(
+        "here", FencingToken("owner", 1, 0, "n2"), good_until_boot=sim.now.boot - 1
+    )
+    sim.feed(LeaseChanged(expired_lease))
     assert sim.dns(NAME) == THREE
 
 
@@ -443,7 +447,7 @@ KEY = RRsetKey(NAME, "A")
 
 
 @pytest.mark.parametrize(
-    ("change", "says"),
+    ("change", "message"),
     [
         (Change(KEY, RRset(KEY, 60, ("192.0.2.1",)), None, "r", "health"), "without a reason"),
         (
@@ -461,8 +465,8 @@ KEY = RRsetKey(NAME, "A")
         (Change(KEY, None, None, "r", "health"), "no-op change"),
     ],
 )
-def test_plan_check_rejects_invalid_changes(change: Change, says: str) -> None:
-    with pytest.raises(PlanRefused, match=says):
+def test_plan_check_rejects_invalid_changes(change: Change, message: str) -> None:
+    with pytest.raises(PlanRefused, match=message):
         Plan("example.org", (change,), 0).check({NAME})
 
 

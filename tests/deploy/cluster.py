@@ -20,7 +20,7 @@ from tests.deploy.virtual_network import GATEWAY, Switch
 from tests.patience import poll_attempts
 from tests.system.faults.tcp_relay import TcpRelay
 from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.raft.harness import MOVING
+from tests.system.raft.harness import RETRYABLE_ERROR
 from tests.system.servers.kube_apiserver import IN_CLUSTER_NAME
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -28,7 +28,7 @@ WORKLOADS = ("StatefulSet", "Deployment")
 # A new Lease has no holder for its duration; 15 s is too long for a test.
 SHORT_LEASE = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RETRY_PERIOD": "0.5"}
 # Errors that an operator would retry: a busy machine loses leaders, and stalls a plan.
-AGAIN = re.compile(f"{MOVING.pattern}|after an event loop stall")
+AGAIN = re.compile(f"{RETRYABLE_ERROR.pattern}|after an event loop stall")
 
 
 class Cluster:
@@ -124,7 +124,7 @@ class Cluster:
     # ------------------------------------------------------------------------ what controllers do
 
     def _workloads(self) -> list[Object]:
-        return [found for kind in WORKLOADS for found in self.kube.all(kind)]
+        return [found for kind in WORKLOADS for found in self.kube.list_objects(kind)]
 
     def _reconcile(self) -> None:
         for workload in self._workloads():
@@ -144,7 +144,7 @@ class Cluster:
             self.pods[name] = RunningPod(
                 self._seal,
                 pod,
-                self.kube.all("ConfigMap"),
+                self.kube.list_objects("ConfigMap"),
                 address,
                 self._directory / f"{name}.log",
                 secrets=self._secrets(),
@@ -154,7 +154,10 @@ class Cluster:
             )
 
     def _start_pods(self) -> None:
-        maps = {found["metadata"]["name"]: found["data"] for found in self.kube.all("ConfigMap")}
+        maps = {
+            found["metadata"]["name"]: found["data"]
+            for found in self.kube.list_objects("ConfigMap")
+        }
         (workload,) = self._workloads()
         variables = {
             "KUBERNETES_SERVICE_HOST": IN_CLUSTER_NAME,
@@ -168,7 +171,7 @@ class Cluster:
     def _secrets(self) -> dict[str, dict[str, bytes]]:
         return {
             found["metadata"]["name"]: {k: base64.b64decode(v) for k, v in found["data"].items()}
-            for found in self.kube.all("Secret")
+            for found in self.kube.list_objects("Secret")
         }
 
     def _service_account(self, pod: Pod) -> dict[str, bytes]:

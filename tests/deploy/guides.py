@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb import __version__
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system import daemons
 from tests.tidy import ROOT
 
@@ -105,7 +105,7 @@ class Shell:
         reuses.
         """
         self._socket.shutdown(socket.SHUT_RDWR)
-        self._thread.join(PATIENCE_S)
+        self._thread.join(WAIT_TIMEOUT_S)
         self._socket.close()
 
     def run(self, script: str) -> str:

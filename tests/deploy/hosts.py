@@ -21,7 +21,7 @@ from pathlib import Path
 
 from tests.deploy.sandbox import WITH_US
 from tests.deploy.supervisor import Supervisor
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.tidy import ROOT
 
 SOURCE = "/opt/source"
@@ -232,7 +232,7 @@ class Host:
             stderr=subprocess.STDOUT,
             text=True,
             check=False,
-            timeout=2 * PATIENCE_S,
+            timeout=2 * WAIT_TIMEOUT_S,
         )
         assert done.returncode == 0, f"{self.name}: {script}\n{done.stdout}"
         return done.stdout

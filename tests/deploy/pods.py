@@ -20,7 +20,7 @@ from tests.deploy.sandbox import (
     wait_until,
 )
 from tests.deploy.virtual_network import Switch
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 ENTRYPOINT = ("/opt/dnslb/bin/dnslb",)
 """The image's entry point, which is on its PATH."""
@@ -126,4 +126,4 @@ class RunningPod:
 
     def wait_end(self) -> int:
         assert self._process is not None
-        return self._process.wait(timeout=PATIENCE_S)
+        return self._process.wait(timeout=WAIT_TIMEOUT_S)

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.tidy import ROOT
 
@@ -236,7 +236,7 @@ class Sandbox:
             capture_output=True,
             text=True,
             check=False,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
         )
 
 

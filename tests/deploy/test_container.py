@@ -21,7 +21,7 @@ from tests.deploy.guides import Reply, Shell, are_voters, section
 from tests.deploy.hosts import wait
 from tests.deploy.sandbox import Account, Entry, Sandbox, WritableDirectory, wait_until
 from tests.deploy.virtual_network import Switch
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.tidy import ROOT
 
@@ -172,7 +172,7 @@ def test_container_guide_runs_a_single_instance(seal: Seal, tmp_path: Path) -> N
     for place in ("/x", "/opt/dnslb/x", "/etc/dnslb/x"):
         assert "Read-only" in sealed.run(["touch", place], USER).stderr
     process.send_signal(signal.SIGTERM)
-    assert process.wait(timeout=PATIENCE_S) == 0
+    assert process.wait(timeout=WAIT_TIMEOUT_S) == 0
     assert sealed.run(json.loads(check.partition("CMD ")[2]), USER).returncode != 0
     # Not before: what its thread has started ends with that thread.
     shell.close()

@@ -17,7 +17,7 @@ import yaml
 
 from dnslb.api.alert_kinds import Kind
 from dnslbctl.cli import COMMANDS
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.harness import DaemonHarness
 from tests.tidy import ROOT
@@ -147,7 +147,7 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
         instance.start("-port", "0")
         port = instance.json("status")["port"]
         with urllib.request.urlopen(
-            f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S
+            f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
         ) as answer:
             text = answer.read().decode()
     finally:

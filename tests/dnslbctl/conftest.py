@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.model.election.cluster import ClusterReply
-from tests.dnslbctl.members import CliRunner, Member, running
+from tests.dnslbctl.members import CliRunner, Member, running_members
 from tests.doubles.operations import FakeOperations, ep, lb, make_status
 
 
@@ -23,6 +23,6 @@ def plain(tmp_path: Path) -> Iterator[Member]:
     """A member without TLS, which leads."""
     status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
     answer = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
-    found = Member(tmp_path / "p", shown=FakeOperations(status, cluster_answer=answer))
-    with running(found):
+    found = Member(tmp_path / "p", fake_ops=FakeOperations(status, cluster_reply=answer))
+    with running_members(found):
         yield found

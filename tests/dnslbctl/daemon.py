@@ -27,8 +27,8 @@ from dnslb.model.current_time import Now
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import open_unix
-from tests.doubles.operations import INFO, NOW, FakeOperations
-from tests.patience import PATIENCE_S
+from tests.doubles.operations import INSTANCE_INFO, NOW, FakeOperations
+from tests.patience import WAIT_TIMEOUT_S
 
 
 class FrozenClock(Clock):
@@ -39,24 +39,24 @@ class FrozenClock(Clock):
 
 
 class Daemon:
-    """A fake daemon. ``past`` replaces the journal; None means that there is none."""
+    """A fake daemon. ``history`` replaces the journal; None means that there is none."""
 
     def __init__(
         self,
         path: Path,
-        shown: FakeOperations,
+        fake_ops: FakeOperations,
         info: InstanceInfo,
         round_trip_s: RoundTripLookup = no_round_trip,
         status_of: HttpStatusLookup = no_http_status,
-        past: Any = None,
+        history: Any = None,
     ) -> None:
         self.path = path
-        self.shown = shown
+        self.fake_ops = fake_ops
         self.errors: list[Exception] = []
         self._info = info
         self._round_trip_s = round_trip_s
         self._status_of = status_of
-        self._past = past
+        self._history = history
         self._started = threading.Event()
         self._token: trio.lowlevel.TrioToken | None = None
         self._server: ControlServer | None = None
@@ -65,27 +65,27 @@ class Daemon:
     async def _run(self) -> None:
         self._token = trio.lowlevel.current_trio_token()
         handlers = ControlHandlers(
-            self.shown,
-            self.shown,
+            self.fake_ops,
+            self.fake_ops,
             self._info,
             FrozenClock(),
             round_trip_s=self._round_trip_s,
             status_of=self._status_of,
-            history=self._past,
+            history=self._history,
         )
         self._server = ControlServer(handlers, on_error=self.errors.append)
         listener = await open_unix(self.path)
         async with trio.open_nursery() as nursery:
-            await nursery.start(lambda **given: self._serve(listener, **given))
+            await nursery.start(lambda **kwargs: self._serve(listener, **kwargs))
             self._started.set()
 
-    async def _serve(self, listener: object, **given: object) -> None:
+    async def _serve(self, listener: object, **kwargs: object) -> None:
         assert self._server is not None
-        await self._server.serve([listener], **given)  # type: ignore[list-item, arg-type]
+        await self._server.serve([listener], **kwargs)  # type: ignore[list-item, arg-type]
 
     def start(self) -> None:
         self._thread.start()
-        assert self._started.wait(PATIENCE_S)
+        assert self._started.wait(WAIT_TIMEOUT_S)
 
     def stop(self) -> None:
         with contextlib.suppress(trio.RunFinishedError):  # the test stopped it
@@ -93,9 +93,9 @@ class Daemon:
         self._thread.join(10)
         assert not self._thread.is_alive()
 
-    def say_soon(self, entry: object) -> None:
+    def emit_event_soon(self, entry: object) -> None:
         assert self._token is not None
-        self._token.run_sync_soon(self.shown.append_log, entry)  # type: ignore[arg-type]
+        self._token.run_sync_soon(self.fake_ops.append_log, entry)  # type: ignore[arg-type]
 
     def stop_soon(self) -> None:
         assert self._token is not None
@@ -104,12 +104,12 @@ class Daemon:
 
 
 @contextmanager
-def running(path: Path, status: Status, **given: object) -> Iterator[Daemon]:
-    """Run a `Daemon`. ``given`` goes to `FakeOperations`, except ``info`` and ``round_trip_s``."""
-    info = given.pop("info", INFO)
+def running_daemon(path: Path, status: Status, **options: object) -> Iterator[Daemon]:
+    """Run a `Daemon`. ``options`` goes to `FakeOperations`, except ``info`` and ``round_trip_s``."""
+    info = options.pop("info", INSTANCE_INFO)
     assert isinstance(info, InstanceInfo)
-    round_trip_s: Any = given.pop("round_trip_s", no_round_trip)
-    operations = FakeOperations(status, **given)  # type: ignore[arg-type]
+    round_trip_s: Any = options.pop("round_trip_s", no_round_trip)
+    operations = FakeOperations(status, **options)  # type: ignore[arg-type]
     daemon = Daemon(path, operations, info, round_trip_s)
     daemon.start()
     try:

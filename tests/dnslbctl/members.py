@@ -26,8 +26,8 @@ from dnslb.net.shared_port import SharedPort
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.__main__ import main, raftadmin
 from tests.dnslbctl.daemon import FrozenClock
-from tests.doubles.operations import INFO, FakeOperations, make_status
-from tests.patience import PATIENCE_S
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
+from tests.patience import WAIT_TIMEOUT_S
 
 
 @dataclass
@@ -39,7 +39,7 @@ class Member:
     socket: Path
     files: TlsFiles | None = None
     host: str = "127.0.0.1"
-    shown: FakeOperations = field(default_factory=lambda: FakeOperations(make_status()))
+    fake_ops: FakeOperations = field(default_factory=lambda: FakeOperations(make_status()))
     refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     errors: list[Exception] = field(default_factory=list)
     frames: list[bytes] = field(default_factory=list)
@@ -53,7 +53,7 @@ class Member:
         self._started = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._run,))
         self._thread.start()
-        assert self._started.wait(PATIENCE_S)
+        assert self._started.wait(WAIT_TIMEOUT_S)
 
     def stop(self) -> None:
         self._token.run_sync_soon(self._stop.set)
@@ -64,19 +64,20 @@ class Member:
     async def _run(self) -> None:
         self._token, self._stop = trio.lowlevel.current_trio_token(), trio.Event()
         on_error = self.errors.append
-        control = ControlServer(
-            ControlHandlers(self.shown, self.shown, INFO, FrozenClock()), on_error=on_error
+        control_server = ControlServer(
+            ControlHandlers(self.fake_ops, self.fake_ops, INSTANCE_INFO, FrozenClock()),
+            on_error=on_error,
         )
-        remote = make_remote_server(
-            control.handlers,
+        remote_server = make_remote_server(
+            control_server.handlers,
             AccessPolicy(str(self.socket)),
             on_error=on_error,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
         context = server_context(self.files) if self.files else None
-        shared = SharedPort(
-            http=remote.serve_stream,
-            others=self._take_frames,
+        shared_port = SharedPort(
+            serve_http=remote_server.serve_stream,
+            serve_other=self._record_frames,
             tls=(lambda: context) if context else None,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
@@ -84,21 +85,21 @@ class Member:
         self.port = bound_port(listeners[0])
         async with trio.open_nursery() as nursery:
             socket = await open_unix(self.socket)
-            await nursery.start(lambda **given: control.serve([socket], **given))
-            await nursery.start(shared.serve, listeners)
+            await nursery.start(lambda **kwargs: control_server.serve([socket], **kwargs))
+            await nursery.start(shared_port.serve, listeners)
             self._started.set()
             await self._stop.wait()
-            for server in (control, remote, shared):
+            for server in (control_server, remote_server, shared_port):
                 server.shutdown()
 
-    async def _take_frames(
+    async def _record_frames(
         self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity
     ) -> None:
         self.frames.append(received)
 
 
 @contextmanager
-def running(*members: Member) -> Iterator[None]:
+def running_members(*members: Member) -> Iterator[None]:
     for member in members:
         member.start()
     try:
@@ -111,14 +112,14 @@ def running(*members: Member) -> Iterator[None]:
 class Pki:
     """A CA as ``dnslb pki`` makes it, and what it issues."""
 
-    def __init__(self, directory: Path, *, began_days_ago: float = 0) -> None:
+    def __init__(self, directory: Path, *, age_days: float = 0) -> None:
         self.directory = directory
-        self._wall = wall_s() - began_days_ago * 86_400
-        create_ca(directory, 30, self._wall)
+        self._issued_wall = wall_s() - age_days * 86_400
+        create_ca(directory, 30, self._issued_wall)
 
-    def issue(self, wish: CertificateRequest, *, trusting: Path | None = None) -> TlsFiles:
-        files = CertificateAuthority(self.directory, self._wall).issue_to_files(wish)
-        return TlsFiles(trusting or self.directory / "ca.crt", files.cert, files.key)
+    def issue(self, request: CertificateRequest, *, trusted_ca: Path | None = None) -> TlsFiles:
+        files = CertificateAuthority(self.directory, self._issued_wall).issue_to_files(request)
+        return TlsFiles(trusted_ca or self.directory / "ca.crt", files.cert, files.key)
 
     def member(self, name: str, *hosts: str) -> TlsFiles:
         return self.issue(CertificateRequest(name, "member", hosts or ("127.0.0.1",)))
@@ -126,8 +127,8 @@ class Pki:
 
 def options(files: TlsFiles) -> list[str]:
     """Return the TLS options for dnslbctl."""
-    named: Mapping[str, Path | None] = {"ca": files.ca, "crt": files.cert, "key": files.key}
-    return [word for name, path in named.items() for word in (f"--{name}", str(path))]
+    paths_by_flag: Mapping[str, Path | None] = {"ca": files.ca, "crt": files.cert, "key": files.key}
+    return [arg for name, path in paths_by_flag.items() for arg in (f"--{name}", str(path))]
 
 
 class CliRunner:
@@ -136,17 +137,17 @@ class CliRunner:
     def __init__(self, capfd: pytest.CaptureFixture[str]) -> None:
         self._capfd = capfd
 
-    def ctl(self, *words: str) -> tuple[int, str, str]:
-        code = main(words)
+    def ctl(self, *args: str) -> tuple[int, str, str]:
+        code = main(args)
         captured = self._capfd.readouterr()
         return code, captured.out, captured.err
 
-    def raftadmin(self, *words: str) -> tuple[int, str, str]:
-        code = raftadmin(words)
+    def raftadmin(self, *args: str) -> tuple[int, str, str]:
+        code = raftadmin(args)
         captured = self._capfd.readouterr()
         return code, captured.out, captured.err
 
-    def refused(self, *words: str) -> tuple[int, str]:
-        code, out, err = self.ctl(*words)
+    def ctl_error(self, *args: str) -> tuple[int, str]:
+        code, out, err = self.ctl(*args)
         assert out == ""
         return code, err

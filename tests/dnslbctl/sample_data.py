@@ -30,17 +30,17 @@ from dnslb.model.views.status import (
 )
 from tests.dnslbctl.console import sample_data
 from tests.doubles.operations import (
-    ALONE,
-    ANSWERED,
-    INFO,
+    INSTANCE_INFO,
     NOW,
-    WALL,
+    NOW_WALL,
+    SINGLETON_CLUSTER,
+    VERIFIED_ZONE,
     change,
     entry,
     ep,
     lb,
+    make_alert,
     make_status,
-    row,
 )
 
 
@@ -49,8 +49,8 @@ class DaemonSample:
     """A daemon state. ``availability`` comes from the journal, and is None without one."""
 
     status: Status
-    info: InstanceInfo = field(default_factory=lambda: INFO)
-    members: ClusterView = ALONE
+    info: InstanceInfo = field(default_factory=lambda: INSTANCE_INFO)
+    members: ClusterView = SINGLETON_CLUSTER
     entries: tuple[LogEntry, ...] = ()
     round_trip_s: RoundTripLookup = no_round_trip
     status_of: HttpStatusLookup = no_http_status
@@ -64,9 +64,15 @@ def at_site(site: str, view: EndpointView) -> EndpointView:
 # ------------------------------------------------------------------------------- something is wrong
 
 DRAIN = Override(
-    "www.example.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", WALL - 60, WALL + 3600
+    "www.example.org",
+    "tcp://192.0.2.3:80",
+    "drain",
+    "kernel",
+    "kim",
+    NOW_WALL - 60,
+    NOW_WALL + 3600,
 )
-TROUBLE = make_status(
+TROUBLED_STATUS = make_status(
     lb(
         "www.example.org",
         ep("tcp://192.0.2.1:80"),
@@ -80,7 +86,9 @@ TROUBLE = make_status(
         ),
         state="degraded",
         sentence="1 of 3 addresses live",
-        history=(Decision(WALL - 600, ("192.0.2.1", "192.0.2.2"), "verdict", "2 addresses live"),),
+        history=(
+            Decision(NOW_WALL - 600, ("192.0.2.1", "192.0.2.2"), "verdict", "2 addresses live"),
+        ),
     ),
     lb(
         "shop.example.org",
@@ -91,58 +99,73 @@ TROUBLE = make_status(
     ),
     changes=(
         change("held1", state="held", reason="more than may leave within one window"),
-        change("wait1", not_before_wall=WALL + 5),
+        change("wait1", not_before_wall=NOW_WALL + 5),
         change("fail1", state="failed", attempts=2, error="the provider refuses the key"),
-        change("done1", state="applied", applied_wall=WALL - 60, before=(), after=("192.0.2.1",)),
+        change(
+            "done1", state="applied", applied_wall=NOW_WALL - 60, before=(), after=("192.0.2.1",)
+        ),
     ),
     attention=(
-        row(subject="shop.example.org"),
-        row("warning", "released", "old.example.org"),
-        row("info", "disagreement", "www.example.org"),
-        row("info", "degraded", "www.example.org"),
+        make_alert(subject="shop.example.org"),
+        make_alert("warning", "released", "old.example.org"),
+        make_alert("info", "disagreement", "www.example.org"),
+        make_alert("info", "degraded", "www.example.org"),
     ),
     zones={
         "example.org": ZoneView(
-            "example.org", WALL - 30, None, False, 2, "the provider answers 503", "next try in 8 s"
+            "example.org",
+            NOW_WALL - 30,
+            None,
+            False,
+            2,
+            "the provider answers 503",
+            "next try in 8 s",
         )
     },
     operator=OperatorState(
         overrides={DRAIN.key: DRAIN},
-        pauses={"example.org": Pause("example.org", "provider moves", "lee", WALL, WALL + 600)},
+        pauses={
+            "example.org": Pause("example.org", "provider moves", "lee", NOW_WALL, NOW_WALL + 600)
+        },
     ),
 )
 
 # ------------------------------------------------------------------------------------ an outage
 
-_OUTAGE = row(kind="outage", subject="192.0.2.1")._replace(
+_OUTAGE_ALERT = make_alert(kind="outage", subject="192.0.2.1")._replace(
     sentence="26 of 40 endpoints died at once: 20 withdrawn, 6 held", next="approve 1 2"
 )
-_OUTAGE_BEFORE = row("info", "outage", "192.0.2.9")._replace(
+_PAST_OUTAGE_ALERT = make_alert("info", "outage", "192.0.2.9")._replace(
     sentence="192.0.2.9 of api died", next=""
 )
-OUTAGE = make_status(
+OUTAGE_STATUS = make_status(
     attention=(
-        _OUTAGE,
-        row(kind="held-withdrawal", subject="held1")._replace(part_of="192.0.2.1"),
-        row("info", "disagreement")._replace(part_of="192.0.2.1"),
-        _OUTAGE_BEFORE,
-        *(row("info", "not-verified", f"z{i}.example") for i in range(12)),
+        _OUTAGE_ALERT,
+        make_alert(kind="held-withdrawal", subject="held1")._replace(part_of="192.0.2.1"),
+        make_alert("info", "disagreement")._replace(part_of="192.0.2.1"),
+        _PAST_OUTAGE_ALERT,
+        *(make_alert("info", "not-verified", f"z{i}.example") for i in range(12)),
     )
 )
 
 # ------------------------------------------------------ sites, lagging servers, failed addresses
 
-_SITE_DRAIN = Override("", "site:fra", "drain", "power", "kim", WALL - 90_000, None)
-_FORCE = Override("", "tcp://192.0.2.7:80", "force-up", "it lies", "lee", WALL - 60, WALL + 60)
-_PLAIN = ep("tcp://192.0.2.8:80", asks="https://www.example.org/")
-_SITED = tuple(
+_SITE_DRAIN = Override("", "site:fra", "drain", "power", "kim", NOW_WALL - 90_000, None)
+_FORCE_UP_OVERRIDE = Override(
+    "", "tcp://192.0.2.7:80", "force-up", "it lies", "lee", NOW_WALL - 60, NOW_WALL + 60
+)
+_AUTO_DETECTED_ENDPOINT = ep("tcp://192.0.2.8:80", asks="https://www.example.org/")
+_LBS_WITH_SITES = tuple(
     lb(
         f"{name}.example.org",
         at_site("fra", ep("tcp://192.0.2.1:80", override=_SITE_DRAIN, counts_as="drained")),
-        at_site("ham", ep("tcp://192.0.2.2:80", "down", published=True, settles_wall=WALL + 9)),
-        at_site("ham", ep("tcp://192.0.2.7:80", "unknown", override=_FORCE, counts_as="living")),
-        _PLAIN if name == "www" else ep("tcp://192.0.2.6:80"),
-        down_since={"192.0.2.2": WALL - 90},
+        at_site("ham", ep("tcp://192.0.2.2:80", "down", published=True, settles_wall=NOW_WALL + 9)),
+        at_site(
+            "ham",
+            ep("tcp://192.0.2.7:80", "unknown", override=_FORCE_UP_OVERRIDE, counts_as="living"),
+        ),
+        _AUTO_DETECTED_ENDPOINT if name == "www" else ep("tcp://192.0.2.6:80"),
+        down_since={"192.0.2.2": NOW_WALL - 90},
         published=("192.0.2.2", "192.0.2.6"),
         desired=("192.0.2.6", "192.0.2.9"),
         state="degraded",
@@ -150,55 +173,62 @@ _SITED = tuple(
     )
     for name in ("www", "api", "img", "mail", "shop")
 )
-_LAG = ServerLag(
+_SERVER_LAG = ServerLag(
     "ns2.example.org (192.0.2.53)",
     silent=False,
     sentence="answers 192.0.2.1 (TTL 60) for www.example.org A",
     names=("www.example.org A",),
     count=1,
-    since_wall=WALL - 12,
+    since_wall=NOW_WALL - 12,
     overdue=False,
 )
-_DEAF = replace(
-    _LAG, server="ns3", silent=True, sentence="does not answer within 2 s", count=1001, overdue=True
+_UNREACHABLE_SERVER_LAG = replace(
+    _SERVER_LAG,
+    server="ns3",
+    silent=True,
+    sentence="does not answer within 2 s",
+    count=1001,
+    overdue=True,
 )
 SITES = make_status(
-    *_SITED,
+    *_LBS_WITH_SITES,
     zones={
         "example.org": replace(
-            ANSWERED,
+            VERIFIED_ZONE,
             provider="hidden",
             in_flight=True,
-            lagging=(_LAG, _DEAF),
+            lagging=(_SERVER_LAG, _UNREACHABLE_SERVER_LAG),
             unasked=("ns4 has no address", "ns5 answers REFUSED"),
             not_serving=("ns5 answers REFUSED",),
             answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
         ),
-        "example.net": replace(ANSWERED, name="example.net", unverified="-verify-servers is off"),
+        "example.net": replace(
+            VERIFIED_ZONE, name="example.net", unverified="-verify-servers is off"
+        ),
         "example.com": ZoneView("example.com", None, None, False, 0, None, None, unverified="off"),
     },
     changes=(
-        change("done1", state="applied", applied_wall=WALL - 6, plan_id="5f1c.7"),
+        change("done1", state="applied", applied_wall=NOW_WALL - 6, plan_id="5f1c.7"),
         change(
             "done2",
             state="published",
-            created_wall=WALL - 70,
-            applied_wall=WALL - 69.5,
-            published_wall=WALL - 67,
+            created_wall=NOW_WALL - 70,
+            applied_wall=NOW_WALL - 69.5,
+            published_wall=NOW_WALL - 67,
             failed_to_applied_s=0.5,
             ttl_before=300,
         ),
-        change("done3", zone="example.com", state="published", published_wall=WALL - 5),
-        change("blind", zone="example.net", state="applied", applied_wall=WALL - 6),
+        change("done3", zone="example.com", state="published", published_wall=NOW_WALL - 5),
+        change("blind", zone="example.net", state="applied", applied_wall=NOW_WALL - 6),
         change("same1", state="superseded", after=("192.0.2.1", "192.0.2.2")),
         change("many1", state="applying", before=tuple("abcdef"), after=("g",)),
     ),
     operator=OperatorState(
         overrides={
-            one.key: one
-            for one in (
+            override.key: override
+            for override in (
                 _SITE_DRAIN,
-                _FORCE,
+                _FORCE_UP_OVERRIDE,
                 *(replace(DRAIN, endpoint=f"tcp://192.0.2.{i}:80") for i in range(100, 125)),
             )
         }
@@ -215,30 +245,38 @@ SITES = make_status(
 
 def _follower() -> DaemonSample:
     status = sample_data.CROWD
-    first, second, third = status.agents
+    first_agent, second_agent, third_agent = status.agents
     agents = (
-        replace(first, suspect=True),
-        replace(second, fresh=False, seen_mono=None, report=None),
-        third,
+        replace(first_agent, suspect=True),
+        replace(second_agent, fresh=False, seen_mono=None, report=None),
+        third_agent,
     )
     members = tuple(
-        replace(one, role="leader" if one.id == "fra-2" else "follower", is_self=one.id == "fra-1")
-        for one in sample_data.RAFT.members
+        replace(
+            member,
+            role="leader" if member.id == "fra-2" else "follower",
+            is_self=member.id == "fra-1",
+        )
+        for member in sample_data.RAFT.members
     )
-    unseen = MemberView("ber-5", "10.20.5.5:3648", "voter", "follower", False, "0.1.0")
+    unobserved_member = MemberView("ber-5", "10.20.5.5:3648", "voter", "follower", False, "0.1.0")
     cluster = replace(
         sample_data.RAFT,
         role="follower",
         leader=("fra-2", "10.20.2.5:3648"),
-        members=(*members, unseen, replace(unseen, id="gone-6", reached=False)),
+        members=(
+            *members,
+            unobserved_member,
+            replace(unobserved_member, id="gone-6", reached=False),
+        ),
     )
-    lacks = replace(status, agents=agents, lease=None, gate="no full round yet")
-    return DaemonSample(lacks, sample_data.info("raft"), cluster)
+    follower_status = replace(status, agents=agents, lease=None, gate="no full round yet")
+    return DaemonSample(follower_status, sample_data.info("raft"), cluster)
 
 
 # ------------------------------------------------------------------------------ a name alone
 
-_FROZEN = make_status(
+_FROZEN_STATUS = make_status(
     lb(
         "www.example.org",
         ep("tcp://192.0.2.1:80"),
@@ -253,7 +291,9 @@ _FROZEN = make_status(
 )
 
 
-def _row(lb: str, endpoint: str | None, available: float | None, **given: object) -> object:
+def _availability_row(
+    lb: str, endpoint: str | None, available: float | None, **fields: object
+) -> object:
     return {
         "lb": lb,
         "endpoint": endpoint,
@@ -266,30 +306,30 @@ def _row(lb: str, endpoint: str | None, available: float | None, **given: object
         "longest_outage_seconds": 0.0,
         "withdrawal_seconds": None,
         "covers_since": "2025-12-30T00:00:00Z",
-        **given,
+        **fields,
     }
 
 
 _AVAILABILITY = [
-    _row("www.example.org", None, 1),
-    _row(
+    _availability_row("www.example.org", None, 1),
+    _availability_row(
         *("www.example.org", "tcp://192.0.2.1:80", 0.999537),
         down_seconds=40.0,
         outages=2,
         longest_outage_seconds=31.5,
         withdrawal_seconds=1.25,
     ),
-    _row("api.example.org", None, None, unknown_seconds=86_400.0),
+    _availability_row("api.example.org", None, None, unknown_seconds=86_400.0),
 ]
 
-_UNREAD = make_status(
+_UNREAD_STATUS = make_status(
     *(
         lb(f"n{i:02}.example.org", ep("tcp://192.0.2.1:80"), state="unknown", published=None)
         for i in range(25)
     )
 )
-_WELL = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-_NOTHING = make_status(agents=(), zones={}, gate="no full round from a quorum of agents yet")
+_HEALTHY_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+_EMPTY_STATUS = make_status(agents=(), zones={}, gate="no full round from a quorum of agents yet")
 
 SAMPLES = {
     "crowd": DaemonSample(
@@ -300,27 +340,29 @@ SAMPLES = {
         sample_data.round_trip_s,
         lambda monitor: 200 if monitor.protocol == "http" else 0,
     ),
-    "trouble": DaemonSample(TROUBLE),
-    "outage": DaemonSample(OUTAGE),
+    "trouble": DaemonSample(TROUBLED_STATUS),
+    "outage": DaemonSample(OUTAGE_STATUS),
     "sites": DaemonSample(SITES),
     "follower": _follower(),
-    "frozen": DaemonSample(_FROZEN),
+    "frozen": DaemonSample(_FROZEN_STATUS),
     "well": DaemonSample(
-        _WELL,
-        replace(INFO, fenced=True),
+        _HEALTHY_STATUS,
+        replace(INSTANCE_INFO, fenced=True),
         entries=(entry("www.example.org \x1b[2J is down"), entry("two", member="fra-2")),
         availability=_AVAILABILITY,  # type: ignore[arg-type]
     ),
-    "unread": DaemonSample(_UNREAD),
-    "unpublished": DaemonSample(_UNREAD, replace(INFO, provider=None)),
-    "nothing": DaemonSample(_NOTHING, replace(INFO, provider=None, owner_id=None)),
+    "unread": DaemonSample(_UNREAD_STATUS),
+    "unpublished": DaemonSample(_UNREAD_STATUS, replace(INSTANCE_INFO, provider=None)),
+    "nothing": DaemonSample(_EMPTY_STATUS, replace(INSTANCE_INFO, provider=None, owner_id=None)),
     "removed": DaemonSample(
-        _WELL, replace(INFO, election="raft"), ClusterView("removed", 3, None, ())
+        _HEALTHY_STATUS,
+        replace(INSTANCE_INFO, election="raft"),
+        ClusterView("removed", 3, None, ()),
     ),
     "dry-run": DaemonSample(
-        replace(_WELL, dry_run=True, lease=None, gate=None),
-        members=replace(ALONE, leader=None),
+        replace(_HEALTHY_STATUS, dry_run=True, lease=None, gate=None),
+        members=replace(SINGLETON_CLUSTER, leader=None),
         availability=(),
     ),
 }
-assert NOW.wall == WALL
+assert NOW.wall == NOW_WALL

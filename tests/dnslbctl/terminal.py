@@ -11,53 +11,58 @@ import time
 from pathlib import Path
 
 from tests.dnslbctl.daemon import Daemon
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
-ROOT = Path(__file__).resolve().parents[2]
-
-
-def environ(**more: str) -> dict[str, str]:
-    kept = {k: v for k, v in os.environ.items() if k not in ("DNSLB_SOCKET", "NO_COLOR")}
-    return {**kept, "PYTHONPATH": str(ROOT), "PYTHONIOENCODING": "utf-8", **more}
+REPO_ROOT = Path(__file__).resolve().parents[2]
 
 
-class Screen:
+def environ(**extra_vars: str) -> dict[str, str]:
+    inherited_vars = {k: v for k, v in os.environ.items() if k not in ("DNSLB_SOCKET", "NO_COLOR")}
+    return {
+        **inherited_vars,
+        "PYTHONPATH": str(REPO_ROOT),
+        "PYTHONIOENCODING": "utf-8",
+        **extra_vars,
+    }
+
+
+class TerminalSession:
     """dnslbctl at a terminal of its own."""
 
-    def __init__(self, daemon: Daemon, *words: str) -> None:
-        self.master, slave = pty.openpty()
+    def __init__(self, daemon: Daemon, *args: str) -> None:
+        self.master_fd, slave_fd = pty.openpty()
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "dnslbctl", *words],
+            [sys.executable, "-m", "dnslbctl", *args],
             env=environ(DNSLB_SOCKET=str(daemon.path), TERM="xterm"),
-            stdin=slave,
-            stdout=slave,
-            stderr=slave,
+            stdin=slave_fd,
+            stdout=slave_fd,
+            stderr=slave_fd,
             start_new_session=True,
         )
-        os.close(slave)
+        os.close(slave_fd)
         self.text = ""
 
     def wait_for(self, text: str, timeout_s: float = 20) -> None:
-        end = time.monotonic() + timeout_s
+        deadline = time.monotonic() + timeout_s
         while text not in self.text:
-            assert time.monotonic() < end, f"{text!r} is not in {self.text!r}"
-            ready, _, _ = select.select([self.master], [], [], 0.1)
-            if ready:
+            assert time.monotonic() < deadline, f"{text!r} is not in {self.text!r}"
+            readable_fds, _, _ = select.select([self.master_fd], [], [], 0.1)
+            if readable_fds:
                 self._read()
 
     def _read(self) -> bool:
         try:
-            data = os.read(self.master, 65536)
+            data = os.read(self.master_fd, 65536)
         except OSError:  # the other end is closed
             return False
         self.text += data.decode()
         return bool(data)
 
     def type(self, text: str) -> None:
-        os.write(self.master, text.encode())
+        os.write(self.master_fd, text.encode())
 
     def finish(self) -> int:
         while self._read():
             pass
-        os.close(self.master)
-        return self.process.wait(PATIENCE_S)
+        os.close(self.master_fd)
+        return self.process.wait(WAIT_TIMEOUT_S)

@@ -11,7 +11,7 @@ from dnslbctl import cli, help_text
 from dnslbctl.cli import UsageError, duration_s, parse
 from dnslbctl.command import commands
 
-CONTRACT = [
+DOCUMENTED_INVOCATIONS = [
     *("status --check", "members", "endpoints", "changes --all", "events -f", "overrides"),
     *("why NAME", "why NAME --at 03:12", "drain 192.0.2.1 --reason R"),
     *("drain 192.0.2.1 --reason R --for 2h", "force-up 192.0.2.1 --reason R --for 30m"),
@@ -23,75 +23,75 @@ CONTRACT = [
 ]
 
 
-@pytest.mark.parametrize("line", CONTRACT)
+@pytest.mark.parametrize("line", DOCUMENTED_INVOCATIONS)
 def test_every_documented_invocation_is_parsed(line: str) -> None:
-    words = line.split()
-    call = parse(words)
-    assert call.command == words[0]
+    args = line.split()
+    call = parse(args)
+    assert call.command == args[0]
     assert call.command in commands.HANDLERS
-    with_options = parse(["--json", "--timeout", "5", "--socket=/run/x", "--yes", *words])
-    assert with_options.arguments == call.arguments
-    assert with_options.given == {
+    call_with_options = parse(["--json", "--timeout", "5", "--socket=/run/x", "--yes", *args])
+    assert call_with_options.arguments == call.arguments
+    assert call_with_options.options == {
         "--json": "",
         "--timeout": "5",
         "--socket": "/run/x",
         "--yes": "",
-        **call.given,
+        **call.options,
     }
 
 
 def test_every_command_has_a_handler_and_a_help_entry() -> None:
-    names = [verb.name for verb in cli.COMMANDS]
-    assert {*names, cli.COMPLETE} == set(commands.HANDLERS)
-    assert sorted(names) == sorted(name for _, group in help_text.GROUPS for name in group)
+    names = [spec.name for spec in cli.COMMANDS]
+    assert {*names, cli.COMPLETE_COMMAND} == set(commands.HANDLERS)
+    assert sorted(names) == sorted(name for _, group in help_text.COMMAND_GROUPS for name in group)
     assert all(f"  {name}" in help_text.overview() for name in names)
     assert all(len(line) <= 80 for line in help_text.overview().splitlines())
 
 
-@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
-def test_every_command_has_help(verb: cli.CommandSpec) -> None:
-    if verb.name not in cli.DELEGATED_COMMANDS:
-        call = parse([verb.name, "--help"])
-        assert (call.command, call.has("--help")) == (verb.name, True)
-    assert parse(["help", verb.name]).command == verb.name
-    text = help_text.help_for(verb)
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_every_command_has_help(spec: cli.CommandSpec) -> None:
+    if spec.name not in cli.DELEGATED_COMMANDS:
+        call = parse([spec.name, "--help"])
+        assert (call.command, call.has("--help")) == (spec.name, True)
+    assert parse(["help", spec.name]).command == spec.name
+    text = help_text.help_for(spec)
     assert all(len(line) <= 80 for line in text.splitlines()[1:])
-    assert text.startswith("usage: dnslbctl [options] " + verb.name)
-    assert all(option.name in text for option in verb.options)
+    assert text.startswith("usage: dnslbctl [options] " + spec.name)
+    assert all(option.name in text for option in spec.options)
 
 
-@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
-def test_help_examples_are_valid_invocations(verb: cli.CommandSpec) -> None:
-    _, _, examples = help_text.help_for(verb).partition("examples:\n")
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_help_examples_are_valid_invocations(spec: cli.CommandSpec) -> None:
+    _, _, examples = help_text.help_for(spec).partition("examples:\n")
     for line in examples.splitlines():
-        assert parse(shlex.split(line)[1:]).command == verb.name
+        assert parse(shlex.split(line)[1:]).command == spec.name
 
 
 def test_help_and_version_work_without_dashes() -> None:
-    assert parse(["help"]).given == {"--help": ""}
-    assert parse(["version"]).given == {"--version": ""}
+    assert parse(["help"]).options == {"--help": ""}
+    assert parse(["version"]).options == {"--version": ""}
 
 
 def test_options_may_follow_the_command() -> None:
     call = parse(["drain", "--json", "192.0.2.1", "--lb", "www", "--reason=by hand"])
     assert call.arguments == ["192.0.2.1"]
-    assert call.given == {"--json": "", "--lb": "www", "--reason": "by hand"}
+    assert call.options == {"--json": "", "--lb": "www", "--reason": "by hand"}
 
 
 def test_options_accept_one_or_two_dashes() -> None:
-    words = ["-socket", "/run/x", "drain", "-json", "-reason=by hand", "192.0.2.1"]
-    assert parse(words).given == {"--socket": "/run/x", "--json": "", "--reason": "by hand"}
+    args = ["-socket", "/run/x", "drain", "-json", "-reason=by hand", "192.0.2.1"]
+    assert parse(args).options == {"--socket": "/run/x", "--json": "", "--reason": "by hand"}
 
 
 def test_raft_takes_options_only_before_its_command() -> None:
     call = parse(["--json", "raft", "--leader", "multi:///a,b", "apply_log", "--x", "-y"])
-    assert call.given == {"--json": "", "--leader": "multi:///a,b"}
+    assert call.options == {"--json": "", "--leader": "multi:///a,b"}
     assert call.arguments == ["apply_log", "--x", "-y"]
 
 
 def test_values_and_arguments_may_begin_with_a_dash() -> None:
     call = parse(["drain", "--reason", "--really", "--", "-x"])
-    assert (call.arguments, call.given["--reason"]) == (["-x"], "--really")
+    assert (call.arguments, call.options["--reason"]) == (["-x"], "--really")
 
 
 def test_no_command_selects_the_console() -> None:
@@ -132,9 +132,9 @@ def test_no_command_selects_the_console() -> None:
     ],
 )
 def test_invalid_invocation_gives_a_usage_error(line: str, sentence: str) -> None:
-    with pytest.raises(UsageError) as refused:
+    with pytest.raises(UsageError) as exc_info:
         parse(line.split())
-    assert sentence in str(refused.value)
+    assert sentence in str(exc_info.value)
 
 
 @given(st.lists(st.sampled_from(["status", "drain", "--for", "--reason", "-f", "x", "=", "--"])))

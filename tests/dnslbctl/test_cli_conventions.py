@@ -18,11 +18,11 @@ from dnslbctl.usage import raft_usage
     ["-o json status", "status -o json", "status -ojson", "status -o=JSON", "status --output json"],
 )
 def test_output_json_equals_the_json_flag(line: str) -> None:
-    assert cli.parse(line.split()).given == {"--json": ""}
+    assert cli.parse(line.split()).options == {"--json": ""}
 
 
 def test_output_text_is_the_default() -> None:
-    assert cli.parse(["status", "-o", "text"]).given == {}
+    assert cli.parse(["status", "-o", "text"]).options == {}
 
 
 @pytest.mark.parametrize(
@@ -44,49 +44,49 @@ def test_y_is_short_for_yes() -> None:
 
 
 def test_commands_of_dnslb_point_to_dnslb(capsys: pytest.CaptureFixture[str]) -> None:
-    foreign = [name for name in DNSLB_COMMANDS if cli.find_command(name) is None]
-    assert "plan" in foreign
-    for name in foreign:
+    daemon_only_commands = [name for name in DNSLB_COMMANDS if cli.find_command(name) is None]
+    assert "plan" in daemon_only_commands
+    for name in daemon_only_commands:
         assert main([name, "--config", "f"]) == 2
         assert f"did you mean dnslb {name}?" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
-    ("line", "meant"),
+    ("line", "suggestion"),
     [("drain 192.0.2.1 --reson disk", "--reason"), ("--sockt /run/s status", "--socket")],
 )
 def test_mistyped_flag_gives_one_error(
-    line: str, meant: str, capsys: pytest.CaptureFixture[str]
+    line: str, suggestion: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(line.split()) == 2
     error, _usage = capsys.readouterr().err.splitlines()
     assert error.startswith("dnslbctl: unknown option")
-    assert error.endswith(f"did you mean {meant}?")
+    assert error.endswith(f"did you mean {suggestion}?")
 
 
-@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
-def test_help_has_description_options_and_example(verb: cli.CommandSpec) -> None:
-    _usage, description, *_, examples = help_text.help_for(verb).split("\n\n")
-    assert len(description) > len(verb.text) + 20
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_help_has_description_options_and_example(spec: cli.CommandSpec) -> None:
+    _usage, description, *_, examples = help_text.help_for(spec).split("\n\n")
+    assert len(description) > len(spec.text) + 20
     assert examples.startswith("examples:\n  dnslbctl ")
 
 
 @pytest.mark.parametrize("command", raft_usage.COMMANDS)
 def test_raft_help_has_a_valid_example(command: str) -> None:
-    words = shlex.split(raft_usage.help_for(command)[-1])
-    assert words[:2] == ["dnslbctl", "raft"]
-    assert raft_usage.parse_raft_command(words[2:], raft_usage.DNSLBCTL)[0] == command
+    args = shlex.split(raft_usage.help_for(command)[-1])
+    assert args[:2] == ["dnslbctl", "raft"]
+    assert raft_usage.parse_raft_command(args[2:], raft_usage.DNSLBCTL)[0] == command
 
 
 @pytest.mark.parametrize("command", [name for name in raft_usage.COMMANDS if "_" in name])
 def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture[str]) -> None:
-    dashed, arguments = command.replace("_", "-"), ["1"] * len(raft_usage.COMMANDS[command])
-    assert raft_usage.parse_raft_command([dashed, *arguments], raft_usage.DNSLBCTL) == (
+    dashed_name, arguments = command.replace("_", "-"), ["1"] * len(raft_usage.COMMANDS[command])
+    assert raft_usage.parse_raft_command([dashed_name, *arguments], raft_usage.DNSLBCTL) == (
         command,
         arguments,
     )
-    assert main(["raft", dashed, "--help"]) == 0
-    assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {dashed}")
+    assert main(["raft", dashed_name, "--help"]) == 0
+    assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {dashed_name}")
 
 
 @pytest.mark.parametrize(
@@ -94,5 +94,5 @@ def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture
     [("raft add-v", ["add-voter"]), ("raft add_v", ["add_voter"]), ("status -o j", ["json"])],
 )
 def test_completion_offers_the_new_spellings(line: str, expected: list[str]) -> None:
-    found = complete_words(line.split(), lambda given: pytest.fail("no daemon is needed"))
-    assert [one.partition("\t")[0] for one in found] == expected
+    candidates = complete_words(line.split(), lambda options: pytest.fail("no daemon is needed"))
+    assert [candidate.partition("\t")[0] for candidate in candidates] == expected

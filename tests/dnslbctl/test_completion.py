@@ -19,16 +19,18 @@ from dnslb.api.shell_completion import SHELLS, script, split_line
 from dnslbctl import cli
 from dnslbctl.client import Client, Reply
 from dnslbctl.completion import candidates_of_kind, complete_words
-from tests.dnslbctl.daemon import Daemon, running
+from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.terminal import environ
 from tests.doubles.operations import change, ep, lb, make_status
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 Get = Callable[[str], Reply]
-IN_FRANKFURT = ep("tcp://192.0.2.1:80")
-IN_FRANKFURT = IN_FRANKFURT._replace(endpoint=replace(IN_FRANKFURT.endpoint, site="fra"))
+FRANKFURT_ENDPOINT = ep("tcp://192.0.2.1:80")
+FRANKFURT_ENDPOINT = FRANKFURT_ENDPOINT._replace(
+    endpoint=replace(FRANKFURT_ENDPOINT.endpoint, site="fra")
+)
 STATUS = make_status(
-    lb("www.example.org", IN_FRANKFURT, ep("http://192.0.2.2:8080/ready")),
+    lb("www.example.org", FRANKFURT_ENDPOINT, ep("http://192.0.2.2:8080/ready")),
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
     lb("*.example.org", ep("tcp://192.0.2.1:80")),
     changes=(change("h1", state="held"), change("p1")),
@@ -42,37 +44,37 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
     program.parent.mkdir()
     program.write_text(f'#!/bin/sh\nexec {sys.executable} -m dnslbctl "$@"\n')
     program.chmod(0o755)
-    with running(tmp_path / "s", STATUS) as found:
-        yield found
+    with running_daemon(tmp_path / "s", STATUS) as test_daemon:
+        yield test_daemon
 
 
 @pytest.fixture(scope="module")
-def shown(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Get]:
+def query_daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Get]:
     """The arguments for reaching a daemon that serves `STATUS`."""
     path = tmp_path_factory.mktemp("completion") / "s"
-    with running(path, STATUS):
-        yield Client(str(path), PATIENCE_S).get
+    with running_daemon(path, STATUS):
+        yield Client(str(path), WAIT_TIMEOUT_S).get
 
 
-def complete(daemon: Daemon, line: str, where: Path | None = None) -> list[str]:
-    """Return bash's completions at the end of this line, in the directory ``where``."""
+def complete(daemon: Daemon, line: str, cwd: Path | None = None) -> list[str]:
+    """Return bash's completions at the end of this line, in the directory ``cwd``."""
     code = f"""
         {script("dnslbctl", "bash", has_wildcards=True)}
         COMP_LINE={shlex.quote(line)}; COMP_POINT={len(line)}
         _dnslbctl
         printf '%s\\n' "${{COMPREPLY[@]}}"
     """
-    done = subprocess.run(
+    result = subprocess.run(
         ["bash", "-c", code],
         env=environ(DNSLB_SOCKET=str(daemon.path), PATH=path_of(daemon)),
-        cwd=where,
+        cwd=cwd,
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=True,
     )
-    assert done.stderr == ""
-    return done.stdout.split()
+    assert result.stderr == ""
+    return result.stdout.split()
 
 
 def path_of(daemon: Daemon) -> str:
@@ -86,7 +88,7 @@ def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "offered"),
+    ("line", "expected"),
     [
         ("--timeout 5 stat", "status"),
         ("--address h:1 dra", "drain"),
@@ -117,31 +119,31 @@ def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
         ("--reason x", ""),
     ],
 )
-def test_candidates_match_the_command_line(line: str, offered: str, shown: Get) -> None:
-    found = complete_words(split_line(f"dnslbctl {line}"), lambda given: shown)
-    assert " ".join(one.partition("\t")[0] for one in found) == offered
+def test_candidates_match_the_command_line(line: str, expected: str, query_daemon: Get) -> None:
+    candidates = complete_words(split_line(f"dnslbctl {line}"), lambda options: query_daemon)
+    assert " ".join(candidate.partition("\t")[0] for candidate in candidates) == expected
 
 
 @pytest.mark.parametrize("socket", ["'/srv/kim/x y'", "~/x\\ y", '"$HOME/x y"'])
 def test_completion_queries_the_socket_given_on_the_command_line(
-    socket: str, shown: Get, monkeypatch: pytest.MonkeyPatch
+    socket: str, query_daemon: Get, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", "/srv/kim")
 
-    def reach(given: Mapping[str, str]) -> Get:
-        assert given == {"--socket": "/srv/kim/x y", "--lb": "a"}
-        return shown
+    def connect(options: Mapping[str, str]) -> Get:
+        assert options == {"--socket": "/srv/kim/x y", "--lb": "a"}
+        return query_daemon
 
-    assert complete_words(split_line(f"dnslbctl --socket {socket} drain --lb=a tcp"), reach)
+    assert complete_words(split_line(f"dnslbctl --socket {socket} drain --lb=a tcp"), connect)
 
 
-def test_older_completion_scripts_can_still_request_candidates_by_kind(shown: Get) -> None:
-    assert [*candidates_of_kind("names", shown)] == [
+def test_older_completion_scripts_can_still_request_candidates_by_kind(query_daemon: Get) -> None:
+    assert [*candidates_of_kind("names", query_daemon)] == [
         "*.example.org",
         "api.example.org",
         "www.example.org",
     ]
-    assert "add_voter" in candidates_of_kind("raft", shown)
+    assert "add_voter" in candidates_of_kind("raft", query_daemon)
 
 
 def test_bash_completes_after_a_colon(daemon: Daemon) -> None:
@@ -152,45 +154,47 @@ def test_bash_completes_after_a_colon(daemon: Daemon) -> None:
 
 def test_wildcard_name_is_not_expanded_as_a_file_glob(daemon: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file.example.org").touch()
-    for typed in ("", "*", "\\*.ex"):
-        assert "\\*.example.org" in complete(daemon, f"dnslbctl why {typed}", tmp_path)
+    for prefix in ("", "*", "\\*.ex"):
+        assert "\\*.example.org" in complete(daemon, f"dnslbctl why {prefix}", tmp_path)
     (tmp_path / "my key").touch()
     assert complete(daemon, "dnslbctl --key my", tmp_path) == ["my", "key"]
 
 
 def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
-    master, slave = pty.openpty()
+    master_fd, slave_fd = pty.openpty()
     shell = subprocess.Popen(
         ["bash", "--norc", "--noprofile", "-i"],
         env=environ(DNSLB_SOCKET=str(daemon.path), PATH=path_of(daemon), TERM="dumb"),
-        stdin=slave,
-        stdout=slave,
-        stderr=slave,
+        stdin=slave_fd,
+        stdout=slave_fd,
+        stderr=slave_fd,
         start_new_session=True,
     )
-    os.close(slave)
+    os.close(slave_fd)
     text = ""
     try:
-        os.write(master, b"source <(dnslbctl completion bash)\ndnslbctl drain http://192.0.2.2:\t")
-        end = time.monotonic() + PATIENCE_S
+        os.write(
+            master_fd, b"source <(dnslbctl completion bash)\ndnslbctl drain http://192.0.2.2:\t"
+        )
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while "drain http://192.0.2.2:8080/ready " not in text:
-            assert time.monotonic() < end, text
-            if select.select([master], [], [], 0.1)[0]:
-                text += os.read(master, 65536).decode()
+            assert time.monotonic() < deadline, text
+            if select.select([master_fd], [], [], 0.1)[0]:
+                text += os.read(master_fd, 65536).decode()
     finally:
         shell.kill()
         shell.wait()
-        os.close(master)
+        os.close(master_fd)
 
 
 @pytest.mark.parametrize("shell", SHELLS)
 def test_each_shell_script_calls_dnslbctl_for_candidates(shell: str) -> None:
-    assert f"dnslbctl {cli.COMPLETE} " in script("dnslbctl", shell)
+    assert f"dnslbctl {cli.COMPLETE_COMMAND} " in script("dnslbctl", shell)
     assert script("dnslbctl", shell).splitlines()[-1] != ""
 
 
 def test_hostile_names_are_not_offered() -> None:
-    head = {"dnslb-version": "1", "dnslb-time": ""}
+    headers = {"dnslb-version": "1", "dnslb-time": ""}
     names = ("a b", "$(reboot)", "`x`", "tcp://ok:1", "a;b")
-    reply = Reply(head, [{"endpoint": name, "state": "up", "lb": "x"} for name in names])
+    reply = Reply(headers, [{"endpoint": name, "state": "up", "lb": "x"} for name in names])
     assert [*candidates_of_kind("endpoints", lambda target: reply)] == ["tcp://ok:1"]

@@ -13,42 +13,42 @@ import pytest
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.election.cluster import ClusterReply, ClusterView
 from dnslbctl import client
-from tests.dnslbctl.members import CliRunner, Member, running
+from tests.dnslbctl.members import CliRunner, Member, running_members
 from tests.doubles.operations import FakeOperations, ep, lb, make_status
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
 LEADER = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
 
 
-def follower(of: str | None) -> ClusterView:
-    return ClusterView("follower", 1, None if of is None else ("x", of), ())
+def follower(leader_address: str | None) -> ClusterView:
+    return ClusterView("follower", 1, None if leader_address is None else ("x", leader_address), ())
 
 
 @pytest.fixture
-def three(tmp_path: Path) -> Iterator[list[Member]]:
-    found = [Member(tmp_path / name, shown=FakeOperations(STATUS)) for name in "abc"]
-    with running(*found):
-        for member in found:
-            member.shown.members = ClusterView("leader", 1, ("c", found[2].address), ())
-        for member in found[:2]:
-            member.shown.members = follower(found[2].address)
-        yield found
+def three_members(tmp_path: Path) -> Iterator[list[Member]]:
+    members = [Member(tmp_path / name, fake_ops=FakeOperations(STATUS)) for name in "abc"]
+    with running_members(*members):
+        for member in members:
+            member.fake_ops.members = ClusterView("leader", 1, ("c", members[2].address), ())
+        for member in members[:2]:
+            member.fake_ops.members = follower(members[2].address)
+        yield members
 
 
-def leader_of(members: list[Member]) -> str:
+def multi_address(members: list[Member]) -> str:
     return "multi:///" + ",".join(member.address for member in members)
 
 
-def test_the_leader_is_found_among_members(three: list[Member], cli: CliRunner) -> None:
-    assert cli.ctl("--leader", leader_of(three), "sync") == (0, "done\n", "")
+def test_the_leader_is_found_among_members(three_members: list[Member], cli: CliRunner) -> None:
+    assert cli.ctl("--leader", multi_address(three_members), "sync") == (0, "done\n", "")
     # It need not be in the list, and the others need not be there.
-    words = ["--leader", f"multi:///127.0.0.1:1,{three[0].address}", "sync"]
-    assert cli.ctl(*words) == (0, "done\n", "")
-    assert [len(member.shown.commands) for member in three] == [0, 0, 2]
+    args = ["--leader", f"multi:///127.0.0.1:1,{three_members[0].address}", "sync"]
+    assert cli.ctl(*args) == (0, "done\n", "")
+    assert [len(member.fake_ops.commands) for member in three_members] == [0, 0, 2]
 
 
-class Pauses:
+class SleepDrivenClock:
     """A clock that advances only during pauses, so that every member is tried on any machine.
 
     The first pause leaves time for one more round of a minute.
@@ -65,15 +65,15 @@ class Pauses:
 
 
 def test_no_leader_within_the_timeout_exits_with_4(
-    three: list[Member], cli: CliRunner, monkeypatch: pytest.MonkeyPatch
+    three_members: list[Member], cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pauses = Pauses()
-    monkeypatch.setattr(client, "time", pauses)
-    monkeypatch.setattr(client, "PROBE_S", PATIENCE_S)
-    a, b, c = three
-    a.shown.members, b.shown.members = follower(None), follower(c.address)
-    c.shown.members = follower(b.address)
-    code, err = cli.refused("--timeout", "60", "--leader", leader_of(three), "sync")
+    clock = SleepDrivenClock()
+    monkeypatch.setattr(client, "time", clock)
+    monkeypatch.setattr(client, "PROBE_S", WAIT_TIMEOUT_S)
+    a, b, c = three_members
+    a.fake_ops.members, b.fake_ops.members = follower(None), follower(c.address)
+    c.fake_ops.members = follower(b.address)
+    code, err = cli.ctl_error("--timeout", "60", "--leader", multi_address(three_members), "sync")
     assert code == 4
     assert err.splitlines() == [
         "dnslbctl: no leader found within 60 s:",
@@ -81,46 +81,48 @@ def test_no_leader_within_the_timeout_exits_with_4(
         f"  {b.address}: reports {c.address} as the leader, but that member did not confirm it",
         f"  {c.address}: reports {b.address} as the leader, but that member did not confirm it",
     ]
-    assert [member.shown.commands for member in three] == [[], [], []]
+    assert [member.fake_ops.commands for member in three_members] == [[], [], []]
 
 
 def test_all_members_unreachable_lists_each_error_and_exits_with_3(cli: CliRunner) -> None:
-    words = ["--leader", "multi:///127.0.0.1:1,127.0.0.1:2", "status"]
-    code, err = cli.refused(*words)
+    args = ["--leader", "multi:///127.0.0.1:1,127.0.0.1:2", "status"]
+    code, err = cli.ctl_error(*args)
     assert code == 3
-    *lines, last = err.splitlines()
+    *lines, last_line = err.splitlines()
     assert lines == [
         "dnslbctl: cannot reach any cluster member:",
         "  127.0.0.1:1: connection refused",
         "  127.0.0.1:2: connection refused",
     ]
-    assert "Raft addresses" in last
-    assert "kubectl exec" in last
+    assert "Raft addresses" in last_line
+    assert "kubectl exec" in last_line
 
 
-def test_not_leader_redirects_are_followed(three: list[Member], cli: CliRunner) -> None:
-    a, b, c = three
-    a.shown.cluster_answer = NotLeader("b", b.address)
-    b.shown.cluster_answer = NotLeader("c", c.address)
-    c.shown.cluster_answer = LEADER
+def test_not_leader_redirects_are_followed(three_members: list[Member], cli: CliRunner) -> None:
+    a, b, c = three_members
+    a.fake_ops.cluster_reply = NotLeader("b", b.address)
+    b.fake_ops.cluster_reply = NotLeader("c", c.address)
+    c.fake_ops.cluster_reply = LEADER
     assert cli.ctl("--address", a.address, "raft", "verify_leader") == (0, 'id: "fra-1"\n', "")
-    assert [len(member.shown.cluster_commands) for member in three] == [1, 1, 1]
+    assert [len(member.fake_ops.cluster_commands) for member in three_members] == [1, 1, 1]
 
 
-def test_redirect_loop_is_aborted(three: list[Member], cli: CliRunner) -> None:
-    a, b, _ = three
-    a.shown.cluster_answer = NotLeader("b", b.address)
-    b.shown.cluster_answer = NotLeader("a", a.address)
-    code, err = cli.refused("--address", a.address, "raft", "verify_leader")
+def test_redirect_loop_is_aborted(three_members: list[Member], cli: CliRunner) -> None:
+    a, b, _ = three_members
+    a.fake_ops.cluster_reply = NotLeader("b", b.address)
+    b.fake_ops.cluster_reply = NotLeader("a", a.address)
+    code, err = cli.ctl_error("--address", a.address, "raft", "verify_leader")
     assert code == 4
     assert "the members disagree on the leader" in err
-    assert len(a.shown.cluster_commands) + len(b.shown.cluster_commands) == 4
+    assert len(a.fake_ops.cluster_commands) + len(b.fake_ops.cluster_commands) == 4
 
 
-def test_follower_queried_by_socket_names_the_leader(three: list[Member], cli: CliRunner) -> None:
-    a, _, c = three
-    a.shown.cluster_answer = NotLeader("c", c.address)
-    code, err = cli.refused("--socket", str(a.socket), "raft", "verify_leader")
+def test_follower_queried_by_socket_names_the_leader(
+    three_members: list[Member], cli: CliRunner
+) -> None:
+    a, _, c = three_members
+    a.fake_ops.cluster_reply = NotLeader("c", c.address)
+    code, err = cli.ctl_error("--socket", str(a.socket), "raft", "verify_leader")
     assert (code, err) == (
         1,
         f"dnslbctl: this member is not the leader; the leader is c at {c.address}\n",
@@ -128,29 +130,29 @@ def test_follower_queried_by_socket_names_the_leader(three: list[Member], cli: C
 
 
 def test_leader_errors_are_printed_with_their_exit_codes(
-    three: list[Member], cli: CliRunner
+    three_members: list[Member], cli: CliRunner
 ) -> None:
     for error, code in ((CommandRefused("no, since"), 1), (NoLeader("none is known"), 4)):
-        three[0].shown.cluster_answer = error
-        words = ["--address", three[0].address, "raft", "verify_leader"]
-        assert cli.refused(*words) == (code, f"dnslbctl: {error}\n")
+        three_members[0].fake_ops.cluster_reply = error
+        args = ["--address", three_members[0].address, "raft", "verify_leader"]
+        assert cli.ctl_error(*args) == (code, f"dnslbctl: {error}\n")
 
 
 # ------------------------------------------------------------------- other servers at the address
 
 
 @contextmanager
-def answering(*pieces: bytes, times: int = 1) -> Iterator[str]:
+def canned_server(*chunks: bytes, connection_count: int = 1) -> Iterator[str]:
     """Run a server that sends these bytes on each of several connections, and then closes them."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
         def serve() -> None:
-            for _ in range(times):
+            for _ in range(connection_count):
                 conn, _ = listener.accept()
                 with conn:
                     conn.recv(65536)
-                    for piece in pieces:
-                        conn.sendall(piece)
+                    for chunk in chunks:
+                        conn.sendall(chunk)
 
         thread = threading.Thread(target=serve)
         thread.start()
@@ -159,15 +161,15 @@ def answering(*pieces: bytes, times: int = 1) -> Iterator[str]:
 
 
 def test_metrics_port_given_as_address_gets_advice(cli: CliRunner) -> None:
-    with answering(b"HTTP/1.1 404 Not Found\r\n\r\nThere is nothing here.\n") as address:
-        code, err = cli.refused("--address", address, "status")
+    with canned_server(b"HTTP/1.1 404 Not Found\r\n\r\nThere is nothing here.\n") as address:
+        code, err = cli.ctl_error("--address", address, "status")
     assert code == 3
     assert f"the daemon at {address} is no" in err.replace("is not a", "is no")
     assert "for other instances, see docs/reference/dnslbctl.md" in err
 
 
 @pytest.mark.parametrize(
-    ("answer", "said"),
+    ("response", "expected_error"),
     [
         (
             b'{"error":"x","kind":"not-leader","leader":{"address":"nowhere"}}',
@@ -188,31 +190,31 @@ def test_metrics_port_given_as_address_gets_advice(cli: CliRunner) -> None:
     ],
 )
 def test_invalid_redirect_is_an_error_without_traceback(
-    answer: bytes, said: str, cli: CliRunner
+    response: bytes, expected_error: str, cli: CliRunner
 ) -> None:
-    with answering(b"HTTP/1.1 421 X\r\n\r\n", answer) as address:
-        code, err = cli.refused("--address", address, "reload")
+    with canned_server(b"HTTP/1.1 421 X\r\n\r\n", response) as address:
+        code, err = cli.ctl_error("--address", address, "reload")
     assert code in (1, 3)
-    assert said in err
+    assert expected_error in err
     assert "Traceback" not in err
 
 
 def test_slow_trickling_response_times_out(cli: CliRunner) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        gone = threading.Event()
+        client_finished = threading.Event()
 
-        def drip() -> None:
+        def trickle_response() -> None:
             conn, _ = listener.accept()
             with conn:
                 conn.sendall(b"HTTP/1.1 200 OK\r\n")
-                while not gone.wait(0.02):
+                while not client_finished.wait(0.02):
                     conn.sendall(b"x")
 
-        thread = threading.Thread(target=drip)
+        thread = threading.Thread(target=trickle_response)
         thread.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        code, err = cli.refused("--timeout", "0.2", "--address", address, "status")
-        gone.set()
+        code, err = cli.ctl_error("--timeout", "0.2", "--address", address, "status")
+        client_finished.set()
         thread.join(10)
     assert (code, err) == (
         3,
@@ -223,44 +225,46 @@ def test_slow_trickling_response_times_out(cli: CliRunner) -> None:
 def test_tcp_keepalive_is_enabled(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    made: list[socket.socket] = []
+    sockets: list[socket.socket] = []
     connect = socket.create_connection
     monkeypatch.setattr(
-        socket, "create_connection", lambda *given: made.append(connect(*given)) or made[0]
+        socket, "create_connection", lambda *args: sockets.append(connect(*args)) or sockets[0]
     )
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
 
-        def look() -> None:
+        def record_keepalive() -> None:
             conn, _ = listener.accept()
             with conn:
                 conn.recv(1)
-                is_kept.append(made[0].getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+                keepalive_flags.append(
+                    sockets[0].getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+                )
 
-        is_kept: list[int] = []
-        thread = threading.Thread(target=look)
+        keepalive_flags: list[int] = []
+        thread = threading.Thread(target=record_keepalive)
         thread.start()
         with pytest.raises(client.Broken):
-            client.RemoteClient(address, PATIENCE_S).get("/status")
-        thread.join(PATIENCE_S)
-    assert is_kept == [1]
+            client.RemoteClient(address, WAIT_TIMEOUT_S).get("/status")
+        thread.join(WAIT_TIMEOUT_S)
+    assert keepalive_flags == [1]
 
 
 def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
     plain: Member, cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class Away(socket.socket):
+    class RemoteSocket(socket.socket):
         def getpeername(self) -> tuple[str, int]:
             return ("192.0.2.1", 1)
 
     def connect(address: tuple[str, int], timeout: float) -> socket.socket:
-        sock = Away(socket.AF_INET, socket.SOCK_STREAM)
+        sock = RemoteSocket(socket.AF_INET, socket.SOCK_STREAM)
         sock.settimeout(timeout)
         sock.connect(address)
         return sock
 
     monkeypatch.setattr(socket, "create_connection", connect)
-    code, err = cli.refused("--address", plain.address, "sync")
+    code, err = cli.ctl_error("--address", plain.address, "sync")
     assert code == 1
     assert f"send commands through the control socket {plain.socket}" in err
-    assert plain.shown.commands == []
+    assert plain.fake_ops.commands == []

@@ -12,7 +12,7 @@ from dnslbctl.__main__ import main
 from dnslbctl.cli import Invocation
 from dnslbctl.command.read_commands import endpoints
 from dnslbctl.connection.session import CommandSession
-from tests.dnslbctl.daemon import running
+from tests.dnslbctl.daemon import running_daemon
 from tests.doubles.operations import ep, lb, make_status
 
 STATUS = make_status(
@@ -24,13 +24,13 @@ STATUS = make_status(
 @pytest.fixture(scope="module", autouse=True)
 def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     path: Path = tmp_path_factory.mktemp("views") / "s"
-    with pytest.MonkeyPatch.context() as environ, running(path, STATUS):
+    with pytest.MonkeyPatch.context() as environ, running_daemon(path, STATUS):
         environ.setenv("DNSLB_SOCKET", str(path))
         yield
 
 
 @pytest.mark.parametrize(
-    ("line", "shown"),
+    ("line", "expected_texts"),
     [
         ("why www", ["www.example.org  [", "192.0.2.2  ✗ down", "192.0.2.1  ✓ up"]),
         ("why https://www.example.org:8443/x", ["www.example.org  ["]),
@@ -43,34 +43,34 @@ def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     ],
 )
 def test_output_shows_the_selected_items_in_order(
-    line: str, shown: list[str], capsys: pytest.CaptureFixture[str]
+    line: str, expected_texts: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(line.split()) == 0
     text = capsys.readouterr().out
-    places = [text.find(words) for words in shown]
-    assert -1 not in places, text
-    assert places == sorted(places), text
+    positions = [text.find(expected_text) for expected_text in expected_texts]
+    assert -1 not in positions, text
+    assert positions == sorted(positions), text
 
 
-@pytest.mark.parametrize("verb", ["why", "endpoints"])
-def test_partial_match_is_reported(verb: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main([verb, "pi.example.org"]) == 0
+@pytest.mark.parametrize("command", ["why", "endpoints"])
+def test_partial_match_is_reported(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([command, "pi.example.org"]) == 0
     assert capsys.readouterr().err == (
         "dnslbctl: showing api.example.org, a partial match for pi.example.org\n"
     )
-    assert main([verb, "API.example.org."]) == 0
+    assert main([command, "API.example.org."]) == 0
     assert capsys.readouterr().err == ""
 
 
 def test_partial_match_does_not_change_json_output(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--json", "why", "api.example.org"]) == 0
-    exact = capsys.readouterr()
+    exact_match_output = capsys.readouterr()
     assert main(["--json", "why", "pi.example.org"]) == 0
-    assert capsys.readouterr() == exact
+    assert capsys.readouterr() == exact_match_output
 
 
 @pytest.mark.parametrize(
-    ("typed", "ending"),
+    ("typed_name", "ending"),
     [
         ("nope.example.org", "see dnslbctl endpoints"),
         ("apo.example.org", "did you mean api.example.org?"),
@@ -79,17 +79,17 @@ def test_partial_match_does_not_change_json_output(capsys: pytest.CaptureFixture
     ],
 )
 def test_shared_zone_alone_does_not_make_a_name_a_suggestion(
-    typed: str, ending: str, capsys: pytest.CaptureFixture[str]
+    typed_name: str, ending: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(["why", typed]) == 1
+    assert main(["why", typed_name]) == 1
     assert capsys.readouterr().err.endswith(f"{ending}\n")
 
 
 def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
     view = endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
-    page, seen = [*view.page()], [*view.top(2)]
-    assert seen == [*page[:3], "", ""], "a heading and two endpoints"
-    assert len(seen) == len(page)
+    page, top_lines = [*view.page()], [*view.top_lines(2)]
+    assert top_lines == [*page[:3], "", ""], "a heading and two endpoints"
+    assert len(top_lines) == len(page)
 
 
 def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFixture[str]) -> None:
@@ -99,7 +99,7 @@ def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFi
 
 
 @pytest.mark.parametrize(
-    ("line", "code", "said"),
+    ("line", "code", "expected_error"),
     [
         ("why example", 1, "example is ambiguous; it matches 2 names:\n  api.example.org\n  www"),
         ("why wwww.example.org", 1, "did you mean www.example.org?"),
@@ -126,9 +126,9 @@ def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFi
     ],
 )
 def test_invalid_selection_gives_an_error_and_exit_code(
-    line: str, code: int, said: str, capsys: pytest.CaptureFixture[str]
+    line: str, code: int, expected_error: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(line.split()) == code
-    answer = capsys.readouterr()
-    assert answer.out == ""
-    assert said in answer.err
+    captured = capsys.readouterr()
+    assert captured.out == ""
+    assert expected_error in captured.err

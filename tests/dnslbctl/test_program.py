@@ -22,26 +22,28 @@ from dnslbctl import cli
 from dnslbctl.__main__ import main
 from dnslbctl.connection.session import CommandSession
 from dnslbctl.usage.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsageError, parse_raft_command
-from tests.dnslbctl.daemon import Daemon, running
-from tests.dnslbctl.terminal import Screen, environ
-from tests.doubles.operations import WALL, change, entry, ep, lb, make_status, row
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.dnslbctl.daemon import Daemon, running_daemon
+from tests.dnslbctl.terminal import TerminalSession, environ
+from tests.doubles.operations import NOW_WALL, change, entry, ep, lb, make_alert, make_status
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 
 STATUS = make_status(
     lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
-    changes=(change(), change("old", state="applied", applied_wall=WALL - 9999)),
-    attention=(row(),),
+    changes=(change(), change("old", state="applied", applied_wall=NOW_WALL - 9999)),
+    attention=(make_alert(),),
 )
 
 
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Daemon]:
-    with running(tmp_path / "s", STATUS, entries=(entry("one"), entry("two"))) as found:
-        yield found
+    with running_daemon(
+        tmp_path / "s", STATUS, entries=(entry("one"), entry("two"))
+    ) as test_daemon:
+        yield test_daemon
 
 
-def ctl(daemon: Daemon | None, *words: str) -> subprocess.CompletedProcess[str]:
+def ctl(daemon: Daemon | None, *args: str) -> subprocess.CompletedProcess[str]:
     """Like `process`, but in this process, because starting one takes far longer than the test."""
     streams = [io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(3)]
     with pytest.MonkeyPatch.context() as patch:
@@ -50,83 +52,85 @@ def ctl(daemon: Daemon | None, *words: str) -> subprocess.CompletedProcess[str]:
             patch.setenv("DNSLB_SOCKET", str(daemon.path))
         for name, stream in zip(("stdin", "stdout", "stderr"), streams, strict=True):
             patch.setattr(sys, name, stream)
-        code = main(words)
-    written = []
+        code = main(args)
+    outputs = []
     for stream in streams[1:]:
         stream.flush()
-        written.append(stream.buffer.getvalue().decode())  # type: ignore[attr-defined]
-    return subprocess.CompletedProcess(words, code, *written)
+        outputs.append(stream.buffer.getvalue().decode())  # type: ignore[attr-defined]
+    return subprocess.CompletedProcess(args, code, *outputs)
 
 
-def process(daemon: Daemon | None, *words: str, **more: str) -> subprocess.CompletedProcess[str]:
-    where = {"DNSLB_SOCKET": str(daemon.path)} if daemon else {}
+def process(
+    daemon: Daemon | None, *args: str, **extra_vars: str
+) -> subprocess.CompletedProcess[str]:
+    socket_env = {"DNSLB_SOCKET": str(daemon.path)} if daemon else {}
     return subprocess.run(
-        [sys.executable, "-m", "dnslbctl", *words],
-        env=environ(**where, **more),
+        [sys.executable, "-m", "dnslbctl", *args],
+        env=environ(**socket_env, **extra_vars),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=False,
     )
 
 
-def done(daemon: Daemon, *words: str) -> str:
-    found = ctl(daemon, *words)
-    assert (found.returncode, found.stderr) == (0, "")
-    return found.stdout
+def ctl_stdout(daemon: Daemon, *args: str) -> str:
+    result = ctl(daemon, *args)
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout
 
 
-def as_json(daemon: Daemon, *words: str) -> Any:
-    return json.loads(done(daemon, "--json", *words))
+def ctl_json(daemon: Daemon, *args: str) -> Any:
+    return json.loads(ctl_stdout(daemon, "--json", *args))
 
 
 def test_read_only_commands_print_the_daemon_state(daemon: Daemon) -> None:
-    assert "ACTION REQUIRED" in done(daemon, "status")
-    assert "here (here)" in done(daemon, "members")
-    assert done(daemon, "endpoints").count("  192.0.2.") == 3
-    assert done(daemon, "--lb", "api.example.org", "endpoints").count("  192.0.2.") == 1
-    assert "c0ffee01" in done(daemon, "changes")
-    assert "old" not in done(daemon, "changes")
-    assert "old" in done(daemon, "changes", "--all")
-    assert done(daemon, "overrides") == "no active overrides, pauses or approvals\n"
-    assert "in DNS   192.0.2.1\n" in done(daemon, "why", "WWW.example.org.")
-    assert "as of" in done(daemon, "why", "www.example.org", "--at", "5m")
-    assert done(daemon, "events").splitlines()[1].endswith("two")
+    assert "ACTION REQUIRED" in ctl_stdout(daemon, "status")
+    assert "here (here)" in ctl_stdout(daemon, "members")
+    assert ctl_stdout(daemon, "endpoints").count("  192.0.2.") == 3
+    assert ctl_stdout(daemon, "--lb", "api.example.org", "endpoints").count("  192.0.2.") == 1
+    assert "c0ffee01" in ctl_stdout(daemon, "changes")
+    assert "old" not in ctl_stdout(daemon, "changes")
+    assert "old" in ctl_stdout(daemon, "changes", "--all")
+    assert ctl_stdout(daemon, "overrides") == "no active overrides, pauses or approvals\n"
+    assert "in DNS   192.0.2.1\n" in ctl_stdout(daemon, "why", "WWW.example.org.")
+    assert "as of" in ctl_stdout(daemon, "why", "www.example.org", "--at", "5m")
+    assert ctl_stdout(daemon, "events").splitlines()[1].endswith("two")
 
 
 def test_json_output_is_the_daemon_response(daemon: Daemon) -> None:
-    assert as_json(daemon, "status")["instance_id"] == "here"
-    assert [e["lb"] for e in as_json(daemon, "endpoints")] == [
+    assert ctl_json(daemon, "status")["instance_id"] == "here"
+    assert [e["lb"] for e in ctl_json(daemon, "endpoints")] == [
         *["www.example.org"] * 2,
         "api.example.org",
     ]
-    assert as_json(daemon, "members")[0]["self"] is True
-    assert len(as_json(daemon, "changes", "--all")) == 2
-    assert as_json(daemon, "why", "www.example.org")["rule"] == "verdict"
-    lines = done(daemon, "--json", "events").splitlines()
+    assert ctl_json(daemon, "members")[0]["self"] is True
+    assert len(ctl_json(daemon, "changes", "--all")) == 2
+    assert ctl_json(daemon, "why", "www.example.org")["rule"] == "verdict"
+    lines = ctl_stdout(daemon, "--json", "events").splitlines()
     assert [json.loads(line)["message"] for line in lines] == ["one", "two"]
 
 
 def test_status_check_exits_nonzero_on_alert_or_missing_leader(daemon: Daemon) -> None:
-    found = ctl(daemon, "status", "--check")
-    assert (found.returncode, found.stderr) == (1, "")
-    assert "CRITICAL" in found.stdout
-    daemon.shown.members = ClusterView("candidate", 1, None, ())
+    result = ctl(daemon, "status", "--check")
+    assert (result.returncode, result.stderr) == (1, "")
+    assert "CRITICAL" in result.stdout
+    daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
     assert ctl(daemon, "status", "--check").returncode == 4
     assert ctl(daemon, "status").returncode == 0
 
 
 def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) -> None:
-    with running(tmp_path / "s", make_status(attention=(row("info"),))) as daemon:
-        found = ctl(daemon, "status", "--check")
-    assert (found.returncode, found.stdout) == (0, "✓ no action required\n")
+    with running_daemon(tmp_path / "s", make_status(attention=(make_alert("info"),))) as daemon:
+        result = ctl(daemon, "status", "--check")
+    assert (result.returncode, result.stdout) == (0, "✓ no action required\n")
 
 
 @pytest.mark.parametrize(
-    ("words", "command"),
+    ("command_line", "command"),
     [
-        ("pause --reason move --for 1h", Command("pause", (), "", "move", None, WALL + 3600)),
+        ("pause --reason move --for 1h", Command("pause", (), "", "move", None, NOW_WALL + 3600)),
         ("pause example.org --reason m", Command("pause", ("example.org",), "", "m")),
         ("approve a b", Command("approve", ("a", "b"), "")),
         ("drop a", Command("drop", ("a",), "")),
@@ -136,7 +140,7 @@ def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) ->
         ("resume", Command("resume", (), "")),
         (
             "drain 192.0.2.2 --reason r --for 90",
-            Command("drain", ("192.0.2.2",), "", "r", None, WALL + 90),
+            Command("drain", ("192.0.2.2",), "", "r", None, NOW_WALL + 90),
         ),
         (
             "force-up 192.0.2.2:80 --reason r --for forever",
@@ -149,46 +153,48 @@ def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) ->
         ),
     ],
 )
-def test_commands_arrive_as_they_were_given(daemon: Daemon, words: str, command: Command) -> None:
-    assert done(daemon, *words.split()).endswith("done\n")
-    ((found, timeout_s),) = daemon.shown.commands
+def test_commands_arrive_as_they_were_given(
+    daemon: Daemon, command_line: str, command: Command
+) -> None:
+    assert ctl_stdout(daemon, *command_line.split()).endswith("done\n")
+    ((received_command, timeout_s),) = daemon.fake_ops.commands
     assert timeout_s == 30.0
-    assert found == Command(
+    assert received_command == Command(
         command.kind,
         command.subjects,
-        found.by,
+        received_command.by,
         command.reason,
         command.lb,
         command.expires_wall,
         command.insist,
         command.delete,
-        for_s=command.expires_wall and command.expires_wall - WALL,
-        id=found.id,
+        for_s=command.expires_wall and command.expires_wall - NOW_WALL,
+        id=received_command.id,
     )
 
 
 def test_a_command_that_waits_is_repeated_when_the_leader_changes(daemon: Daemon) -> None:
-    shown, answer = daemon.shown, daemon.shown.answer
-    shown.answer = NoLeader("this instance does not lead any more")
+    operations, reply = daemon.fake_ops, daemon.fake_ops.command_reply
+    operations.command_reply = NoLeader("this instance does not lead any more")
 
-    def lead_again() -> None:
-        for _ in poll_attempts(PATIENCE_S):
-            if shown.commands:
+    def restore_leader() -> None:
+        for _ in poll_attempts(WAIT_TIMEOUT_S):
+            if operations.commands:
                 break
-        shown.answer = answer
+        operations.command_reply = reply
 
-    successor = threading.Thread(target=lead_again)
+    successor = threading.Thread(target=restore_leader)
     successor.start()
-    assert done(daemon, "drain", "192.0.2.2", "--reason", "r", "--wait").endswith("done\n")
+    assert ctl_stdout(daemon, "drain", "192.0.2.2", "--reason", "r", "--wait").endswith("done\n")
     successor.join()
-    commands = [command for command, _ in shown.commands]
+    commands = [command for command, _ in operations.commands]
     assert len(commands) >= 2
     assert all(command.wait for command in commands)
-    assert all(100 < timeout_s <= 600 for _, timeout_s in shown.commands)
+    assert all(100 < timeout_s <= 600 for _, timeout_s in operations.commands)
 
 
 def test_all_matching_endpoints_are_listed_before_the_command_runs(daemon: Daemon) -> None:
-    assert done(daemon, "drain", "192.0.2.1", "--reason", "r").splitlines() == [
+    assert ctl_stdout(daemon, "drain", "192.0.2.1", "--reason", "r").splitlines() == [
         "192.0.2.1 matches 2 endpoints:",
         "  www.example.org  192.0.2.1",
         "  api.example.org  192.0.2.1",
@@ -197,25 +203,27 @@ def test_all_matching_endpoints_are_listed_before_the_command_runs(daemon: Daemo
 
 
 def test_unknown_endpoint_is_an_error_and_sends_no_command(daemon: Daemon) -> None:
-    found = ctl(daemon, "drain", "192.0.2.9", "--reason", "r")
-    assert (found.returncode, found.stdout, daemon.shown.commands) == (1, "", [])
-    assert found.stderr == (
+    result = ctl(daemon, "drain", "192.0.2.9", "--reason", "r")
+    assert (result.returncode, result.stdout, daemon.fake_ops.commands) == (1, "", [])
+    assert result.stderr == (
         "dnslbctl: no endpoint matches 192.0.2.9; dnslbctl endpoints lists them\n"
     )
 
 
 def test_load_balancer_name_is_rejected_where_an_endpoint_is_expected(daemon: Daemon) -> None:
-    daemon.shown.answer = CommandRefused("no endpoint is called www.example.org")
-    for words in ("drain www.example.org --reason r", "clear www.example.org --wait"):
-        found = ctl(daemon, *words.split())
-        assert (found.returncode, found.stdout) == (1, "")
-        assert f"is a load balancer, but {words.split()[0]} takes an endpoint" in found.stderr
+    daemon.fake_ops.command_reply = CommandRefused("no endpoint is called www.example.org")
+    for command_line in ("drain www.example.org --reason r", "clear www.example.org --wait"):
+        result = ctl(daemon, *command_line.split())
+        assert (result.returncode, result.stdout) == (1, "")
+        assert (
+            f"is a load balancer, but {command_line.split()[0]} takes an endpoint" in result.stderr
+        )
 
 
 def test_empty_endpoint_argument_is_a_usage_error() -> None:
-    found = ctl(None, "drain", "", "--reason", "r")
-    assert (found.returncode, found.stdout) == (2, "")
-    assert "drain requires an endpoint" in found.stderr
+    result = ctl(None, "drain", "", "--reason", "r")
+    assert (result.returncode, result.stdout) == (2, "")
+    assert "drain requires an endpoint" in result.stderr
 
 
 def test_the_timeout_is_not_waited_for_twice() -> None:
@@ -228,33 +236,33 @@ def test_the_timeout_is_not_waited_for_twice() -> None:
 
 def test_resume_prints_only_the_reply_of_the_daemon(daemon: Daemon) -> None:
     """The reply already lists the changes that will be written."""
-    assert done(daemon, "resume") == "done\n"
+    assert ctl_stdout(daemon, "resume") == "done\n"
 
 
 def test_refusal_is_printed_escaped_to_stderr(daemon: Daemon) -> None:
-    daemon.shown.answer = CommandRefused("that is the last \x1b[2J living endpoint")
-    found = ctl(daemon, "sync")
-    assert (found.returncode, found.stdout) == (1, "")
-    assert found.stderr == "dnslbctl: that is the last \\x1b[2J living endpoint\n"
-    daemon.shown.answer = CommandReply(False, ("the provider did not take it in time",))
+    daemon.fake_ops.command_reply = CommandRefused("that is the last \x1b[2J living endpoint")
+    result = ctl(daemon, "sync")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert result.stderr == "dnslbctl: that is the last \\x1b[2J living endpoint\n"
+    daemon.fake_ops.command_reply = CommandReply(False, ("the provider did not take it in time",))
     assert ctl(daemon, "--json", "sync").returncode == 1
 
 
 def test_command_without_a_leader_exits_with_4(daemon: Daemon) -> None:
-    daemon.shown.members = ClusterView("candidate", 1, None, ())
-    found = ctl(daemon, "sync")
-    assert (found.returncode, found.stdout) == (4, "")
-    assert "no leader is known" in found.stderr
+    daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
+    result = ctl(daemon, "sync")
+    assert (result.returncode, result.stdout) == (4, "")
+    assert "no leader is known" in result.stderr
 
 
 def test_raft_command_on_a_singleton_prints_the_daemon_error(daemon: Daemon) -> None:
-    found = ctl(daemon, "raft", "leader")
-    assert (found.returncode, found.stdout) == (1, "")
-    assert found.stderr == ("dnslbctl: leader: this instance is a singleton and has no members\n")
+    result = ctl(daemon, "raft", "leader")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert result.stderr == ("dnslbctl: leader: this instance is a singleton and has no members\n")
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "said"),
+    ("command_line", "code", "expected_error"),
     [
         (
             "",
@@ -274,17 +282,17 @@ def test_raft_command_on_a_singleton_prints_the_daemon_error(daemon: Daemon) -> 
     ],
 )
 def test_errors_without_a_daemon_have_a_message_and_exit_code(
-    words: str, code: int, said: str
+    command_line: str, code: int, expected_error: str
 ) -> None:
-    found = ctl(None, *words.split())
-    assert (found.returncode, found.stdout) == (code, "")
-    assert said in found.stderr
-    assert "Traceback" not in found.stderr
+    result = ctl(None, *command_line.split())
+    assert (result.returncode, result.stdout) == (code, "")
+    assert expected_error in result.stderr
+    assert "Traceback" not in result.stderr
 
 
-@pytest.mark.parametrize("words", ["add_voter b 127.0.0.1:1", "remove_server b"])
-def test_the_previous_index_may_be_left_out(words: str) -> None:
-    command, *arguments = words.split()
+@pytest.mark.parametrize("command_line", ["add_voter b 127.0.0.1:1", "remove_server b"])
+def test_the_previous_index_may_be_left_out(command_line: str) -> None:
+    command, *arguments = command_line.split()
     assert parse_raft_command([command, *arguments], DNSLBCTL) == (command, [*arguments, "0"])
     assert parse_raft_command([command, *arguments, "7"], DNSLBCTL) == (command, [*arguments, "7"])
     with pytest.raises(RaftUsageError, match="previous_index"):
@@ -302,46 +310,46 @@ def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
     program.write_text('#!/bin/sh\necho "$@"\nexit 7\n')
     program.chmod(0o755)
     path = f"{tmp_path}:{os.environ['PATH']}"
-    found = process(None, "--json", "config", "convert", "--out", "F.yaml", PATH=path)
-    assert (found.returncode, found.stdout) == (7, "config convert --out F.yaml\n")
+    result = process(None, "--json", "config", "convert", "--out", "F.yaml", PATH=path)
+    assert (result.returncode, result.stdout) == (7, "config convert --out F.yaml\n")
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    found = process(None, "pki", "init", "-dir", str(tmp_path / "pki"), PATH=path)
-    assert (found.returncode, found.stderr) == (0, "")
+    result = process(None, "pki", "init", "-dir", str(tmp_path / "pki"), PATH=path)
+    assert (result.returncode, result.stderr) == (0, "")
     assert (tmp_path / "pki" / "ca.key").exists()
-    found = process(None, "pki", "init", PATH="/nonexistent")
-    assert (found.returncode, found.stdout) == (1, "")
-    assert "cannot run dnslb" in found.stderr
+    result = process(None, "pki", "init", PATH="/nonexistent")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert "cannot run dnslb" in result.stderr
 
 
 # ------------------------------------------------------------------------ pipes and terminals
 
 
 def test_pipe_closed_early_prints_no_error(daemon: Daemon) -> None:
-    where = environ(DNSLB_SOCKET=str(daemon.path))
+    env = environ(DNSLB_SOCKET=str(daemon.path))
     program = f"{sys.executable} -m dnslbctl endpoints"
-    found = subprocess.run(
+    result = subprocess.run(
         ["bash", "-c", f"{program} | true; echo ${{PIPESTATUS[0]}}"],
-        env=where,
+        env=env,
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=True,
     )
-    assert found.stderr == ""
-    assert found.stdout.strip() in ("0", "141")
+    assert result.stderr == ""
+    assert result.stdout.strip() in ("0", "141")
 
 
-def at_shell(daemon: Daemon | None, line: str) -> tuple[int, str]:
+def run_in_shell(daemon: Daemon | None, line: str) -> tuple[int, str]:
     """The exit code of this line of bash, and its standard error."""
-    found = subprocess.run(
+    result = subprocess.run(
         ["bash", "-c", line],
         env=environ(**({"DNSLB_SOCKET": str(daemon.path)} if daemon else {})),
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=False,
     )
-    return found.returncode, found.stderr
+    return result.returncode, result.stderr
 
 
 @pytest.mark.parametrize("output", [">&-", ">/dev/full", "<&- >&-", ">&- 2>&-"])
@@ -349,14 +357,14 @@ def test_status_check_exit_code_does_not_depend_on_writable_output(
     tmp_path: Path, output: str
 ) -> None:
     line = f"{sys.executable} -m dnslbctl status --check {output}"
-    with running(tmp_path / "s", make_status()) as daemon:
-        assert at_shell(daemon, line) == (0, "")
-        daemon.shown.members = ClusterView("candidate", 1, None, ())
-        assert at_shell(daemon, line) == (4, "")
+    with running_daemon(tmp_path / "s", make_status()) as daemon:
+        assert run_in_shell(daemon, line) == (0, "")
+        daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
+        assert run_in_shell(daemon, line) == (4, "")
 
 
 @pytest.mark.parametrize(
-    ("name", "words", "code"),
+    ("name", "arguments", "code"),
     [
         ("dnslbctl", "-m dnslbctl endpoints", 5),
         ("dnslbctl", "-m dnslbctl --help", 5),
@@ -364,46 +372,49 @@ def test_status_check_exit_code_does_not_depend_on_writable_output(
     ],
 )
 def test_closed_stdout_is_ignored_and_full_stdout_is_an_error(
-    daemon: Daemon, name: str, words: str, code: int
+    daemon: Daemon, name: str, arguments: str, code: int
 ) -> None:
-    assert at_shell(daemon, f"{sys.executable} {words} >&-") == (0, "")
-    said = f"{name}: standard output: No space left on device\n"
-    assert at_shell(daemon, f"{sys.executable} {words} >/dev/full") == (code, said)
+    assert run_in_shell(daemon, f"{sys.executable} {arguments} >&-") == (0, "")
+    expected_error = f"{name}: standard output: No space left on device\n"
+    assert run_in_shell(daemon, f"{sys.executable} {arguments} >/dev/full") == (
+        code,
+        expected_error,
+    )
 
 
 def test_an_output_without_unicode_gets_ascii(daemon: Daemon) -> None:
-    found = process(daemon, "endpoints", PYTHONIOENCODING="ascii")
-    assert found.returncode == 0
-    assert found.stdout.isascii()
-    assert "x down" in found.stdout
+    result = process(daemon, "endpoints", PYTHONIOENCODING="ascii")
+    assert result.returncode == 0
+    assert result.stdout.isascii()
+    assert "x down" in result.stdout
 
 
 def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> None:
     for answer, code, commands in (("n\n", 1, 0), ("\n", 1, 0), ("y\n", 0, 1)):
-        screen = Screen(daemon, "drain", "192.0.2.1", "--reason", "r")
+        screen = TerminalSession(daemon, "drain", "192.0.2.1", "--reason", "r")
         screen.wait_for("drain all of them? [y/N]")
         screen.type(answer)
         assert screen.finish() == code
-        assert len(daemon.shown.commands) == commands
-    assert daemon.shown.commands[0][0].insist is False, "yes to the list is no --yes"
+        assert len(daemon.fake_ops.commands) == commands
+    assert daemon.fake_ops.commands[0][0].insist is False, "yes to the list is no --yes"
 
 
 def test_yes_flag_skips_the_prompt_at_a_terminal(daemon: Daemon) -> None:
-    screen = Screen(daemon, "--yes", "drain", "192.0.2.1", "--reason", "r")
+    screen = TerminalSession(daemon, "--yes", "drain", "192.0.2.1", "--reason", "r")
     assert screen.finish() == 0
-    assert len(daemon.shown.commands) == 1
+    assert len(daemon.fake_ops.commands) == 1
 
 
 def test_status_is_coloured_at_a_terminal(daemon: Daemon) -> None:
-    screen = Screen(daemon, "status")
+    screen = TerminalSession(daemon, "status")
     assert screen.finish() == 0
     assert "\x1b[1;31m✗ CRITICAL\x1b[0m" in screen.text
 
 
 def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
-    screen = Screen(daemon, "events", "-f")
+    screen = TerminalSession(daemon, "events", "-f")
     screen.wait_for("two")
-    daemon.say_soon(entry("three"))
+    daemon.emit_event_soon(entry("three"))
     screen.wait_for("three")
     daemon.stop_soon()
     screen.wait_for("the daemon is shutting down")
@@ -411,7 +422,7 @@ def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
 
 
 def test_following_events_exits_with_130_on_sigint(daemon: Daemon) -> None:
-    screen = Screen(daemon, "--json", "events", "-f")
+    screen = TerminalSession(daemon, "--json", "events", "-f")
     screen.wait_for('"message":"two"')
     screen.process.send_signal(signal.SIGINT)
     assert screen.finish() == 130

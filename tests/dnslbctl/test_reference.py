@@ -13,40 +13,40 @@ from dnslb.model.operator_commands import COMMAND_KINDS
 from dnslb.net.clock import FakeClock
 from dnslbctl import cli
 from dnslbctl.usage.raft_usage import COMMANDS
-from tests.doubles.operations import INFO, FakeOperations, make_status
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, make_status
 
-REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"
-VERBS = (REFERENCE / "dnslbctl.md").read_text()
-API = (REFERENCE / "control-api.md").read_text()
+REFERENCE_DIR = Path(__file__).resolve().parents[2] / "docs" / "reference"
+COMMANDS_PAGE = (REFERENCE_DIR / "dnslbctl.md").read_text()
+API = (REFERENCE_DIR / "control-api.md").read_text()
 
 
-@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
-def test_every_command_is_documented_with_its_options(verb: cli.CommandSpec) -> None:
+@pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_every_command_is_documented_with_its_options(spec: cli.CommandSpec) -> None:
     (row,) = [
         line
-        for line in VERBS.splitlines()
-        if line.startswith("| ") and re.search(rf"`{verb.name}[ `]", line.split(" | ")[0])
+        for line in COMMANDS_PAGE.splitlines()
+        if line.startswith("| ") and re.search(rf"`{spec.name}[ `]", line.split(" | ")[0])
     ]
-    for option in verb.options:
+    for option in spec.options:
         if option.name != "--async":  # changing raft commands have it, which are not here yet
             assert option.name in row
 
 
 def test_every_option_is_explained() -> None:
-    rows = "\n".join(line for line in VERBS.splitlines() if line.startswith("| `--"))
+    rows = "\n".join(line for line in COMMANDS_PAGE.splitlines() if line.startswith("| `--"))
     assert [option.name for option in cli.OPTIONS if f"`{option.name}" not in rows] == []
 
 
 def test_every_path_is_explained() -> None:
-    shown = FakeOperations(make_status())
-    routes = ControlHandlers(shown, shown, INFO, FakeClock())._routes
+    operations = FakeOperations(make_status())
+    routes = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock())._routes
     for path, methods in routes._by_path.items():
         for method in methods:
             assert f"`{method} {path.replace('/*', '/NAME')}" in API, (method, path)
 
 
 @pytest.mark.parametrize(
-    "shape",
+    "message_type",
     [
         messages.Status,
         messages.Member,
@@ -61,8 +61,8 @@ def test_every_path_is_explained() -> None:
         messages.CommandRequest,
     ],
 )
-def test_every_key_is_explained(shape: type) -> None:
-    assert [key for key in shape.__annotations__ if f'"{key}"' not in API] == []
+def test_every_key_is_explained(message_type: type) -> None:
+    assert [key for key in message_type.__annotations__ if f'"{key}"' not in API] == []
 
 
 def test_every_command_and_every_field_of_a_row_is_explained() -> None:
@@ -71,15 +71,15 @@ def test_every_command_and_every_field_of_a_row_is_explained() -> None:
 
 
 def test_every_command_suggested_in_a_message_exists() -> None:
-    root = REFERENCE.parents[1]
+    root = REFERENCE_DIR.parents[1]
     texts = [
         path.read_text() for name in ("dnslb", "dnslbctl") for path in (root / name).rglob("*.py")
     ]
-    advised = re.compile(
+    suggestion_pattern = re.compile(
         r"(?:[`'\":;,(]|see|or|then|by) ?dnslbctl ([a-z][a-z-]+)(?: ([a-z]+_[a-z_]+))?"
     )
-    found = {words for text in texts for words in advised.findall(text)}
-    assert len(found) > 10
-    verbs = {verb.name for verb in cli.COMMANDS}
-    assert {verb for verb, _ in found} <= verbs
-    assert {command for _, command in found if command} <= COMMANDS.keys()
+    suggestions = {suggestion for text in texts for suggestion in suggestion_pattern.findall(text)}
+    assert len(suggestions) > 10
+    command_names = {spec.name for spec in cli.COMMANDS}
+    assert {command_name for command_name, _ in suggestions} <= command_names
+    assert {command for _, command in suggestions if command} <= COMMANDS.keys()

@@ -17,26 +17,26 @@ from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import TlsFiles, TlsListener, server_context
 
 KEYS = ["IP", "Port", "Healthy", "Message", "DidChange"]
-TYPES = [str, int, bool, str, bool]
-BLANK = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
+FIELD_TYPES = [str, int, bool, str, bool]
+BLANK_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 
 class GoHealthd:
-    """The healthd double. It announces ``monitors``; ``stored`` has each agent's posts, oldest
+    """The healthd double. It announces ``monitors``; ``posts_by_agent`` has each agent's posts, oldest
     first.
     """
 
     def __init__(self, files: TlsFiles, monitors: list[str]) -> None:
         self.monitors = monitors
-        self.stored: dict[str, list[list[dict[str, Any]]]] = {}
-        self.refused: list[str] = []
-        self.fetches = 0
+        self.posts_by_agent: dict[str, list[list[dict[str, Any]]]] = {}
+        self.refusals: list[str] = []
+        self.fetch_count = 0
         self.port = 0
         self.changed = trio.Event()
-        self.failing: int | None = None
+        self.failure_status: int | None = None
         """If set, the status of every response, as if the store had failed."""
         self._context = server_context(files)
-        self._given: dict[str, list[str]] = {}
+        self._monitors_by_agent: dict[str, list[str]] = {}
 
     @property
     def url(self) -> str:
@@ -49,75 +49,79 @@ class GoHealthd:
         server = HttpServer(self._handle, on_error=errors.append)
         task_status.started()
         try:
-            await server.serve([TlsListener(one, lambda: self._context) for one in listeners])
+            await server.serve(
+                [TlsListener(listener, lambda: self._context) for listener in listeners]
+            )
         finally:
-            for one in listeners:
-                one.socket.close()
+            for listener in listeners:
+                listener.socket.close()
             assert errors == []
 
     async def wait_posts(self, agent: str, count: int) -> list[dict[str, Any]]:
         """The newest post, once there are ``count`` of them."""
-        while len(self.stored.get(agent, [])) < count:
+        while len(self.posts_by_agent.get(agent, [])) < count:
             await self.changed.wait()
-        return self.stored[agent][-1]
+        return self.posts_by_agent[agent][-1]
 
     async def wait_statuses(self, agent: str, *healthy: bool | None) -> list[dict[str, Any]]:
         """Wait for the next post with these statuses, and return it. None stands for a blank."""
-        seen = 0
+        checked_count = 0
         while True:
-            posts = self.stored.get(agent, [])
-            for statuses in posts[seen:]:
-                said = [None if one == BLANK else one["Healthy"] for one in statuses]
-                if said == list(healthy):
+            posts = self.posts_by_agent.get(agent, [])
+            for statuses in posts[checked_count:]:
+                reported_health = [
+                    None if status == BLANK_STATUS else status["Healthy"] for status in statuses
+                ]
+                if reported_health == list(healthy):
                     return statuses
-            seen = len(posts)
+            checked_count = len(posts)
             await self.changed.wait()
 
     async def _handle(self, request: ServerRequest) -> Response:
-        response = self._answer(request)
+        response = self._respond(request)
         if response.status != 200:
-            self.refused.append(f"{request.method} {response.status} {response.body!r}")
+            self.refusals.append(f"{request.method} {response.status} {response.body!r}")
         changed, self.changed = self.changed, trio.Event()
         changed.set()
         return response
 
-    def _answer(self, request: ServerRequest) -> Response:
+    def _respond(self, request: ServerRequest) -> Response:
         name = request.headers.get("x-agent-name", "")
         certificate = request.peer.certificate
         if not name:
             return Response.text(400, "no agent name")
         if certificate is None or name not in certificate.names:
             return Response.text(403, "agent name and certificate do not match")
-        if self.failing is not None:
-            return Response.text(self.failing, "store trouble")
+        if self.failure_status is not None:
+            return Response.text(self.failure_status, "store trouble")
         if request.method == "GET":
-            self.fetches += 1
-            self._given[name] = list(self.monitors)
+            self.fetch_count += 1
+            self._monitors_by_agent[name] = list(self.monitors)
             # Go sniffs the type of what is written without one.
             return Response(body=json.dumps(self.monitors).encode(), content_type=TEXT)
         if request.method != "POST":
             return Response.text(400, "method")
         if not 1 <= len(request.body) <= 1_000_000:
             return Response.text(400, "length")
-        problem = self._problem(request.body, self._given.get(name, []))
+        problem = self._problem(request.body, self._monitors_by_agent.get(name, []))
         if problem:
             return Response.text(400, problem)
-        self.stored.setdefault(name, []).append(json.loads(request.body))
+        self.posts_by_agent.setdefault(name, []).append(json.loads(request.body))
         return Response()
 
-    def _problem(self, body: bytes, given: list[str]) -> str | None:
-        """Return anything that a Go healthagent would never send after fetching ``given``."""
+    def _problem(self, body: bytes, monitors: list[str]) -> str | None:
+        """Return anything that a Go healthagent would never send after fetching ``monitors``."""
         statuses = json.loads(body)
         if not isinstance(statuses, list):
             return "not a list"
         if json.dumps(statuses, separators=(",", ":"), ensure_ascii=False).encode() != body:
             return "not as Go writes JSON"
-        if len(statuses) != len(given):
-            return f"{len(statuses)} statuses for {len(given)} monitors"
-        for number, (status, monitor) in enumerate(zip(statuses, given, strict=True)):
-            if list(status) != KEYS or [type(value) for value in status.values()] != TYPES:
-                return f"status {number} has another form: {status}"
+        if len(statuses) != len(monitors):
+            return f"{len(statuses)} statuses for {len(monitors)} monitors"
+        for index, (status, monitor) in enumerate(zip(statuses, monitors, strict=True)):
+            if list(status) != KEYS or [type(value) for value in status.values()] != FIELD_TYPES:
+                return f"status {index} has another form: {status}"
             address = f"{status['IP']}:{status['Port']}"
-            if status != BLANK and address != monitor.partition("://")[2]:
-                return f"status {number} is of {address}, not of {monitor}"
+            if status != BLANK_STATUS and address != monitor.partition("://")[2]:
+                return f"status {index} is of {address}, not of {monitor}"
         return None

@@ -34,9 +34,11 @@ class MemoryHostedApi:
         self._ids = itertools.count()
 
     def put(self, zone: str, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        kept = [one for one in self.records[zone] if (one.name, one.rtype) != (name, rtype)]
-        new = [ServiceRecord(name, rtype, ttl, value, next(self._ids)) for value in values]
-        self.records[zone] = kept + new
+        other_records = [
+            record for record in self.records[zone] if (record.name, record.rtype) != (name, rtype)
+        ]
+        new_records = [ServiceRecord(name, rtype, ttl, value, next(self._ids)) for value in values]
+        self.records[zone] = other_records + new_records
 
     def values(self, zone: str, name: str, rtype: str) -> list[str]:
         return sorted(r.value for r in self.records[zone] if (r.name, r.rtype) == (name, rtype))
@@ -55,12 +57,12 @@ class MemoryHostedApi:
         return len(await self._call(zone)) // PAGE + 1
 
     async def read_zone(self, zone: str) -> Listing:
-        pages = await self.calls_to_read_zone(zone)
-        return Listing(await self._call(zone, *["page"] * pages), calls=pages)
+        page_count = await self.calls_to_read_zone(zone)
+        return Listing(await self._call(zone, *["page"] * page_count), calls=page_count)
 
     async def read_name(self, zone: str, name: str) -> Listing:
         names = {name, marker_name(zone)} if self.reads_marker_with_name else {name}
-        return Listing([one for one in await self._call(zone, name) if one.name in names])
+        return Listing([record for record in await self._call(zone, name) if record.name in names])
 
     def batch_share(self, edit: RRsetEdit) -> float:
         return 1 / 64
@@ -69,15 +71,19 @@ class MemoryHostedApi:
         zone, records = batch.zone, await self._call(batch.zone, "batch")
         if batch.condition and self.condition_error is not None:
             raise self.condition_error
-        ids = {one.raw for one in records}
-        if not self.ignores_condition and any(one.raw not in ids for one in batch.condition):
+        ids = {record.raw for record in records}
+        if not self.ignores_condition and any(record.raw not in ids for record in batch.condition):
             raise ProviderConflict("The condition failed.")
-        deleted = {edit.key for edit in batch.edits if not edit.values}
+        deleted_keys = {edit.key for edit in batch.edits if not edit.values}
         for edit in batch.edits if self.compares else ():
-            if self.values(zone, *edit.key) != sorted(one.value for one in edit.present):
+            if self.values(zone, *edit.key) != sorted(record.value for record in edit.present):
                 raise ProviderConflict(f"{edit.key} has changed.")
-            alias = edit.key._replace(rtype="CNAME")
-            if alias not in (edit.key, *deleted) and edit.values and self.values(zone, *alias):
+            cname_key = edit.key._replace(rtype="CNAME")
+            if (
+                cname_key not in (edit.key, *deleted_keys)
+                and edit.values
+                and self.values(zone, *cname_key)
+            ):
                 raise ProviderConflict(f"{edit.key.name} is a CNAME.")
         self.batches.append(batch)
         for edit in batch.edits:

@@ -36,14 +36,14 @@ WRITES_KEPT_MAX = 10_000
 class _Fault:
     error: ProviderError | None = None
     delay_s: float = 0.0
-    lands: bool = False
+    takes_effect: bool = False
 
 
 @dataclass(slots=True)
 class _Zone:
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
     marker: FencingToken | None = None
-    listed: tuple[str, ...] = ()
+    listed_names: tuple[str, ...] = ()
     serial: int = 1
 
 
@@ -72,7 +72,7 @@ class MemoryProvider:
         self._faults: dict[Call, deque[_Fault]] = {}
         self.writes: deque[Plan] = deque(maxlen=WRITES_KEPT_MAX)
         self.calls: dict[Call, int] = dict.fromkeys(get_args(Call), 0)
-        self.fence = MemoryFence(self._zones, partial(self._suffer, "fence"))
+        self.fence = MemoryFence(self._zones, partial(self._inject_fault, "fence"))
 
     # What a test may do behind the controller's back.
 
@@ -104,12 +104,12 @@ class MemoryProvider:
         """The next calls of this kind take so long; a write takes place at the end."""
         self._add_fault(call, _Fault(delay_s=seconds), times)
 
-    def lose_next_answer(self, *, lands: bool) -> None:
-        """Make the next `send` raise `OutcomeUnknown`. With ``lands``, the write is still
+    def lose_next_response(self, *, takes_effect: bool) -> None:
+        """Make the next `send` raise `OutcomeUnknown`. With ``takes_effect``, the write is still
         applied.
         """
         error = OutcomeUnknown("The write was sent and no answer came; reading again.")
-        self._add_fault("send", _Fault(error=error, lands=lands), 1)
+        self._add_fault("send", _Fault(error=error, takes_effect=takes_effect), 1)
 
     # The port.
 
@@ -118,7 +118,7 @@ class MemoryProvider:
         return self._capabilities
 
     async def find_zone(self, name: str) -> str | None:
-        await self._suffer("find_zone")
+        await self._inject_fault("find_zone")
         return longest_zone(name, self._zones)
 
     async def read(
@@ -129,15 +129,15 @@ class MemoryProvider:
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        await self._suffer("read")
-        there = self._get(zone)
-        found = {k: r for k, r in there.rrsets.items() if k.name in names}
+        await self._inject_fault("read")
+        zone_state = self._get(zone)
+        rrsets = {k: r for k, r in zone_state.rrsets.items() if k.name in names}
         return ZoneReading(
             zone=zone,
             names=names,
-            rrsets={k: r for k, r in found.items() if k.rtype in MANAGED_RTYPES},
-            cnames={k.name: r.values[0][:-1] for k, r in found.items() if k.rtype == CNAME},
-            basis=there.serial,
+            rrsets={k: r for k, r in rrsets.items() if k.rtype in MANAGED_RTYPES},
+            cnames={k.name: r.values[0][:-1] for k, r in rrsets.items() if k.rtype == CNAME},
+            basis=zone_state.serial,
             blockers=with_cname_blockers(
                 {}, cname_names(configured), partial(self._cname_conflict, zone)
             ),
@@ -148,16 +148,16 @@ class MemoryProvider:
         return cname_conflict(name, zone, rtypes)
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedMemoryWrite:
-        await self._suffer("prepare")
-        self._compare(plan, token)
+        await self._inject_fault("prepare")
+        self._check_preconditions(plan, token)
         return PreparedMemoryWrite(self, plan, token)
 
     async def apply(self, plan: Plan, token: FencingToken) -> WriteReceipt:
         """Carries out a prepared write; for `PreparedMemoryWrite` alone."""
-        fault = await self._delayed("send")
-        if fault.error is not None and not fault.lands:
+        fault = await self._delay_and_pop_fault("send")
+        if fault.error is not None and not fault.takes_effect:
             raise fault.error
-        self._compare(plan, token)
+        self._check_preconditions(plan, token)
         zone = self._get(plan.zone)
         for change in plan.changes:
             zone.rrsets.pop(change.key, None)
@@ -171,7 +171,7 @@ class MemoryProvider:
             rrsets=tuple(c.after for c in plan.changes if c.after is not None), basis=zone.serial
         )
 
-    def _compare(self, plan: Plan, token: FencingToken) -> None:
+    def _check_preconditions(self, plan: Plan, token: FencingToken) -> None:
         zone = self._get(plan.zone)
         plan.check({change.key.name for change in plan.changes})
         if self._capabilities.marked:
@@ -206,15 +206,15 @@ class MemoryProvider:
     def _add_fault(self, call: Call, fault: _Fault, times: int) -> None:
         self._faults.setdefault(call, deque()).extend([fault] * times)
 
-    async def _delayed(self, call: Call) -> _Fault:
+    async def _delay_and_pop_fault(self, call: Call) -> _Fault:
         self.calls[call] += 1
-        waiting = self._faults.get(call)
-        fault = waiting.popleft() if waiting else _Fault()
+        queued_faults = self._faults.get(call)
+        fault = queued_faults.popleft() if queued_faults else _Fault()
         await trio.sleep(fault.delay_s)
         return fault
 
-    async def _suffer(self, call: Call) -> None:
-        fault = await self._delayed(call)
+    async def _inject_fault(self, call: Call) -> None:
+        fault = await self._delay_and_pop_fault(call)
         if fault.error is not None:
             raise fault.error
 
@@ -222,25 +222,27 @@ class MemoryProvider:
 class MemoryFence:
     """A `dnslb.ports.Fence` with an atomic compare-and-set."""
 
-    def __init__(self, zones: Mapping[str, _Zone], suffer: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self, zones: Mapping[str, _Zone], inject_fault: Callable[[], Awaitable[None]]
+    ) -> None:
         self._zones = zones
-        self._suffer = suffer
+        self._inject_fault = inject_fault
 
     async def read(self, zone: str) -> FencingToken | None:
-        await self._suffer()
+        await self._inject_fault()
         return self._get(zone).marker
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        await self._suffer()
+        await self._inject_fault()
         marker.check_can_acquire(zone, self._get(zone).marker, token, how)
         self._get(zone).marker = token
-        listed, self._get(zone).listed = self._get(zone).listed, how.names
-        return listed
+        previous_names, self._get(zone).listed_names = self._get(zone).listed_names, how.names
+        return previous_names
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
-        await self._suffer()
+        await self._inject_fault()
         marker.check_can_reset(zone, self._get(zone).marker, only)
         self._get(zone).marker = None
 

@@ -16,39 +16,39 @@ from dnslb.net.watchable import Watchable
 class MemoryListStore:
     """An in-memory store for the monitor list.
 
-    The next calls raise ``errors``, and take ``prepare_s`` or ``send_s``. ``sent`` has every list
-    that was written, and ``begun`` counts the writes that were started.
+    The next calls raise ``errors``, and take ``prepare_s`` or ``send_s``. ``sent_lists`` has every list
+    that was written, and ``started_count`` counts the writes that were started.
     """
 
-    stands: Watchable[MonitorList | None] = field(default_factory=lambda: Watchable(None))
-    sent: list[MonitorList] = field(default_factory=list)
+    stored_list: Watchable[MonitorList | None] = field(default_factory=lambda: Watchable(None))
+    sent_lists: list[MonitorList] = field(default_factory=list)
     prepare_errors: deque[SourceError] = field(default_factory=deque)
     send_errors: deque[SourceError] = field(default_factory=deque)
     prepare_s: float = 0.0
     send_s: float = 0.0
-    prepared: int = 0
-    begun: int = 0
+    prepare_count: int = 0
+    started_count: int = 0
 
     async def wait_differs(self, monitors: MonitorList) -> None:
-        await self.stands.wait_value(lambda stands: stands != monitors)
+        await self.stored_list.wait_value(lambda stored_list: stored_list != monitors)
 
-    async def prepare(self, monitors: MonitorList) -> _Prepared | None:
+    async def prepare(self, monitors: MonitorList) -> _PreparedWrite | None:
         await trio.sleep(self.prepare_s)
-        self.prepared += 1
+        self.prepare_count += 1
         if self.prepare_errors:
             raise self.prepare_errors.popleft()
-        return None if self.stands.value == monitors else _Prepared(self, monitors)
+        return None if self.stored_list.value == monitors else _PreparedWrite(self, monitors)
 
 
 @dataclass(frozen=True)
-class _Prepared:
+class _PreparedWrite:
     store: MemoryListStore
     monitors: MonitorList
 
     async def send(self) -> None:
-        self.store.begun += 1
+        self.store.started_count += 1
         await trio.sleep(self.store.send_s)
         if self.store.send_errors:
             raise self.store.send_errors.popleft()
-        self.store.sent.append(self.monitors)
-        self.store.stands.set(self.monitors)
+        self.store.sent_lists.append(self.monitors)
+        self.store.stored_list.set(self.monitors)

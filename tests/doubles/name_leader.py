@@ -13,7 +13,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult
 from tests.decide.controller_sim import ControllerSim, settings
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 class NameLeader:
@@ -21,11 +21,11 @@ class NameLeader:
         self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self._status = ControllerSim(settings()).start().status
         self.discovery = Discovery(
-            Clock(), self._alerts, self._tell, lambda: self, kubeconfig=kubeconfig
+            Clock(), self._alerts, self._on_discovered, lambda: self, kubeconfig=kubeconfig
         )
         self.configure(*tables)
         self.reports = []
-        self.stores = True
+        self.stores_reports = True
         # The addresses of each host name. A string fails the lookup, and None never returns.
         self.hosts = {}
 
@@ -33,42 +33,44 @@ class NameLeader:
         self.discovery.configure(Settings((), name_tables=tables))
 
     async def find_addresses(self, name):
-        found = self.hosts.get(name, "does not exist")
-        if found is None:
+        lookup_result = self.hosts.get(name, "does not exist")
+        if lookup_result is None:
             await trio.sleep_forever()
-        if isinstance(found, str):
-            raise LookupFailed(found)
-        return LookupResult(found, 5.0)
+        if isinstance(lookup_result, str):
+            raise LookupFailed(lookup_result)
+        return LookupResult(lookup_result, 5.0)
 
-    def _tell(self, found, *_):
-        if found:
-            self.reports.append(found)
-            if self.stores:
-                self.store(found)
+    def _on_discovered(self, discoveries, *_):
+        if discoveries:
+            self.reports.append(discoveries)
+            if self.stores_reports:
+                self.store(discoveries)
 
-    def store(self, found):
-        merged = {**self.discovery.stored, **found}
-        self.discovery.use_stored({key: rows for key, rows in merged.items() if rows})
+    def store(self, discoveries):
+        merged_entries = {**self.discovery.stored, **discoveries}
+        self.discovery.use_stored({key: rows for key, rows in merged_entries.items() if rows})
 
     def declarations(self, label):
-        found = {k.partition(".")[0]: rows for k, rows in stored_names(self.discovery.stored)}
-        return decode_declarations(found.get(label, ()))
+        rows_by_label = {
+            k.partition(".")[0]: rows for k, rows in stored_names(self.discovery.stored)
+        }
+        return decode_declarations(rows_by_label.get(label, ()))
 
     @property
     def names(self):
         """The stored addresses, by the first label of each name."""
         return {
-            name.partition(".")[0]: sorted(one.host for one in rows if one.host)
+            name.partition(".")[0]: sorted(target.host for target in rows if target.host)
             for name, rows in stored_names(self.discovery.stored)
         }
 
     def alerts(self, kind=""):
-        rows = self._alerts.merge_into(self._status).attention
+        alerts = self._alerts.merge_into(self._status).attention
         kinds = [kind] if kind else ["endpoints-from", "declaration-refused"]
-        return [f"{row.sentence} | {row.next}" for row in rows if row.kind in kinds]
+        return [f"{alert.sentence} | {alert.next}" for alert in alerts if alert.kind in kinds]
 
     async def until(self, condition):
-        with trio.move_on_after(PATIENCE_S):
+        with trio.move_on_after(WAIT_TIMEOUT_S):
             while not condition():  # noqa: ASYNC110 - the conditions have no event
                 await trio.sleep(0.05)
         assert condition(), (self.names, self.alerts())

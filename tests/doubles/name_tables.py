@@ -14,21 +14,30 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 
 DOMAIN = "apps.example.org"
-FRA, AMS, FILE = "k8s://*/ingresses?site=fra", "k8s://*/httproutes?site=ams", "/names.json"
+FRA_SOURCE, AMS_SOURCE, FILE = (
+    "k8s://*/ingresses?site=fra",
+    "k8s://*/httproutes?site=ams",
+    "/names.json",
+)
 
 
-def name_table(*places, domain=DOMAIN, check="http:80/", policy=None, **limits):
-    urls = [one if one == FILE else f"{one}&check={check}" for one in places or (FRA, AMS, FILE)]
+def name_table(*source_urls, domain=DOMAIN, check="http:80/", policy=None, **limits):
+    urls = [
+        url if url == FILE else f"{url}&check={check}"
+        for url in source_urls or (FRA_SOURCE, AMS_SOURCE, FILE)
+    ]
     sources = read_sources(urls, {}, {}, declares=True)
     template = LoadBalancer(f"*.{domain}", (), policy or Policy(returns_at_once=True), sources)
     return NameTable(domain, (template,), **limits)
 
 
-def declaration(place, *addresses, namespace="shop", name="web", path=""):
+def declaration(source_url, *addresses, namespace="shop", name="web", path=""):
     targets = tuple(map(Target, addresses))
-    return Declaration(source_id(place), namespace, f"Ingress {namespace}/{name}", path, targets)
+    return Declaration(
+        source_id(source_url), namespace, f"Ingress {namespace}/{name}", path, targets
+    )
 
 
-def declared(name, *declarations):
+def stored_declarations(name, *declarations):
     """Return a name's declarations as they are stored; without any, the name is undeclared."""
     return {DECLARED + name: encode_declarations(declarations)}

@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.patience import poll_attempts
 from tests.programs import require_program
 
-_TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+_TEMP_PATH_KINDS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
 def free_ports(count: int) -> list[int]:
@@ -22,18 +22,18 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def nginx(directory: Path, http: str) -> Iterator[subprocess.Popen[bytes]]:
-    """Run nginx with ``http`` as the content of its http block, and wait until it listens.
+def nginx(directory: Path, http_block: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run nginx with ``http_block`` as the content of its http block, and wait until it listens.
 
     Relative paths refer to ``directory``, which also gets access.log and error.log. Skips the test
     if nginx is not installed.
     """
     program = require_program("nginx")
     config, pid, log = (directory / name for name in ("nginx.conf", "nginx.pid", "error.log"))
-    temporary = " ".join(f"{kind}_temp_path {kind}_temp;" for kind in _TEMPORARY)
+    temp_directives = " ".join(f"{kind}_temp_path {kind}_temp;" for kind in _TEMP_PATH_KINDS)
     config.write_text(
         f"daemon off; master_process off; pid {pid}; error_log {log}; events {{}}\n"
-        f"http {{ access_log access.log; {temporary}\n{http}\n}}\n"
+        f"http {{ access_log access.log; {temp_directives}\n{http_block}\n}}\n"
     )
     pid.unlink(missing_ok=True)
     with subprocess.Popen([program, "-p", directory, "-e", log, "-c", config]) as process:

@@ -61,8 +61,8 @@ class Shelf(BaseProvider):  # type: ignore[misc]
         if "injects ours" in self.faults and self.readings == 2:
             change_zone(self.path, "www", "A", [60, ["198.51.100.77"]])
         self._go_wrong("populate")
-        kept = self.kept if "keeps records" in self.faults else None
-        self.kept = kept or read_zone(self.path)
+        cached_zone = self.kept if "keeps records" in self.faults else None
+        self.kept = cached_zone or read_zone(self.path)
         for name, records in self.kept.items():
             for rtype, (ttl, values) in records.items():
                 data: dict[str, Any] = {"type": rtype, "ttl": ttl}
@@ -83,9 +83,9 @@ class Shelf(BaseProvider):  # type: ignore[misc]
         if "writes others" in self.faults:
             for record in desired.records:
                 if record._type == "A" and record.name == "www":
-                    changed = record.copy()
-                    changed.values = changed.values[:1]
-                    desired.add_record(changed, replace=True)
+                    truncated_record = record.copy()
+                    truncated_record.values = truncated_record.values[:1]
+                    desired.add_record(truncated_record, replace=True)
         return super()._process_desired_zone(desired)
 
     def _apply(self, plan: Any) -> None:
@@ -116,9 +116,9 @@ class Shelf(BaseProvider):  # type: ignore[misc]
 
     def _go_wrong(self, where: str) -> None:
         for fault in self.faults:
-            what, _, at = fault.partition(" at ")
-            if at == where:
-                self._do(what)
+            fault_kind, _, fault_stage = fault.partition(" at ")
+            if fault_stage == where:
+                self._do(fault_kind)
 
     def _do(self, what: str) -> None:
         match what:
@@ -175,6 +175,6 @@ def change_zone(path: Path, name: str, rtype: str, rrset: list[Any] | None) -> N
     records.pop(rtype, None)
     if rrset is not None:
         records[rtype] = rrset
-    new = path.with_suffix(f".{os.getpid()}")
-    new.write_text(json.dumps(zone))
-    new.replace(path)
+    temp_path = path.with_suffix(f".{os.getpid()}")
+    temp_path.write_text(json.dumps(zone))
+    temp_path.replace(path)

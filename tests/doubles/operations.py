@@ -34,22 +34,22 @@ from dnslb.model.views.status import (
 )
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
 from dnslb.net.watchable import Watchable
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
-WALL = 1_767_225_600.0  # 2026-01-01T00:00:00Z
-NOW = Now(mono=1000.0, boot=2000.0, wall=WALL)
+NOW_WALL = 1_767_225_600.0  # 2026-01-01T00:00:00Z
+NOW = Now(mono=1000.0, boot=2000.0, wall=NOW_WALL)
 AGENTS = ("a1", "a2", "a3")
-INFO = InstanceInfo(
+INSTANCE_INFO = InstanceInfo(
     instance_id="here",
     version="0.1.0",
     election="singleton",
     port=8080,
-    started=NOW.later(-3600.0),
+    start_time=NOW.later(-3600.0),
     socket="/run/dnslb/here.sock",
     owner_id="example",
     provider="file",
 )
-ALONE = ClusterView(
+SINGLETON_CLUSTER = ClusterView(
     role="leader",
     term=0,
     leader=("here", ""),
@@ -57,55 +57,57 @@ ALONE = ClusterView(
 )
 
 
-def ep(url: str, state: VerdictState = "up", *, agents: int = 3, **given: object) -> EndpointView:
+def ep(url: str, state: VerdictState = "up", *, agents: int = 3, **fields: object) -> EndpointView:
     """An endpoint on which all agents agree, counted and published accordingly."""
     monitor = Monitor.from_url(url)
     counts = {"up": "living", "down": "dead", "unknown": "unknown"}[state]
-    votes = [agents if state == word else 0 for word in ("up", "down", "unknown")]
+    votes = [agents if state == vote else 0 for vote in ("up", "down", "unknown")]
     view = EndpointView(
         endpoint=Endpoint(monitor, monitor.host),
         verdict=Verdict(state, *votes),
         counts_as=counts,  # type: ignore[arg-type]
-        since_wall=WALL - 60.0,
+        since_wall=NOW_WALL - 60.0,
         override=None,
         published=state == "up",
         flaps=0,
         reason=f"{agents} of {agents} agents say {state}",
         monitor_index=None,
     )
-    return view._replace(**given)  # type: ignore[arg-type]
+    return view._replace(**fields)  # type: ignore[arg-type]
 
 
 def lb(
-    name: str, *endpoints: EndpointView, state: LoadBalancerState = "healthy", **given: object
+    name: str, *endpoints: EndpointView, state: LoadBalancerState = "healthy", **fields: object
 ) -> LoadBalancerView:
-    published = tuple(sorted(e.endpoint.address for e in endpoints if e.published))
-    living = sum(e.counts_as == "living" for e in endpoints)
+    published_addresses = tuple(sorted(e.endpoint.address for e in endpoints if e.published))
+    up_count = sum(e.counts_as == "living" for e in endpoints)
     view = LoadBalancerView(
         name=name,
         zone="example.org",
         state=state,
-        living=living,
+        living=up_count,
         total=len(endpoints),
         disputed=(),
-        desired=published,
-        published=published,
+        desired=published_addresses,
+        published=published_addresses,
         rule="verdict",
-        sentence=f"{living} of {len(endpoints)} endpoints are living",
+        sentence=f"{up_count} of {len(endpoints)} endpoints are living",
         frozen=None,
-        history=(Decision(WALL - 600.0, published, "verdict", "as it was"),),
+        history=(Decision(NOW_WALL - 600.0, published_addresses, "verdict", "as it was"),),
         ttl=60,
         min_published=1,
         draw=lambda: endpoints,
         flapping=tuple((e.endpoint.address, e.flaps) for e in endpoints if e.flaps),
     )
-    return replace(view, **given)  # type: ignore[arg-type]
+    return replace(view, **fields)  # type: ignore[arg-type]
 
 
-def agent(name: str, monitors: MonitorList, votes: bytes, **given: object) -> AgentView:
+def agent(name: str, monitors: MonitorList, votes: bytes, **fields: object) -> AgentView:
     """Build an agent that reported ``votes`` two seconds ago."""
-    texts = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
-    report = Report(name, monitors, votes, NOW.mono - 2.0, NOW.wall - 2.0, reasons=decoded(texts))
+    reasons = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
+    report = Report(
+        name, monitors, votes, NOW.mono - 2.0, NOW.wall - 2.0, reasons=decode_reasons(reasons)
+    )
     view = AgentView(
         name=name,
         fresh=True,
@@ -117,37 +119,39 @@ def agent(name: str, monitors: MonitorList, votes: bytes, **given: object) -> Ag
         sentence="reports",
         votes=votes,
     )
-    return replace(view, **given)  # type: ignore[arg-type]
+    return replace(view, **fields)  # type: ignore[arg-type]
 
 
-ANSWERED = ZoneView("example.org", WALL - 30, WALL - 90, False, 0, None, None, is_answered=True)
+VERIFIED_ZONE = ZoneView(
+    "example.org", NOW_WALL - 30, NOW_WALL - 90, False, 0, None, None, is_answered=True
+)
 
 
-def make_status(*loadbalancers: LoadBalancerView, **given: object) -> Status:
+def make_status(*loadbalancers: LoadBalancerView, **fields: object) -> Status:
     """Build a status of these load balancers, in which the agents' votes match the health
     states.
     """
-    configured = [
+    configured_lbs = [
         LoadBalancer(view.name, tuple(e.endpoint for e in view.endpoints)) for view in loadbalancers
     ]
-    monitors = MonitorList.of(configured)
-    word = {"up": UP, "down": DOWN, "unknown": UNKNOWN}
+    monitors = MonitorList.of(configured_lbs)
+    vote_by_state = {"up": UP, "down": DOWN, "unknown": UNKNOWN}
     votes = bytearray(len(monitors))
     lbs: dict[str, LoadBalancerView] = {}
     for view in loadbalancers:
-        found = []
+        lb_rows = []
         for endpoint in view.endpoints:
             index = monitors.index_of[endpoint.endpoint.monitor]
-            votes[index] = word[endpoint.verdict.state]
-            found.append(endpoint._replace(monitor_index=index))
-        lbs[view.name] = replace(view, draw=lambda rows=tuple(found): rows)  # type: ignore[misc]
+            votes[index] = vote_by_state[endpoint.verdict.state]
+            lb_rows.append(endpoint._replace(monitor_index=index))
+        lbs[view.name] = replace(view, draw=lambda rows=tuple(lb_rows): rows)  # type: ignore[misc]
     status = Status(
         revision=1,
         at=NOW,
         monitors=monitors,
         loadbalancers=lbs,
         agents=tuple(agent(name, monitors, bytes(votes)) for name in AGENTS),
-        zones={"example.org": ANSWERED},
+        zones={"example.org": VERIFIED_ZONE},
         changes=(),
         lease=Lease("here", FencingToken("example", 1, 0, "n")),
         gate=None,
@@ -157,24 +161,24 @@ def make_status(*loadbalancers: LoadBalancerView, **given: object) -> Status:
         dry_run=False,
         counters={},
     )
-    return replace(status, **given)  # type: ignore[arg-type]
+    return replace(status, **fields)  # type: ignore[arg-type]
 
 
-def row(
+def make_alert(
     severity: str = "critical", kind: str = "all-down", subject: str = "www.example.org"
 ) -> StatusAlert:
     return StatusAlert(
         severity,  # type: ignore[arg-type]
         kind,
         subject,
-        WALL - 240.0,
+        NOW_WALL - 240.0,
         f"{subject} is down: all endpoints are dead",
         f"dnslbctl why {subject}",
         facts=None,  # derived from the text, which many tests replace
     )
 
 
-def change(id_: str = "c0ffee01", **given: object) -> ChangeView:
+def change(id_: str = "c0ffee01", **fields: object) -> ChangeView:
     view = ChangeView(
         id=id_,
         zone="example.org",
@@ -185,63 +189,65 @@ def change(id_: str = "c0ffee01", **given: object) -> ChangeView:
         reason="192.0.2.2 is down",
         cause="health",
         state="pending",
-        created_wall=WALL - 5.0,
+        created_wall=NOW_WALL - 5.0,
     )
-    return replace(view, **given)  # type: ignore[arg-type]
+    return replace(view, **fields)  # type: ignore[arg-type]
 
 
 @dataclass
 class FakeOperations:
     """Implements the ports `Operations` and `Cluster` with a status that the test sets.
 
-    `perform` and `execute` return or raise ``answer`` and ``cluster_answer``; with None, they
+    `perform` and `execute` return or raise ``command_reply`` and ``cluster_reply``; with None, they
     behave as a singleton does. ``commands`` records their calls.
     """
 
-    first: Status
+    initial_status: Status
     entries: Sequence[LogEntry] = ()
-    members: ClusterView = ALONE
-    answer: CommandReply | Exception = CommandReply(True, ("done",))
-    cluster_answer: ClusterReply | Exception | None = None
-    stamps: Stamp | None = None
+    members: ClusterView = SINGLETON_CLUSTER
+    command_reply: CommandReply | Exception = CommandReply(True, ("done",))
+    cluster_reply: ClusterReply | Exception | None = None
+    current_stamp: Stamp | None = None
     """The stamp for a command that is issued now."""
     commands: list[tuple[Command, float]] = field(default_factory=list)
     cluster_commands: list[ClusterCommand] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.status = Watchable(self.first)
+        self.status = Watchable(self.initial_status)
         self.log: Watchable[tuple[LogEntry, ...]] = Watchable(())
         for entry in self.entries:
             self.append_log(entry)
 
-    def show(self, status: Status) -> None:
+    def set_status(self, status: Status) -> None:
         self.status.set(replace(status, revision=self.status.value.revision + 1))
 
     def append_log(self, entry: LogEntry, kept_max: int = 1000) -> None:
         self.log.set((*self.log.value, entry)[-kept_max:])
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
-        now = self.stamps
+        now = self.current_stamp
         return now and now._replace(issued_us=now.issued_us - round(age_s * 1e6))
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         self.commands.append((command, timeout_s))
-        if isinstance(self.answer, Exception):
-            raise self.answer
-        return self.answer
+        if isinstance(self.command_reply, Exception):
+            raise self.command_reply
+        return self.command_reply
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         self.cluster_commands.append(command)
-        if isinstance(self.cluster_answer, Exception):
-            raise self.cluster_answer
-        if self.cluster_answer is not None:
-            return self.cluster_answer
+        if isinstance(self.cluster_reply, Exception):
+            raise self.cluster_reply
+        if self.cluster_reply is not None:
+            return self.cluster_reply
         raise CommandRefused(f"{command.name}: this instance is a singleton and has no members")
 
     def view(self) -> ClusterView:
         return self.members
 
 
-def entry(message: str = "www.example.org is down", at: float = WALL, **fields: object) -> LogEntry:
-    said: Mapping[str, object] = fields
-    return LogEntry(at, "verdict", message, said)
+def entry(
+    message: str = "www.example.org is down", at_wall: float = NOW_WALL, **fields: object
+) -> LogEntry:
+    entry_fields: Mapping[str, object] = fields
+    return LogEntry(at_wall, "verdict", message, entry_fields)

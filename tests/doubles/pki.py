@@ -25,7 +25,7 @@ class Authority:
         *identities: str,
         common_name: str | None = None,
         expired: bool = False,
-        trusting: Authority | None = None,
+        trusted_ca: Authority | None = None,
         name: str = "",
     ) -> TlsFiles:
         """A certificate and key, together with the CA that its owner trusts (default: this).
@@ -43,4 +43,4 @@ class Authority:
             blob.write_to_path(str(cert), append=True)
         leaf.private_key_pem.write_to_path(str(key))
         key.chmod(0o600)
-        return TlsFiles(ca=(trusting or self).ca_file, cert=cert, key=key)
+        return TlsFiles(ca=(trusted_ca or self).ca_file, cert=cert, key=key)

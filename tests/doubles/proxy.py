@@ -1,7 +1,7 @@
 """A TCP proxy that forwards, delays, stalls, returns false responses or refuses connections.
 
 It runs in the test's trio loop. ``mode`` sets its behaviour from then on: "pass" forwards; "hold"
-accepts bytes and never forwards them; "lie" responds to the next request from `LIES` and closes the
+accepts bytes and never forwards them; "lie" responds to the next request from `BOGUS_RESPONSES` and closes the
 connection; "refuse" stops listening and closes open connections.
 """
 
@@ -17,12 +17,17 @@ Mode = Literal["pass", "hold", "lie", "refuse"]
 HOST = "127.0.0.1"
 
 
-def page(status: str, body: str, kind: str = "text/html", *more: str) -> bytes:
-    head = [f"HTTP/1.1 {status}", f"Content-Type: {kind}", f"Content-Length: {len(body)}", *more]
-    return ("\r\n".join(head) + "\r\n\r\n" + body).encode()
+def page(status: str, body: str, kind: str = "text/html", *extra_headers: str) -> bytes:
+    head_lines = [
+        f"HTTP/1.1 {status}",
+        f"Content-Type: {kind}",
+        f"Content-Length: {len(body)}",
+        *extra_headers,
+    ]
+    return ("\r\n".join(head_lines) + "\r\n\r\n" + body).encode()
 
 
-LIES = (
+BOGUS_RESPONSES = (
     page("200 OK", "<html>It works!</html>"),
     page("404 Not Found", "<html>nothing here</html>", "application/json"),
     page("200 OK", "{}", "application/json"),
@@ -44,27 +49,29 @@ LIES = (
 class Proxy:
     """The proxy. It delays each chunk to the client by ``delay_s``."""
 
-    def __init__(self, target_port: int, lies: Sequence[bytes] = LIES) -> None:
+    def __init__(
+        self, target_port: int, bogus_responses: Sequence[bytes] = BOGUS_RESPONSES
+    ) -> None:
         self._target_port = target_port
-        self._lies = cycle(lies)
-        self._listening: trio.CancelScope | None = None
+        self._bogus_responses = cycle(bogus_responses)
+        self._listen_scope: trio.CancelScope | None = None
         self._scopes: set[trio.CancelScope] = set()
         self._mode: Mode = "pass"
         self.port = 0
         self.delay_s = 0.0
-        self.connections = 0
+        self.connection_count = 0
 
     @property
     def url(self) -> str:
         return f"http://{HOST}:{self.port}"
 
-    async def set(self, mode: Mode) -> None:
+    async def set_mode(self, mode: Mode) -> None:
         """Change the mode, and close the open connections unless the new mode is "hold"."""
         self._mode = mode
-        if mode == "refuse" and self._listening is not None:
-            self._listening.cancel()
-            self._listening = None
-        elif mode != "refuse" and self._listening is None:
+        if mode == "refuse" and self._listen_scope is not None:
+            self._listen_scope.cancel()
+            self._listen_scope = None
+        elif mode != "refuse" and self._listen_scope is None:
             await self._nursery.start(self._listen)
         if mode != "hold":
             for scope in self._scopes:
@@ -82,39 +89,39 @@ class Proxy:
     ) -> None:
         listeners = await trio.open_tcp_listeners(self.port, host=HOST)
         self.port = listeners[0].socket.getsockname()[1]
-        with trio.CancelScope() as self._listening:
+        with trio.CancelScope() as self._listen_scope:
             task_status.started()
             await trio.serve_listeners(self._serve, listeners)
         for listener in listeners:
             await listener.aclose()
 
     async def _serve(self, client: trio.SocketStream) -> None:
-        self.connections += 1
+        self.connection_count += 1
         with trio.CancelScope() as scope:
             self._scopes.add(scope)
             try:
-                await self._talk(client)
+                await self._serve_client(client)
             except* (trio.BrokenResourceError, OSError):
                 pass
             finally:
                 self._scopes.discard(scope)
 
-    async def _talk(self, client: trio.SocketStream) -> None:
+    async def _serve_client(self, client: trio.SocketStream) -> None:
         if self._mode == "lie":
             await client.receive_some()
-            await client.send_all(next(self._lies))
+            await client.send_all(next(self._bogus_responses))
             return
         server = await trio.open_tcp_stream(HOST, self._target_port)
         async with server, trio.open_nursery() as nursery:
-            nursery.start_soon(self._pass_on, client, server, 0.0)
-            await self._pass_on(server, client, self.delay_s)
+            nursery.start_soon(self._forward, client, server, 0.0)
+            await self._forward(server, client, self.delay_s)
             nursery.cancel_scope.cancel()
 
-    async def _pass_on(
+    async def _forward(
         self, source: trio.SocketStream, sink: trio.SocketStream, delay_s: float
     ) -> None:
-        async for piece in source:
+        async for chunk in source:
             if self._mode == "hold":
                 await trio.sleep_forever()
             await trio.sleep(delay_s)
-            await sink.send_all(piece)
+            await sink.send_all(chunk)

@@ -19,7 +19,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.model.votes.health import UNKNOWN, VOTE_WORDS, Report
+from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
 
@@ -42,7 +42,7 @@ class RecordedReport:
     messages: Mapping[str, str] = field(default_factory=dict)
     complete: bool = True
 
-    def positioned(self, monitors: MonitorList) -> tuple[bytes, dict[int, Reason]]:
+    def in_monitor_order(self, monitors: MonitorList) -> tuple[bytes, dict[int, Reason]]:
         """Return votes and messages in the order of ``monitors``, omitting those for other
         monitors.
         """
@@ -65,20 +65,20 @@ def read_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
     monitor without a vote is "unknown". Blank lines and lines that begin with ``#`` are skipped.
     Raises `ConfigError` that names ``name``, the line, and what was expected there.
     """
-    found: list[RecordedReport] = []
-    for number, line in enumerate(text.split("\n"), start=1):
+    reports: list[RecordedReport] = []
+    for line_number, line in enumerate(text.split("\n"), start=1):
         if not line.strip() or line.startswith("#"):
             continue
         try:
-            if len(found) == ENTRIES_MAX:
+            if len(reports) == ENTRIES_MAX:
                 raise InvalidValue(f"more than {ENTRIES_MAX} reports")
             entry = _read_line(line)
-            if found and entry.at_s < found[-1].at_s:
-                raise InvalidValue(f'"at" is {entry.at_s:g}, before {found[-1].at_s:g} above it')
+            if reports and entry.at_s < reports[-1].at_s:
+                raise InvalidValue(f'"at" is {entry.at_s:g}, before {reports[-1].at_s:g} above it')
         except InvalidValue as error:
-            raise ConfigError(f"{name}, line {number}: {error}") from error
-        found.append(entry)
-    return tuple(found)
+            raise ConfigError(f"{name}, line {line_number}: {error}") from error
+        reports.append(entry)
+    return tuple(reports)
 
 
 def write_report(report: Report, *, since_mono: float) -> str:
@@ -87,8 +87,8 @@ def write_report(report: Report, *, since_mono: float) -> str:
     votes: dict[str, str] = {}
     for url, vote in zip(urls, report.votes, strict=True):
         # Monitors with one URL differ in other options; a line has only one vote per URL.
-        word = VOTE_WORDS[vote]
-        votes[url] = word if votes.get(url, word) == word else VOTE_WORDS[UNKNOWN]
+        vote_name = VOTE_STATES[vote]
+        votes[url] = vote_name if votes.get(url, vote_name) == vote_name else VOTE_STATES[UNKNOWN]
     entry: dict[str, object] = {
         "at": round(report.arrived_mono - since_mono, 6),
         "agent": report.agent,
@@ -96,7 +96,7 @@ def write_report(report: Report, *, since_mono: float) -> str:
     }
     if report.reasons:
         entry["messages"] = {
-            urls[index]: encode_reason(one) for index, one in report.reasons.items()
+            urls[index]: encode_reason(reason) for index, reason in report.reasons.items()
         }
     if not report.complete:
         entry["complete"] = False
@@ -110,26 +110,26 @@ def _read_line(line: str) -> RecordedReport:
         raise InvalidValue("not JSON: expected one object a line") from error
     if not isinstance(entry, dict):
         raise InvalidValue(f"expected an object with the keys {', '.join(_KEYS[:3])}")
-    if unknown := sorted(entry.keys() - set(_KEYS)):
-        raise InvalidValue(f"unknown key {unknown[0][:40]!r}: expected {', '.join(_KEYS)}")
-    complete = entry.get("complete", True)
-    if not isinstance(complete, bool):
+    if unknown_keys := sorted(entry.keys() - set(_KEYS)):
+        raise InvalidValue(f"unknown key {unknown_keys[0][:40]!r}: expected {', '.join(_KEYS)}")
+    is_complete = entry.get("complete", True)
+    if not isinstance(is_complete, bool):
         raise InvalidValue('"complete" is neither true nor false')
     votes = _by_monitor(entry.get("votes"), "votes")
     for url, vote in votes.items():
-        if vote not in VOTE_WORDS:
-            raise InvalidValue(f"the vote for {url} is none of {', '.join(VOTE_WORDS)}")
+        if vote not in VOTE_STATES:
+            raise InvalidValue(f"the vote for {url} is none of {', '.join(VOTE_STATES)}")
     messages = _by_monitor(entry.get("messages", {}), "messages")
     return RecordedReport(
-        at_s=_read_at(entry.get("at")),
+        at_s=_read_time(entry.get("at")),
         agent=_read_agent(entry.get("agent")),
-        votes={url: VOTE_WORDS.index(vote) for url, vote in votes.items()},
+        votes={url: VOTE_STATES.index(vote) for url, vote in votes.items()},
         messages={url: bounded_message(text) for url, text in messages.items()},
-        complete=complete,
+        complete=is_complete,
     )
 
 
-def _read_at(value: object) -> float:
+def _read_time(value: object) -> float:
     # bool is an int, and JSON readers accept NaN and Infinity.
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise InvalidValue('"at" is not a number of seconds since the start')
@@ -150,15 +150,15 @@ def _by_monitor(value: object, key: str) -> dict[str, str]:
     """``value`` as texts by the canonical URLs of monitors."""
     if not isinstance(value, dict):
         raise InvalidValue(f'"{key}" is not an object with a text for each monitor')
-    found = {}
+    values_by_monitor = {}
     for url, text in value.items():
         if not isinstance(text, str):
             raise InvalidValue(f'in "{key}", what stands for {url[:80]!r} is not a text')
         monitor = Monitor.from_url(url).url
-        if monitor in found:
+        if monitor in values_by_monitor:
             raise InvalidValue(f'"{key}" names {monitor} twice')
-        found[monitor] = text
-    return found
+        values_by_monitor[monitor] = text
+    return values_by_monitor
 
 
 class Replay:
@@ -167,7 +167,7 @@ class Replay:
     def __init__(self, entries: Iterable[RecordedReport], *, clock: Clock | None = None) -> None:
         self._entries = tuple(sorted(entries, key=lambda entry: entry.at_s))
         self._clock = clock or Clock()
-        self._told: dict[str, tuple[RecordedReport, float]] = {}
+        self._last_deliveries: dict[str, tuple[RecordedReport, float]] = {}
 
     @classmethod
     def from_file(cls, path: Path, *, clock: Clock | None = None) -> Replay:
@@ -177,25 +177,27 @@ class Replay:
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
         """Deliver the reports, then keep following changes of ``monitors`` until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow, deliver, monitors)
+            nursery.start_soon(self._follow_monitors, deliver, monitors)
             start_at = self._clock.now().mono
             for entry in self._entries:
                 await trio.sleep_until(start_at + entry.at_s)
                 now = self._clock.now()
-                self._told[entry.agent] = (entry, now.mono)
+                self._last_deliveries[entry.agent] = (entry, now.mono)
                 await deliver(self._report(entry, now.mono, monitors.value))
 
-    async def _follow(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
+    async def _follow_monitors(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
         revision = monitors.revision
         while True:
-            wanted = await monitors.wait_changed(revision)
+            monitor_list = await monitors.wait_changed(revision)
             revision = monitors.revision
-            for entry, told_mono in tuple(self._told.values()):
-                await deliver(self._report(entry, told_mono, wanted))
+            for entry, delivered_mono in tuple(self._last_deliveries.values()):
+                await deliver(self._report(entry, delivered_mono, monitor_list))
 
-    def _report(self, entry: RecordedReport, told_mono: float, monitors: MonitorList) -> Report:
+    def _report(
+        self, entry: RecordedReport, delivered_mono: float, monitors: MonitorList
+    ) -> Report:
         now = self._clock.now()
-        votes, messages = entry.positioned(monitors)
+        votes, messages = entry.in_monitor_order(monitors)
         return Report(
             agent=entry.agent,
             monitors=monitors,
@@ -204,7 +206,7 @@ class Replay:
             arrived_mono=now.mono,
             arrived_wall=now.wall,
             complete=entry.complete,
-            age_s=now.mono - told_mono,
+            age_s=now.mono - delivered_mono,
             via="replay",
         )
 

@@ -44,17 +44,17 @@ _accounts = itertools.count(10**11)
 
 
 def error(status: int, code: str, message: str) -> Reply:
-    inner = f"<Type>Sender</Type><Code>{code}</Code><Message>{escape(message)}</Message>"
+    error_xml = f"<Type>Sender</Type><Code>{code}</Code><Message>{escape(message)}</Message>"
     return Reply(
-        status, f'<ErrorResponse xmlns="{NAMESPACE}"><Error>{inner}</Error></ErrorResponse>'
+        status, f'<ErrorResponse xmlns="{NAMESPACE}"><Error>{error_xml}</Error></ErrorResponse>'
     )
 
 
-def _invalid(message: str) -> Rejected:
+def _invalid_batch_error(message: str) -> Rejected:
     return Rejected(error(400, "InvalidChangeBatch", f"[{message}]"))
 
 
-def _stored(name: str) -> str:
+def _stored_name(name: str) -> str:
     return name.lower().replace("*", r"\052").removesuffix(".") + "."
 
 
@@ -79,15 +79,15 @@ class MotoRoute53(HostedApi):
 
     keys: dict[str, tuple[str, str]] = field(default_factory=lambda: {KEY_ID: (SECRET, "")})
     """The secret key and the session token of each valid access key."""
-    denied: set[str] = field(default_factory=set)
+    denied_actions: set[str] = field(default_factory=set)
     """The IAM actions that the policy does not allow."""
-    writable: set[str] | None = None
+    writable_names: set[str] | None = None
     """The only names that the policy allows changing; None allows all."""
     unchanged_set: Literal["checked", "rejected", "ignored"] = "checked"
     """What happens to a DELETE and a CREATE of equal values, which AWS does not document."""
     calls_per_s: int | None = None
     _account: str = field(default_factory=lambda: str(next(_accounts)))
-    _recent: deque[float] = field(default_factory=deque)
+    _call_times: deque[float] = field(default_factory=deque)
 
     @property
     def backend(self) -> Any:
@@ -100,22 +100,31 @@ class MotoRoute53(HostedApi):
         return str(self.backend.create_hosted_zone(f"{name}.", private_zone=private).resource_id)
 
     def _zone(self) -> Any:
-        return next(one for one in self.backend.zones.values() if one.name == f"{ZONE}.")
+        return next(zone for zone in self.backend.zones.values() if zone.name == f"{ZONE}.")
 
     def add(self, name: str, rtype: str, ttl: int, values: Sequence[str], **fields: object) -> None:
         """Add a record set; ``fields`` are further API fields, such as ``Weight``."""
-        plain = {"TTL": ttl, "ResourceRecords": [*values]} if values else {}
-        self._zone().add_rrset({"Name": _stored(name), "Type": rtype, **plain, **fields})
+        simple_fields = {"TTL": ttl, "ResourceRecords": [*values]} if values else {}
+        self._zone().add_rrset(
+            {"Name": _stored_name(name), "Type": rtype, **simple_fields, **fields}
+        )
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        self._zone().delete_rrset({"Name": _stored(name), "Type": rtype})
+        self._zone().delete_rrset({"Name": _stored_name(name), "Type": rtype})
         if values:
             self.add(name, rtype, ttl, values)
 
     def rrsets(self) -> RRsets:
-        zones = (one for one in self.backend.zones.values() if one.name == f"{ZONE}.")
-        sets = [one for zone in itertools.islice(zones, 1) for one in zone.rrsets]
-        return {(one.name[:-1], one.type): (one.ttl, sorted(one.records)) for one in sets}
+        zones = (
+            hosted_zone
+            for hosted_zone in self.backend.zones.values()
+            if hosted_zone.name == f"{ZONE}."
+        )
+        record_sets = [rrset for zone in itertools.islice(zones, 1) for rrset in zone.rrsets]
+        return {
+            (rrset.name[:-1], rrset.type): (rrset.ttl, sorted(rrset.records))
+            for rrset in record_sets
+        }
 
     @contextmanager
     def serving(self, port: int = 0, delay_s: float = 0.0) -> Iterator[None]:
@@ -131,13 +140,15 @@ class MotoRoute53(HostedApi):
         parts = call.path.strip("/").split("/")[1:]
         action = _ACTIONS.get((call.method, len(parts))) if parts[:1] == ["hostedzone"] else None
         changes = _changes(call.body) if action == "ChangeResourceRecordSets" else []
-        names = {one.name[:-1].replace(r"\052", "*") for one in changes}
-        may_write = not self.is_read_only and (self.writable is None or names <= self.writable)
-        if action is None or action in self.denied or (changes and not may_write):
+        names = {change.name[:-1].replace(r"\052", "*") for change in changes}
+        may_write = not self.is_read_only and (
+            self.writable_names is None or names <= self.writable_names
+        )
+        if action is None or action in self.denied_actions or (changes and not may_write):
             return error(403, "AccessDenied", "User is not authorized to perform this action")
         if changes and (zone := self.backend.zones.get(parts[1])) is not None:
             self._check_batch(zone, changes)
-        answer = _moto().open(
+        response = _moto().open(
             call.path,
             method=call.method,
             query_string=dict(call.query),
@@ -145,72 +156,81 @@ class MotoRoute53(HostedApi):
             headers={"x-moto-account-id": self._account},
             base_url="https://route53.amazonaws.com",
         )
-        return Reply(answer.status_code, answer.text)
+        return Reply(response.status_code, response.text)
 
     def _check_signature(self, call: Call) -> None:
         """Verify signature version 4, independently of botocore."""
         headers = {name.lower(): value for name, value in call.headers.items()}
-        if (found := _AUTHORIZATION.fullmatch(headers.get("authorization", ""))) is None:
+        if (auth_match := _AUTHORIZATION.fullmatch(headers.get("authorization", ""))) is None:
             raise Rejected(error(403, "MissingAuthenticationToken", "The request is not signed"))
-        key_id, scope, signed, signature = found.groups()
+        key_id, scope, signed_headers, signature = auth_match.groups()
         secret, token = self.keys.get(key_id, ("", ""))
         if not secret or headers.get("x-amz-security-token", "") != token:
             raise Rejected(error(403, "InvalidClientTokenId", "The security token is invalid"))
-        canonical = "\n".join(
+        canonical_request = "\n".join(
             (
                 call.method,
                 quote(call.path),
                 urlencode(sorted(call.query.items()), quote_via=quote),
-                "".join(f"{name}:{headers[name]}\n" for name in signed.split(";")),
-                signed,
+                "".join(f"{name}:{headers[name]}\n" for name in signed_headers.split(";")),
+                signed_headers,
                 hashlib.sha256(call.body).hexdigest(),
             )
         )
-        stamp, digest = headers["x-amz-date"], hashlib.sha256(canonical.encode()).hexdigest()
+        timestamp, digest = (
+            headers["x-amz-date"],
+            hashlib.sha256(canonical_request.encode()).hexdigest(),
+        )
         key = f"AWS4{secret}".encode()
-        for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{digest}"):
+        for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{timestamp}\n{scope}\n{digest}"):
             key = hmac.digest(key, part.encode(), "sha256")
-        age = datetime.now(UTC) - datetime.strptime(stamp, "%Y%m%dT%H%M%S%z")
-        required = {"host", "x-amz-date", *(["x-amz-security-token"] if token else [])}
+        age = datetime.now(UTC) - datetime.strptime(timestamp, "%Y%m%dT%H%M%S%z")
+        required_headers = {"host", "x-amz-date", *(["x-amz-security-token"] if token else [])}
         if (
             key.hex() != signature
             or abs(age.total_seconds()) > 300
-            or required - {*signed.split(";")}
+            or required_headers - {*signed_headers.split(";")}
         ):
             # AWS echoes the canonical request, and with it the session token.
-            message = f"The signature does not match; the canonical request is {canonical}"
+            message = f"The signature does not match; the canonical request is {canonical_request}"
             raise Rejected(error(403, "SignatureDoesNotMatch", message))
 
     def _check_rate(self) -> None:
         if self.calls_per_s is None:
             return
-        while self._recent and self._recent[0] <= time.monotonic() - 1.0:
-            self._recent.popleft()
-        if len(self._recent) >= self.calls_per_s:
+        while self._call_times and self._call_times[0] <= time.monotonic() - 1.0:
+            self._call_times.popleft()
+        if len(self._call_times) >= self.calls_per_s:
             raise Rejected(error(400, "Throttling", "Rate exceeded"))
-        self._recent.append(time.monotonic())
+        self._call_times.append(time.monotonic())
 
     def _check_batch(self, zone: Any, changes: Sequence[_Change]) -> None:
         """Reject the batch unless each change is valid after those before it."""
-        values = [v for one in changes for v in one.values * (2 if one.action == "UPSERT" else 1)]
+        values = [
+            v for change in changes for v in change.values * (2 if change.action == "UPSERT" else 1)
+        ]
         if len(values) > 1000 or sum(map(len, values)) > 32_000:
-            raise _invalid("Number of records limit of 1000 or RDATA character limit exceeded")
-        sets: dict[str, dict[str, object]] = {}
-        for one in zone.rrsets:
-            is_simple = not (one.set_identifier or one.alias_target or one.health_check_id)
-            stands = (int(one.ttl), sorted(one.records)) if is_simple else "special"
-            sets.setdefault(one.name, {})[one.type] = stands
+            raise _invalid_batch_error(
+                "Number of records limit of 1000 or RDATA character limit exceeded"
+            )
+        sets_by_name: dict[str, dict[str, object]] = {}
+        for rrset in zone.rrsets:
+            is_simple = not (rrset.set_identifier or rrset.alias_target or rrset.health_check_id)
+            current_content = (int(rrset.ttl), sorted(rrset.records)) if is_simple else "special"
+            sets_by_name.setdefault(rrset.name, {})[rrset.type] = current_content
         for change in changes:
-            opposite = change._replace(action="CREATE" if change.action == "DELETE" else "DELETE")
-            if opposite in changes and self.unchanged_set == "rejected":
-                raise _invalid("The request contains an invalid set of changes")
-            if opposite not in changes or self.unchanged_set == "checked":
-                _apply(zone.name, sets.setdefault(change.name, {}), change)
+            inverse_change = change._replace(
+                action="CREATE" if change.action == "DELETE" else "DELETE"
+            )
+            if inverse_change in changes and self.unchanged_set == "rejected":
+                raise _invalid_batch_error("The request contains an invalid set of changes")
+            if inverse_change not in changes or self.unchanged_set == "checked":
+                _apply(zone.name, sets_by_name.setdefault(change.name, {}), change)
         # moto compares a DELETE with its journal instead of the records, so supply that journal.
         zone.rr_changes.clear()
         for _, name, rtype, _, _ in changes:
-            listed = {"Name": name, "Type": rtype}
-            zone.rr_changes.append({"Action": "UPSERT", "ResourceRecordSet": listed})
+            rrset_fields = {"Name": name, "Type": rtype}
+            zone.rr_changes.append({"Action": "UPSERT", "ResourceRecordSet": rrset_fields})
 
 
 def _changes(body: bytes) -> list[_Change]:
@@ -218,35 +238,43 @@ def _changes(body: bytes) -> list[_Change]:
     for change in ElementTree.fromstring(body).iterfind("./{*}ChangeBatch/{*}Changes/{*}Change"):
         action, rrset = change
         tags = [part.tag.removeprefix(f"{{{NAMESPACE}}}") for part in (*change, *rrset)]
-        values = [one.text or "" for one in rrset.iterfind("./{*}ResourceRecords/*/{*}Value")]
+        values = [
+            element.text or "" for element in rrset.iterfind("./{*}ResourceRecords/*/{*}Value")
+        ]
         expected = ["Action", "ResourceRecordSet", "Name", "Type", "TTL", "ResourceRecords"]
         if sorted(tags) != sorted(expected) or not values:
             raise Rejected(error(400, "InvalidInput", "Invalid XML"))
         name, rtype, ttl = (rrset.findtext(f"{{*}}{tag}", "") for tag in expected[2:5])
-        changes.append(_Change(action.text or "", _stored(name), rtype, int(ttl), sorted(values)))
+        changes.append(
+            _Change(action.text or "", _stored_name(name), rtype, int(ttl), sorted(values))
+        )
     if not changes:
         raise Rejected(error(400, "InvalidInput", "Invalid XML: Changes is not complete"))
     return changes
 
 
-def _apply(apex: str, at_name: dict[str, object], change: _Change) -> None:
+def _apply(apex: str, sets_by_type: dict[str, object], change: _Change) -> None:
     action, name, rtype, ttl, values = change
-    which = f"resource record set [name='{name}', type='{rtype}']"
+    description = f"resource record set [name='{name}', type='{rtype}']"
     if action == "DELETE":
-        if rtype not in at_name:
-            raise _invalid(f"Tried to delete {which} but it was not found")
-        if at_name.pop(rtype) != (ttl, values):
-            raise _invalid(f"Tried to delete {which} but the values provided do not match")
+        if rtype not in sets_by_type:
+            raise _invalid_batch_error(f"Tried to delete {description} but it was not found")
+        if sets_by_type.pop(rtype) != (ttl, values):
+            raise _invalid_batch_error(
+                f"Tried to delete {description} but the values provided do not match"
+            )
         return
-    if rtype in at_name and (action == "CREATE" or at_name[rtype] == "special"):
-        raise _invalid(f"Tried to create {which} but it already exists")
+    if rtype in sets_by_type and (action == "CREATE" or sets_by_type[rtype] == "special"):
+        raise _invalid_batch_error(f"Tried to create {description} but it already exists")
     if not f".{name}".endswith(f".{apex}") or len({*values}) != len(values):
-        raise _invalid(f"The {which} is not permitted in zone {apex}")
-    if rtype == "TXT" and not all(re.fullmatch(r'("[^"]{0,255}" ?)+', one) for one in values):
-        raise _invalid("Invalid Resource Record: InvalidCharacterString")
-    at_name[rtype] = (ttl, values)
-    if "CNAME" in at_name and (len(at_name) > 1 or len(values) > 1):
-        raise _invalid(f"The {which} is not permitted as it conflicts with other records")
+        raise _invalid_batch_error(f"The {description} is not permitted in zone {apex}")
+    if rtype == "TXT" and not all(re.fullmatch(r'("[^"]{0,255}" ?)+', value) for value in values):
+        raise _invalid_batch_error("Invalid Resource Record: InvalidCharacterString")
+    sets_by_type[rtype] = (ttl, values)
+    if "CNAME" in sets_by_type and (len(sets_by_type) > 1 or len(values) > 1):
+        raise _invalid_batch_error(
+            f"The {description} is not permitted as it conflicts with other records"
+        )
 
 
 def main() -> None:
@@ -259,23 +287,23 @@ def main() -> None:
     parser.add_argument("--calls-per-s", type=int, default=5, help="0 switches throttling off")
     parser.add_argument("--deny", action="append", default=[], choices=_ACTIONS.values())
     parser.add_argument("--seconds", type=float, default=3600.0, help="when to stop")
-    wanted = parser.parse_args()
-    api = MotoRoute53(denied=set(wanted.deny), calls_per_s=wanted.calls_per_s or None)
+    options = parser.parse_args()
+    api = MotoRoute53(denied_actions=set(options.deny), calls_per_s=options.calls_per_s or None)
     zone_id = api.add_zone(ZONE)
     api.put(f"www.{ZONE}", "A", 60, ["127.0.0.1", "127.0.0.2"])
-    for number in range(wanted.records):
-        api.add(f"host{number}.{ZONE}", "A", 300, ["198.51.100.1"])
+    for index in range(options.records):
+        api.add(f"host{index}.{ZONE}", "A", 300, ["198.51.100.1"])
     _moto()
-    with api.serving(wanted.port, wanted.delay), suppress(KeyboardInterrupt):
+    with api.serving(options.port, options.delay), suppress(KeyboardInterrupt):
         print(f'route53-url = "{api.url}"  # {ZONE} has the id {zone_id}')
         print(f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}", end=" ")
         print("AWS_EC2_METADATA_DISABLED=true", flush=True)
-        ends, shown = time.monotonic() + wanted.seconds, 0
-        while time.monotonic() < ends:
+        deadline, printed_count = time.monotonic() + options.seconds, 0
+        while time.monotonic() < deadline:
             time.sleep(0.1)
-            for call in api.calls[shown:]:
+            for call in api.calls[printed_count:]:
                 print(call.method, call.path, call.query.get("name", ""), flush=True)
-                shown += 1
+                printed_count += 1
 
 
 if __name__ == "__main__":

@@ -27,9 +27,9 @@ class ScriptedProvider:
     capabilities: Capabilities = field(default_factory=Capabilities)
     zones: tuple[str, ...] = ("example.org",)
     calls: list[str] = field(default_factory=list)
-    sent: list[Plan] = field(default_factory=list)
+    sent_plans: list[Plan] = field(default_factory=list)
     tokens: list[FencingToken] = field(default_factory=list)
-    closed: int = 0
+    close_count: int = 0
     find_errors: deque[ProviderError | None] = field(default_factory=deque)
     read_errors: deque[ProviderError | None] = field(default_factory=deque)
     prepare_errors: deque[ProviderError | None] = field(default_factory=deque)
@@ -70,9 +70,9 @@ class ScriptedProvider:
 
 @dataclass
 class ScriptedFence:
-    """A scripted fence. ``taken`` records the tokens in order."""
+    """A scripted fence. ``taken_tokens`` records the tokens in order."""
 
-    taken: list[FencingToken] = field(default_factory=list)
+    taken_tokens: list[FencingToken] = field(default_factory=list)
     errors: deque[ProviderError | None] = field(default_factory=deque)
     read_errors: deque[ProviderError | None] = field(default_factory=deque)
     take_s: float = 0.0
@@ -80,19 +80,19 @@ class ScriptedFence:
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
         _raise_next(self.read_errors)
-        return self.taken[-1] if self.taken else None
+        return self.taken_tokens[-1] if self.taken_tokens else None
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         await trio.sleep(self.take_s)
         _raise_next(self.errors)
-        self.taken.append(token)
+        self.taken_tokens.append(token)
         return ()
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await trio.lowlevel.checkpoint()
-        self.taken.clear()
+        self.taken_tokens.clear()
 
 
 @dataclass
@@ -102,15 +102,15 @@ class ScriptedWrite:
 
     async def send(self) -> WriteReceipt:
         self.provider.calls.append(f"send {self.plan.zone}")
-        self.provider.sent.append(self.plan)
+        self.provider.sent_plans.append(self.plan)
         self.provider.on_send()
         await trio.sleep(self.provider.send_s)
         _raise_next(self.provider.send_errors)
         rrsets = tuple(change.after for change in self.plan.changes if change.after is not None)
-        return WriteReceipt(rrsets, basis=f"after write {len(self.provider.sent)}")
+        return WriteReceipt(rrsets, basis=f"after write {len(self.provider.sent_plans)}")
 
     async def aclose(self) -> None:
-        self.provider.closed += 1
+        self.provider.close_count += 1
         await trio.lowlevel.checkpoint()
 
 

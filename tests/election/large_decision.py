@@ -14,7 +14,7 @@ from dnslb.model.state.stored_state import (
     WithdrawalWindow,
 )
 
-SHARED = "192.0.2.1"
+SHARED_ADDRESS = "192.0.2.1"
 
 
 def all_withdrawn(names: int, later_s: float = 0.0) -> RecordDecisions:
@@ -23,16 +23,16 @@ def all_withdrawn(names: int, later_s: float = 0.0) -> RecordDecisions:
     """
     rng = random.Random(names)
     lbs = [f"www.{rng.getrandbits(40):010x}.example" for _ in range(names)]
-    lost: list[Member] = [(lb, SHARED) for lb in lbs]
+    withdrawn_members: list[Member] = [(lb, SHARED_ADDRESS) for lb in lbs]
     return RecordDecisions(
         {
-            RRsetKey(lb, "A"): OwnedRRset(lb[4:], 60, (SHARED, "192.0.2.2"), ("192.0.2.2",))
+            RRsetKey(lb, "A"): OwnedRRset(lb[4:], 60, (SHARED_ADDRESS, "192.0.2.2"), ("192.0.2.2",))
             for lb in lbs
         },
         GuardMemory(
-            window=WithdrawalWindow(later_s, dict.fromkeys(lbs, 2), frozenset(lost)),
-            flaps={member: Flaps(3, None, 1.25 + later_s) for member in lost},
-            lost=dict.fromkeys(lost, later_s),
+            window=WithdrawalWindow(later_s, dict.fromkeys(lbs, 2), frozenset(withdrawn_members)),
+            flaps={member: Flaps(3, None, 1.25 + later_s) for member in withdrawn_members},
+            lost=dict.fromkeys(withdrawn_members, later_s),
         ),
         {"": "place"},
     )

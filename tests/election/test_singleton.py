@@ -37,12 +37,12 @@ async def test_a_start_as_root_leaves_no_file_that_the_service_cannot_open(tmp_p
         os.chown(home, 65534, 65534)
     except OSError:
         pytest.skip("cannot chown to UID 65534: run as root outside a user namespace")
-    with StateDirectory(home / "members" / "one") as made:
-        SlotFile(made.path / "state").write(b"value")
-        SqliteStore(made.path).close()
-    found = {path.relative_to(home): path.stat().st_uid for path in home.rglob("*")}
-    assert len(found) >= 4
-    assert {*found.values()} == {65534}, found
+    with StateDirectory(home / "members" / "one") as state_directory:
+        SlotFile(state_directory.path / "state").write(b"value")
+        SqliteStore(state_directory.path).close()
+    uid_by_path = {path.relative_to(home): path.stat().st_uid for path in home.rglob("*")}
+    assert len(uid_by_path) >= 4
+    assert {*uid_by_path.values()} == {65534}, uid_by_path
 
 
 async def test_the_lease_is_held_from_the_start_until_resigned(tmp_path: Path) -> None:
@@ -87,25 +87,25 @@ async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: P
         assert leases[0] is not None
         return leases[0]
 
-    first = await run(tmp_path / "state.json")
+    first_lease = await run(tmp_path / "state.json")
     shutil.copy(tmp_path / "state.json", tmp_path / "copy.json")
-    second, copied = await run(tmp_path / "state.json"), await run(tmp_path / "copy.json")
-    assert second.runs == {first.token.nonce, second.token.nonce}
-    assert copied.runs == {first.token.nonce, copied.token.nonce}
-    assert second.token[:3] == copied.token[:3]
+    second_lease, copy_lease = await run(tmp_path / "state.json"), await run(tmp_path / "copy.json")
+    assert second_lease.runs == {first_lease.token.nonce, second_lease.token.nonce}
+    assert copy_lease.runs == {first_lease.token.nonce, copy_lease.token.nonce}
+    assert second_lease.token[:3] == copy_lease.token[:3]
     for _ in range(RUNS_MAX):
-        last = await run(tmp_path / "state.json")
-    assert last.runs is not None
-    assert len(last.runs) == RUNS_MAX
-    assert is_earlier_run(first.token.nonce, last.runs)
-    assert not is_earlier_run(copied.token.nonce, second.runs)
+        last_lease = await run(tmp_path / "state.json")
+    assert last_lease.runs is not None
+    assert len(last_lease.runs) == RUNS_MAX
+    assert is_earlier_run(first_lease.token.nonce, last_lease.runs)
+    assert not is_earlier_run(copy_lease.token.nonce, second_lease.runs)
 
 
 def test_a_state_directory_has_one_holder(tmp_path: Path) -> None:
-    held = StateDirectory(tmp_path / "state")
+    locked_directory = StateDirectory(tmp_path / "state")
     with pytest.raises(LocalError, match="in use by process"):
         StateDirectory(tmp_path / "state")
-    held.close()
+    locked_directory.close()
     StateDirectory(tmp_path / "state").close()
 
 

@@ -18,7 +18,7 @@ from dnslb.net.clock import FakeClock
 from tests.election.raft.daemons import RaftDaemon
 
 
-class Running:
+class MonitoredStore:
     """A store with a pause in it, its watch, and a backup of the directory without that pause."""
 
     def __init__(self, root: Path) -> None:
@@ -39,16 +39,18 @@ class Running:
 
 
 @pytest.fixture
-async def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Running]:
+async def monitored_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[MonitoredStore]:
     """``volume`` counts as a mount point while it exists: mounting needs privileges."""
     volume = tmp_path / "volume"
     monkeypatch.setattr(os.path, "ismount", lambda path: path == volume and volume.exists())
-    made = Running(tmp_path)
-    await made.pause("old")
-    shutil.copytree(made.path, made.backup)
-    await made.pause("new")
-    with made.directory:
-        yield made
+    harness = MonitoredStore(tmp_path)
+    await harness.pause("old")
+    shutil.copytree(harness.path, harness.backup)
+    await harness.pause("new")
+    with harness.directory:
+        yield harness
 
 
 def replace_directory(path: Path, backup: Path) -> None:
@@ -67,57 +69,68 @@ LOSSES: dict[str, Callable[[Path, Path], object]] = {
 
 
 @pytest.mark.parametrize("loss", LOSSES)
-async def test_state_and_lock_are_restored(running: Running, loss: str) -> None:
-    os.utime(running.backup / "state.json", (1, 1))
-    LOSSES[loss](running.path, running.backup)
-    await running.watch.require_durable()
-    await running.watch.check()
-    assert [kind for kind, _ in running.daemon.events] == ["state-store"]
-    assert not running.daemon.rows
-    assert await running.stored_pauses() == {"old", "new"}
+async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss: str) -> None:
+    os.utime(monitored_store.backup / "state.json", (1, 1))
+    LOSSES[loss](monitored_store.path, monitored_store.backup)
+    await monitored_store.watch.require_durable()
+    await monitored_store.watch.check()
+    assert [kind for kind, _ in monitored_store.daemon.events] == ["state-store"]
+    assert not monitored_store.daemon.alerts
+    assert await monitored_store.stored_pauses() == {"old", "new"}
     with pytest.raises(LocalError, match="in use"):
-        StateDirectory(running.path)
+        StateDirectory(monitored_store.path)
     if loss in ("replaced", "overwritten"):
-        assert await running.stored_pauses("state.json.replaced") == {"old"}
+        assert await monitored_store.stored_pauses("state.json.replaced") == {"old"}
 
 
-async def test_touched_or_linked_file_is_not_reported(running: Running) -> None:
-    os.utime(running.path / "state.json", (1, 1))
-    os.link(running.path / "state.json", running.backup / "linked")
-    await running.watch.check()
-    assert (running.daemon.events, running.daemon.rows) == ([], {})
+async def test_touched_or_linked_file_is_not_reported(monitored_store: MonitoredStore) -> None:
+    os.utime(monitored_store.path / "state.json", (1, 1))
+    os.link(monitored_store.path / "state.json", monitored_store.backup / "linked")
+    await monitored_store.watch.check()
+    assert (monitored_store.daemon.events, monitored_store.daemon.alerts) == ([], {})
 
 
-async def test_commands_are_refused_until_the_directory_can_be_created(running: Running) -> None:
-    shutil.rmtree(running.path)
-    running.path.write_text("a file is in the way")
+async def test_commands_are_refused_until_the_directory_can_be_created(
+    monitored_store: MonitoredStore,
+) -> None:
+    shutil.rmtree(monitored_store.path)
+    monitored_store.path.write_text("a file is in the way")
     with pytest.raises(CommandRefused, match="a restart would lose it"):
-        await running.watch.require_durable()
-    assert running.daemon.severities == {("state-directory", str(running.path)): "critical"}
-    running.path.unlink()
-    await running.watch.require_durable()
-    assert (running.daemon.rows, await running.stored_pauses()) == ({}, {"old", "new"})
+        await monitored_store.watch.require_durable()
+    assert monitored_store.daemon.severities == {
+        ("state-directory", str(monitored_store.path)): "critical"
+    }
+    monitored_store.path.unlink()
+    await monitored_store.watch.require_durable()
+    assert (monitored_store.daemon.alerts, await monitored_store.stored_pauses()) == (
+        {},
+        {"old", "new"},
+    )
 
 
-async def test_nothing_is_written_in_the_place_of_an_unmounted_volume(running: Running) -> None:
-    volume = running.path.parent
-    away = volume.rename(volume.with_name("away"))
+async def test_nothing_is_written_in_the_place_of_an_unmounted_volume(
+    monitored_store: MonitoredStore,
+) -> None:
+    volume = monitored_store.path.parent
+    unmounted_path = volume.rename(volume.with_name("away"))
     with pytest.raises(CommandRefused, match="is no longer mounted"):
-        await running.watch.require_durable()
+        await monitored_store.watch.require_durable()
     assert not volume.exists()
-    away.rename(volume)
-    await running.watch.require_durable()
-    assert not running.daemon.rows
+    unmounted_path.rename(volume)
+    await monitored_store.watch.require_durable()
+    assert not monitored_store.daemon.alerts
 
 
-async def test_state_of_another_instance_is_never_overwritten(running: Running) -> None:
-    replace_directory(running.path, running.backup)
-    with StateDirectory(running.path):
+async def test_state_of_another_instance_is_never_overwritten(
+    monitored_store: MonitoredStore,
+) -> None:
+    replace_directory(monitored_store.path, monitored_store.backup)
+    with StateDirectory(monitored_store.path):
         with pytest.raises(StoreError):
-            await running.pause("newest")
-        await running.watch.check()
+            await monitored_store.pause("newest")
+        await monitored_store.watch.check()
     with pytest.raises(CommandRefused, match="stored its own state"):
-        await running.watch.require_durable()
-    assert running.watch.is_taken
-    assert await running.stored_pauses() == {"old"}
-    StateDirectory(running.path).close()
+        await monitored_store.watch.require_durable()
+    assert monitored_store.watch.is_taken
+    assert await monitored_store.stored_pauses() == {"old"}
+    StateDirectory(monitored_store.path).close()

@@ -23,28 +23,28 @@ from tests.election.large_decision import all_withdrawn
 from tests.election.sample_data import CHANGES
 
 
-async def loaded(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
+async def load_state(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
     """Return what a new process publishes at startup."""
-    seen: list[tuple[StoredState, float]] = []
-    published = trio.Event()
+    publications: list[tuple[StoredState, float]] = []
+    publish_event = trio.Event()
 
     def publish(state: StoredState, age_s: float) -> None:
-        seen.append((state, age_s))
-        published.set()
+        publications.append((state, age_s))
+        publish_event.set()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(StateFileStore(path, clock).run, publish)
-        await published.wait()
+        await publish_event.wait()
         nursery.cancel_scope.cancel()
-    return seen[0]
+    return publications[0]
 
 
 async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose(CHANGES)
     clock.jump_wall(100.0)
-    again, age_s = await loaded(path, clock)
-    assert again == state
+    reloaded_state, age_s = await load_state(path, clock)
+    assert reloaded_state == state
     assert age_s == pytest.approx(100.0, abs=1.0)
     assert (await trio.Path(path).stat()).st_mode & 0o777 == 0o600
 
@@ -52,7 +52,7 @@ async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path)
 async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose((all_withdrawn(20_000),))
-    assert (await loaded(path, clock))[0] == state
+    assert (await load_state(path, clock))[0] == state
     assert len(to_bytes(SavedState(state))) < singleton.VALUE_BYTES_MAX / 4
 
 
@@ -60,15 +60,15 @@ async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: P
     path, clock = tmp_path / "state.json", FakeClock()
     await StateFileStore(path, clock).propose(CHANGES)
     clock.jump_wall(-100.0)
-    assert (await loaded(path, clock))[1] == 0.0
+    assert (await load_state(path, clock))[1] == 0.0
 
 
 async def test_a_missing_file_is_a_first_start(tmp_path: Path) -> None:
-    assert await loaded(tmp_path / "state.json", FakeClock()) == (StoredState(), 0.0)
+    assert await load_state(tmp_path / "state.json", FakeClock()) == (StoredState(), 0.0)
 
 
-def damaged(data: bytes, how: str) -> bytes:
-    match how:
+def corrupt(data: bytes, corruption: str) -> bytes:
+    match corruption:
         case "cut":
             return data[: len(data) // 2]
         case "turned":
@@ -80,11 +80,11 @@ def damaged(data: bytes, how: str) -> bytes:
     return b""
 
 
-@pytest.mark.parametrize("how", ["cut", "turned", "zeroed", "longer", "empty"])
-async def test_a_damaged_file_refuses_the_start(tmp_path: Path, how: str) -> None:
+@pytest.mark.parametrize("corruption", ["cut", "turned", "zeroed", "longer", "empty"])
+async def test_a_damaged_file_refuses_the_start(tmp_path: Path, corruption: str) -> None:
     path = trio.Path(tmp_path / "state.json")
     await StateFileStore(Path(path), FakeClock()).propose(CHANGES)
-    data = damaged(await path.read_bytes(), how)
+    data = corrupt(await path.read_bytes(), corruption)
     await path.write_bytes(data)
     with pytest.raises(StoreError, match="restore it from a backup") as refusal:
         await StateFileStore(Path(path), FakeClock()).propose(())
@@ -94,18 +94,18 @@ async def test_a_damaged_file_refuses_the_start(tmp_path: Path, how: str) -> Non
 
 async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
-    before = StoredState().apply(CHANGES[0])
-    path.write_bytes(to_bytes(SavedState(before, epoch=7, clean_stop=True)))
+    old_state = StoredState().apply(CHANGES[0])
+    path.write_bytes(to_bytes(SavedState(old_state, epoch=7, clean_stop=True)))
     store = StateFileStore(path, clock)
     assert await store.begin_run() == RunStart(7, clean_start=True)
-    after = await store.propose(CHANGES[1:])
-    assert (await loaded(path, clock))[0] == after
-    path.write_bytes(to_bytes(SavedState(before))[:-30])
+    new_state = await store.propose(CHANGES[1:])
+    assert (await load_state(path, clock))[0] == new_state
+    path.write_bytes(to_bytes(SavedState(old_state))[:-30])
     with pytest.raises(StoreError, match="damaged"):
         await StateFileStore(path, clock).propose(())
 
 
-def full(*_: object) -> None:
+def raise_disk_full(*_: object) -> None:
     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
@@ -114,39 +114,39 @@ async def test_a_full_disk_at_any_step_leaves_the_old_state(tmp_path: Path, step
     path = tmp_path / "state.json"
     path.write_bytes(to_bytes(SavedState(StoredState().apply(CHANGES[0]))))
     store = StateFileStore(path, FakeClock())
-    before = (await loaded(path, FakeClock()))[0]
-    where = os if step == "rename" else singleton
+    old_state = (await load_state(path, FakeClock()))[0]
+    module = os if step == "rename" else singleton
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(where, step, full)
+        patch.setattr(module, step, raise_disk_full)
         with pytest.raises(StoreError, match="No space left on device"):
             await store.propose(CHANGES[1:])
-    assert (await loaded(path, FakeClock()))[0] == before
+    assert (await load_state(path, FakeClock()))[0] == old_state
     assert os.listdir(tmp_path) == ["state.json"]
-    after = await store.propose(CHANGES[1:])
-    assert (await loaded(path, FakeClock()))[0] == after
+    new_state = await store.propose(CHANGES[1:])
+    assert (await load_state(path, FakeClock()))[0] == new_state
 
 
 @pytest.mark.parametrize("step", ["pwrite", "fdatasync"])
 async def test_failed_in_place_write_leaves_the_old_state(tmp_path: Path, step: str) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     store = StateFileStore(path, clock)
-    before = await store.propose(CHANGES[:1])
-    real, calls = getattr(os, step), []
+    old_state = await store.propose(CHANGES[:1])
+    real_function, calls = getattr(os, step), []
 
     def fails_once(*arguments: object) -> object:
         """Fail once, but not when the old value is restored."""
         calls.append(arguments)
         if len(calls) == 1:
-            full()
-        return real(*arguments)
+            raise_disk_full()
+        return real_function(*arguments)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, step, fails_once)
         with pytest.raises(StoreError, match="No space left on device"):
             await store.propose(CHANGES[1:2])
-    assert (await loaded(path, clock))[0] == before
-    after = await store.propose(CHANGES[1:])
-    assert (await loaded(path, clock))[0] == after
+    assert (await load_state(path, clock))[0] == old_state
+    new_state = await store.propose(CHANGES[1:])
+    assert (await load_state(path, clock))[0] == new_state
 
 
 async def test_second_slot_is_mirrored_in_the_background(
@@ -162,9 +162,9 @@ async def test_second_slot_is_mirrored_in_the_background(
         nursery.cancel_scope.cancel()
     data = path.read_bytes()
     middle = len(data) // 2
-    for broken in (bytes(middle) + data[middle:], data[:middle] + bytes(middle)):
-        path.write_bytes(broken)
-        assert (await loaded(path, clock))[0] == state
+    for corrupt_bytes in (bytes(middle) + data[middle:], data[:middle] + bytes(middle)):
+        path.write_bytes(corrupt_bytes)
+        assert (await load_state(path, clock))[0] == state
 
 
 async def test_concurrent_proposals_are_all_stored(tmp_path: Path) -> None:
@@ -173,17 +173,17 @@ async def test_concurrent_proposals_are_all_stored(tmp_path: Path) -> None:
         for i in range(10):
             approval = Approval(f"id{i}", "kim", 1.0)
             nursery.start_soon(store.propose, (Approve((approval,)),))
-    state, _ = await loaded(tmp_path / "state.json", FakeClock())
+    state, _ = await load_state(tmp_path / "state.json", FakeClock())
     assert set(state.operator.approvals) == {f"id{i}" for i in range(10)}
 
 
 async def test_clean_stop_flag_applies_to_the_next_start_only(tmp_path: Path) -> None:
     path = tmp_path / "state.json"
-    first = StateFileStore(path, FakeClock())
-    start = await first.begin_run()
+    first_store = StateFileStore(path, FakeClock())
+    start = await first_store.begin_run()
     assert not start.clean_start
-    await first.record_clean_stop()
-    second = await StateFileStore(path, FakeClock()).begin_run()
-    assert second.clean_start
-    assert second.epoch == start.epoch
+    await first_store.record_clean_stop()
+    second_start = await StateFileStore(path, FakeClock()).begin_run()
+    assert second_start.clean_start
+    assert second_start.epoch == start.epoch
     assert not (await StateFileStore(path, FakeClock()).begin_run()).clean_start

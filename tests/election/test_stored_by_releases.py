@@ -15,7 +15,7 @@ import pytest
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
-    ADDITIONS,
+    ADDITIONS_KEY,
     STATE,
     decode_configmap,
     encode_configmap,
@@ -31,12 +31,12 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.net.clock import FakeClock
 
-STORED = Path(__file__).parent / "stored"
+STORED_DIR = Path(__file__).parent / "stored"
 RELEASES = ("release-0.1.0", "release-0.2.0")
 KEY = RRsetKey("www.example.org", "A")
 ENDPOINT = ("www.example.org", "none://192.0.2.1:80")
-DEAD = ("www.example.org", "192.0.2.3")
-ADDED = RecordDecisions(
+FAILED_MEMBER = ("www.example.org", "192.0.2.3")
+RECORD_WITH_NEW_FIELDS = RecordDecisions(
     {},
     GuardMemory(
         lost={("www.example.org", "192.0.2.1"): 3.0},
@@ -55,7 +55,7 @@ def check(state: StoredState, release: str) -> None:
         assert (state.checkpoint.places, guard.lost, pauses) == ({}, {}, {})
     else:
         assert state.checkpoint.places.keys() == {PLACE_OF_ALL}
-        assert guard.kept_out == guard.lost.keys() == {DEAD}
+        assert guard.kept_out == guard.lost.keys() == {FAILED_MEMBER}
         assert pauses["www.example.org"].reason == "dns work"
 
 
@@ -63,26 +63,26 @@ def check(state: StoredState, release: str) -> None:
 async def test_state_file_of_an_earlier_release_opens_and_accepts_new_fields(
     release: str, tmp_path: Path
 ) -> None:
-    path = Path(shutil.copy(STORED / release / "state.json", tmp_path))
+    path = Path(shutil.copy(STORED_DIR / release / "state.json", tmp_path))
     store = StateFileStore(path, FakeClock())
     check(await store.propose(()), release)
-    after = await store.propose((ADDED,))
-    assert await StateFileStore(path, FakeClock()).propose(()) == after
-    assert after.checkpoint.places["example.org"] == "p1"
-    assert after.checkpoint.guard == ADDED.guard
+    new_state = await store.propose((RECORD_WITH_NEW_FIELDS,))
+    assert await StateFileStore(path, FakeClock()).propose(()) == new_state
+    assert new_state.checkpoint.places["example.org"] == "p1"
+    assert new_state.checkpoint.guard == RECORD_WITH_NEW_FIELDS.guard
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
-    shutil.copy(STORED / release / "raft.sqlite", tmp_path)
+    shutil.copy(STORED_DIR / release / "raft.sqlite", tmp_path)
     store = SqliteStore(tmp_path)
-    stored = store.load()
+    stored_member = store.load()
     store.close()
     machine = ReplicatedStateMachine()
-    assert stored.snapshot is not None
-    machine.load(stored.snapshot.state)
-    for entry in stored.entries:
-        if entry.position > stored.snapshot.index and entry.command[:1] == COMMAND:
+    assert stored_member.snapshot is not None
+    machine.load(stored_member.snapshot.state)
+    for entry in stored_member.entries:
+        if entry.position > stored_member.snapshot.index and entry.command[:1] == COMMAND:
             machine.apply(entry.position, entry.command[2:])
     check(machine.state, release)
 
@@ -93,16 +93,23 @@ def config_map(data: dict[str, str]) -> KubernetesObject:
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release: str) -> None:
-    data = json.loads((STORED / release / "configmap-data.json").read_text())
-    kept = decode_configmap(config_map(data), "it", "dns")
-    check(kept.saved.state, release)
-    after = kept._replace(saved=SavedState(kept.saved.state.apply(ADDED), epoch=5))
-    written = dict(encode_configmap(after, "it"))
-    assert decode_configmap(config_map(written), "it", "dns") == after
-    assert json.loads(written[STATE])["format"] == 1
+    data = json.loads((STORED_DIR / release / "configmap-data.json").read_text())
+    old_contents = decode_configmap(config_map(data), "it", "dns")
+    check(old_contents.saved_state.state, release)
+    new_contents = old_contents._replace(
+        saved_state=SavedState(
+            old_contents.saved_state.state.apply(RECORD_WITH_NEW_FIELDS), epoch=5
+        )
+    )
+    encoded_data = dict(encode_configmap(new_contents, "it"))
+    assert decode_configmap(config_map(encoded_data), "it", "dns") == new_contents
+    assert json.loads(encoded_data[STATE])["format"] == 1
     # An older instance writes the keys that it knows.
-    del written[ADDITIONS]
-    assert decode_configmap(config_map(written), "it", "dns").saved.state.checkpoint.places == {}
+    del encoded_data[ADDITIONS_KEY]
+    assert (
+        decode_configmap(config_map(encoded_data), "it", "dns").saved_state.state.checkpoint.places
+        == {}
+    )
 
 
 def test_state_with_a_newer_format_version_is_refused() -> None:

@@ -46,21 +46,25 @@ def scenarios(text: str) -> Iterator[Scenario]:
         yield from PAST_BUGS.values()
         return
     for part in text.split(","):
-        first, _, last = part.partition("-")
-        yield from map(generate, range(int(first), int(last or first) + 1))
+        first_seed, _, last_seed = part.partition("-")
+        yield from map(generate, range(int(first_seed), int(last_seed or first_seed) + 1))
 
 
-def attempt(scenario: Scenario, *, verbose: bool = False, real: bool = False) -> Violation | None:
+def find_violation(
+    scenario: Scenario, *, verbose: bool = False, real_processes: bool = False
+) -> Violation | None:
     signal.setitimer(signal.ITIMER_VIRTUAL, CPU_S_MAX)
     try:
-        (processes if real else simulation).run(scenario, print if verbose else None)
+        (processes if real_processes else simulation).run(scenario, print if verbose else None)
     except Violation as violation:
         return violation
     except Exception as error:  # noqa: BLE001 - reported as the scenario's result
-        leaf: BaseException = error
-        while isinstance(leaf, BaseExceptionGroup):
-            leaf = leaf.exceptions[0]
-        return Violation("crash", "".join(traceback.format_exception(leaf, limit=-4, chain=False)))
+        leaf_error: BaseException = error
+        while isinstance(leaf_error, BaseExceptionGroup):
+            leaf_error = leaf_error.exceptions[0]
+        return Violation(
+            "crash", "".join(traceback.format_exception(leaf_error, limit=-4, chain=False))
+        )
     return None
 
 
@@ -87,8 +91,8 @@ def main() -> int:
     parser.add_argument("--real", action="store_true", help="use real processes and real time")
     options = parser.parse_args()
     if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
-        kept = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
-        os.execve(sys.executable, sys.orig_argv, kept | ENVIRONMENT)
+        inherited_vars = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
+        os.execve(sys.executable, sys.orig_argv, inherited_vars | ENVIRONMENT)
     if options.real:
         processes.enter_own_network()
     else:
@@ -98,17 +102,22 @@ def main() -> int:
     gc.set_threshold(50_000, 10, 50)
     count = failures = 0
     for count, scenario in enumerate(scenarios(options.scenarios), 1):  # noqa: B007 - used below
-        if (violation := attempt(scenario, verbose=options.verbose, real=options.real)) is None:
+        if (
+            violation := find_violation(
+                scenario, verbose=options.verbose, real_processes=options.real
+            )
+        ) is None:
             continue
         failures += 1
-        titles = (title for title, one in PAST_BUGS.items() if one is scenario)
+        titles = (title for title, past_bug in PAST_BUGS.items() if past_bug is scenario)
         print(f"{next(titles, f'seed {scenario.seed}')}: {violation}", flush=True)
         if failures <= options.shrink and not (options.verbose or options.real):
             rule = violation.rule
-            short = shrink(
-                scenario, lambda one, rule=rule: getattr(attempt(one), "rule", "") == rule
+            minimal_scenario = shrink(
+                scenario,
+                lambda candidate, rule=rule: getattr(find_violation(candidate), "rule", "") == rule,
             )
-            text = shlex.quote(repr(short).replace("'", '"'))
+            text = shlex.quote(repr(minimal_scenario).replace("'", '"'))
             print(f"  reproduce with: python -m tests.generated -v {text}", flush=True)
     print(
         f"{count - failures} of {count} scenarios passed in {time.process_time():.0f} s of CPU time"

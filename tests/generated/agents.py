@@ -22,17 +22,17 @@ _CERTIFICATE_DAYS = 36_500
 
 
 class StandaloneAgents:
-    def __init__(self, truth: GroundTruth, directory: Path, wall_at: float) -> None:
-        self._truth, self._wall_at = truth, wall_at
+    def __init__(self, truth: GroundTruth, directory: Path, start_wall: float) -> None:
+        self._truth, self._start_wall = truth, start_wall
         self._pki = directory / "pki"
         self._names = truth.scenario.agent_ids[truth.scenario.members :]
-        self._running: dict[str, trio.CancelScope] = {}
+        self._agent_scopes: dict[str, trio.CancelScope] = {}
         if self._names:
             self._issue_certificates()
 
     def _issue_certificates(self) -> None:
-        create_ca(self._pki, _CERTIFICATE_DAYS, self._wall_at)
-        authority = CertificateAuthority(self._pki, self._wall_at)
+        create_ca(self._pki, _CERTIFICATE_DAYS, self._start_wall)
+        authority = CertificateAuthority(self._pki, self._start_wall)
         for name in self._truth.scenario.agent_ids:
             role, hosts = (
                 ("agent", ()) if name in self._names else ("member", (member_address(name),))
@@ -43,22 +43,22 @@ class StandaloneAgents:
         """Start and stop agents. They run even before the first member does."""
         for name in self._names:
             if name in self._truth.stopped_agents:
-                if name in self._running:
-                    self._running.pop(name).cancel()
-            elif name not in self._running:
-                self._running[name] = trio.CancelScope()
-                nursery.start_soon(self._run, name, self._running[name])
+                if name in self._agent_scopes:
+                    self._agent_scopes.pop(name).cancel()
+            elif name not in self._agent_scopes:
+                self._agent_scopes[name] = trio.CancelScope()
+                nursery.start_soon(self._run, name, self._agent_scopes[name])
 
     async def _run(self, name: str, scope: trio.CancelScope) -> None:
         """Do what `dnslb.agent.main` does, apart from handling signals."""
         MEMBER.set(name)
-        pki, clock = self._pki, FakeClock(wall_at=self._wall_at)
+        pki, clock = self._pki, FakeClock(wall_at=self._start_wall)
         files = TlsFiles(ca=pki / "ca.crt", cert=pki / f"{name}.crt", key=pki / f"{name}.key")
         context, members = client_context(files), self._truth.scenario.member_ids
-        first = self._names.index(name) % len(members)
+        first_index = self._names.index(name) % len(members)
         urls = [
-            f"https://{member_address(one)}:{AGENT_PORT}/"
-            for one in members[first:] + members[:first]
+            f"https://{member_address(member)}:{AGENT_PORT}/"
+            for member in members[first_index:] + members[:first_index]
         ]
         checks = prober.Prober(name, clock=clock)
         agent = HealthAgent(

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S, Bounds
-from tests.generated.ground_truth import LONG_AGO, NEVER, Copy
+from tests.generated.ground_truth import LONG_AGO, NEVER, ProviderCopy
 from tests.generated.oracle import GUARANTEE_S, ZONE_READ_S, Oracle, Violation
 
 VERIFY_TIMEOUT_S, UNKNOWN_S = 60, 60
@@ -29,10 +29,10 @@ _DESCRIPTIONS: dict[Problem, str] = {
 }
 
 
-class Overdue(NamedTuple):
+class OverdueProblem(NamedTuple):
     """A problem for which the guarantee demands an alert."""
 
-    copy: Copy
+    copy: ProviderCopy
     problem: Problem
     value: str = ""
 
@@ -44,17 +44,22 @@ class Overdue(NamedTuple):
 class AlertOracle:
     def __init__(self, oracle: Oracle) -> None:
         self._oracle, self._truth = oracle, oracle.truth
-        self.overdue: list[Overdue] = []
+        self.overdue_problems: list[OverdueProblem] = []
         self.is_settled = True
         """Whether no alert will become due unless something changes."""
-        self._began: dict[Overdue, float] = {}
+        self._start_times: dict[OverdueProblem, float] = {}
 
     # ---------------------------------------------------------------------- which alerts are due
 
     def update(self) -> None:
         """Find the alerts that are due. Call this after each `Oracle.judge`."""
         oracle, now = self._oracle, self._truth.now()
-        began, self._began, self.overdue, self.is_settled = self._began, {}, [], True
+        start_times, self._start_times, self.overdue_problems, self.is_settled = (
+            self._start_times,
+            {},
+            [],
+            True,
+        )
         for copy in self._truth.copies.values() if oracle.is_running else ():
             if not copy.balancer.is_declared:  # dnslb is about to release it.
                 continue
@@ -62,66 +67,78 @@ class AlertOracle:
                 continue
             for problem, since, limit_s in self._problems(copy, oracle.bounds[copy.name.fqdn]):
                 # A problem that is not certain yet may have been interrupted.
-                self._began[problem] = now if since > now else began.get(problem, now)
-                due = max(since, self._began[problem], self._watched_from(copy)) + limit_s
-                if due + SLACK_S + oracle.patience_s < now:
-                    self.overdue.append(problem)
-                elif due < NEVER:
+                self._start_times[problem] = now if since > now else start_times.get(problem, now)
+                due_at = max(since, self._start_times[problem], self._watched_from(copy)) + limit_s
+                if due_at + SLACK_S + oracle.patience_s < now:
+                    self.overdue_problems.append(problem)
+                elif due_at < NEVER:
                     self.is_settled = False
 
-    def _watched_from(self, copy: Copy) -> float:
-        added = copy.balancer.added + SOURCE_LAG_S.get(copy.name.source, 0) + 3
-        return max(added, self._oracle.leads_from(copy, is_urgent=True))
+    def _watched_from(self, copy: ProviderCopy) -> float:
+        added_at = copy.balancer.added_at + SOURCE_LAG_S.get(copy.name.source, 0) + 3
+        return max(added_at, self._oracle.leads_from(copy, is_urgent=True))
 
-    def _problems(self, copy: Copy, bounds: Bounds) -> Iterator[tuple[Overdue, float, float]]:
+    def _problems(
+        self, copy: ProviderCopy, bounds: Bounds
+    ) -> Iterator[tuple[OverdueProblem, float, float]]:
         """Yield each problem of a name, when it is certain at the earliest, and its time limit."""
         truth, oracle, name = self._truth, self._oracle, copy.name
         # Row: "the leader lacks a name of the active configuration".
         if name.fqdn in truth.outdated_names and oracle.is_leader_outdated and name.later:
-            if all(one.listed_changed == LONG_AGO for one in copy.balancer.entries.values()):
-                yield Overdue(copy, "unchecked"), LONG_AGO, GUARANTEE_S
+            if all(entry.listed_changed == LONG_AGO for entry in copy.balancer.entries.values()):
+                yield OverdueProblem(copy, "unchecked"), LONG_AGO, GUARANTEE_S
             return
-        if bounds.down:
+        if bounds.down_from:
             yield from self._failures(copy, bounds)
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
             if not any(map(truth.is_in_outdated_name, copy.balancer.entries)):
                 yield from self._unknown_addresses(copy)
 
-    def _failures(self, copy: Copy, bounds: Bounds) -> Iterator[tuple[Overdue, float, float]]:
+    def _failures(
+        self, copy: ProviderCopy, bounds: Bounds
+    ) -> Iterator[tuple[OverdueProblem, float, float]]:
         oracle, history = self._oracle, self._oracle.history(copy)
-        at_provider, at_secondary = oracle.served(copy)
+        provider_values, secondary_values = oracle.served_values(copy)
         if not self._truth.scenario.is_verified(copy.provider):
-            at_secondary = at_provider
+            secondary_values = provider_values
         # dnslb has no check for an address that is only in an unmanaged record.
         # Row: "the record is unmanaged".
         is_managed = history.ownership == "managed"
-        checked = {
-            one.value for one in copy.balancer.entries.values() if one.is_listed or is_managed
+        checked_values = {
+            entry.value for entry in copy.balancer.entries.values() if entry.is_listed or is_managed
         }
         is_written = self._truth.faults[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".
-        verified_s = VERIFY_TIMEOUT_S + oracle.times(copy, is_urgent=False).write_s
-        for value in (at_provider | at_secondary) & checked & bounds.failed.keys():
-            since = max(bounds.failed[value], history.noticed_by.get(value, LONG_AGO))
-            limit_s = verified_s if is_written or value not in at_provider else GUARANTEE_S
-            if value not in at_provider:
-                excuses = oracle.obstacles.of[copy]
-                since = max(since, history.written_at, excuses.blocked_until)
-            yield Overdue(copy, "failed", value), since, limit_s
-        if at_provider and at_provider <= checked & bounds.down.keys():
-            since = max([*map(bounds.down.get, at_provider), *history.noticed_by.values()])
-            yield Overdue(copy, "all-down"), since, verified_s if is_written else GUARANTEE_S
+        verify_limit_s = VERIFY_TIMEOUT_S + oracle.write_times_for(copy, is_urgent=False).write_s
+        for value in (
+            (provider_values | secondary_values) & checked_values & bounds.failed_from.keys()
+        ):
+            since = max(bounds.failed_from[value], history.noticed_by.get(value, LONG_AGO))
+            limit_s = verify_limit_s if is_written or value not in provider_values else GUARANTEE_S
+            if value not in provider_values:
+                obstacles = oracle.obstacles.by_copy[copy]
+                since = max(since, history.written_at, obstacles.blocked_until)
+            yield OverdueProblem(copy, "failed", value), since, limit_s
+        if provider_values and provider_values <= checked_values & bounds.down_from.keys():
+            since = max([*map(bounds.down_from.get, provider_values), *history.noticed_by.values()])
+            yield (
+                OverdueProblem(copy, "all-down"),
+                since,
+                verify_limit_s if is_written else GUARANTEE_S,
+            )
 
-    def _unknown_addresses(self, copy: Copy) -> Iterator[tuple[Overdue, float, float]]:
+    def _unknown_addresses(
+        self, copy: ProviderCopy
+    ) -> Iterator[tuple[OverdueProblem, float, float]]:
         truth, expected, balancer = self._truth, self._oracle.expected, copy.balancer
-        check, published = copy.name.check, self._oracle.served(copy)[0]
-        unknown = {
-            one.value: one
-            for one in balancer.entries.values()
-            if truth.passes(check, one.server) is None and not one.override
+        check, published_values = copy.name.check, self._oracle.served_values(copy)[0]
+        unknown_entries = {
+            entry.value: entry
+            for entry in balancer.entries.values()
+            if truth.passes(check, entry.server) is None and not entry.override
         }
-        if not unknown:
+        if not unknown_entries:
             return
         page_s = max(expected.page_interval_s(balancer, server) for server in balancer.entries)
         interval_s = page_s if balancer.is_bare else copy.name.interval or 1
@@ -130,62 +147,86 @@ class AlertOracle:
         lag_s = 10 + interval_s + (REPORT_MAX_AGE_S if truth.stopped_agents else 0)
         since = lag_s + max(
             max(
-                truth.servers[one.server].since,
-                one.listed_changed,
-                expected.checked_from(balancer, one),
+                truth.servers[entry.server].changed_at,
+                entry.listed_changed,
+                expected.checked_from(balancer, entry),
             )
-            for one in unknown.values()
+            for entry in unknown_entries.values()
         )
-        if len(unknown) == len(balancer.entries):
-            yield Overdue(copy, "all-unknown"), since, max(UNKNOWN_S, 3 * interval_s)
-        for value, entry in unknown.items():
+        if len(unknown_entries) == len(balancer.entries):
+            yield OverdueProblem(copy, "all-unknown"), since, max(UNKNOWN_S, 3 * interval_s)
+        for value, entry in unknown_entries.items():
             is_checked = entry.is_listed and (entry.has_passed or not balancer.is_bare)
-            is_serving = is_checked and value in published and not entry.is_cordoned
+            is_serving = is_checked and value in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
-                yield Overdue(copy, "disputed", value), since, UNKNOWN_S
+                yield OverdueProblem(copy, "disputed", value), since, UNKNOWN_S
 
     # ------------------------------------------------------------------------------------ judging
 
-    def judge(self, alerts: Sequence[Alert]) -> None:
+    def check_alerts(self, alerts: Sequence[Alert]) -> None:
         """Check the alerts of all running members against the last `update`."""
-        critical = [alert for alert in alerts if alert["severity"] == "critical"]
-        if baseless := [alert for alert in critical if not self.has_cause(alert)]:
-            raise Violation("false-alarm", _describe(baseless))
-        for one in self.unreported(alerts):
-            what = _DESCRIPTIONS[one.problem].format(one.value)
-            text = f"{one.copy.key} {what}, and no {one.severities[-1]} alert reports it"
-            raise Violation("silent", f"{text} (critical alerts: {_describe(critical)})")
+        critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
+        if false_alerts := [alert for alert in critical_alerts if not self.has_cause(alert)]:
+            raise Violation("false-alarm", _describe(false_alerts))
+        for problem in self.unreported_problems(alerts):
+            description = _DESCRIPTIONS[problem.problem].format(problem.value)
+            text = f"{problem.copy.key} {description}, and no {problem.severities[-1]} alert reports it"
+            raise Violation("silent", f"{text} (critical alerts: {_describe(critical_alerts)})")
 
-    def unreported(self, alerts: Sequence[Alert]) -> list[Overdue]:
+    def unreported_problems(self, alerts: Sequence[Alert]) -> list[OverdueProblem]:
         """Return the overdue problems that no alert names, or counts among those it omits."""
-        left = [one for one in self.overdue if not any(self.explains(a, one) for a in alerts)]
-        failed = Counter(one.copy for one in left if one.problem == "failed")
-        listed = {one["subject"]: one for one in alerts if one["kind"] == "failover-blocked"}
-        counted = {
-            copy
-            for copy, count in failed.items()
-            if copy.key in listed and count <= _omitted(listed[copy.key])
+        problems = [
+            problem
+            for problem in self.overdue_problems
+            if not any(self.explains(a, problem) for a in alerts)
+        ]
+        failure_counts = Counter(
+            problem.copy for problem in problems if problem.problem == "failed"
+        )
+        blocked_alerts = {
+            alert["subject"]: alert for alert in alerts if alert["kind"] == "failover-blocked"
         }
-        left = [one for one in left if not (one.problem == "failed" and one.copy in counted)]
+        counted_copies = {
+            copy
+            for copy, count in failure_counts.items()
+            if copy.key in blocked_alerts and count <= _omitted_count(blocked_alerts[copy.key])
+        }
+        problems = [
+            problem
+            for problem in problems
+            if not (problem.problem == "failed" and problem.copy in counted_copies)
+        ]
         # The status lists 100 alerts of each kind, and counts the rest.
-        unlisted = {one.copy for one in left if one.copy.key not in listed}
-        overflows = [one for one in alerts if "count" in one.get("group", ())]
+        unlisted_copies = {
+            problem.copy for problem in problems if problem.copy.key not in blocked_alerts
+        }
+        overflow_alerts = [alert for alert in alerts if "count" in alert.get("group", ())]
         if any(
-            len(unlisted) <= alert["group"]["count"]
-            and all(_is_right_kind(alert, one) for one in left if one.copy in unlisted)
-            for alert in overflows
+            len(unlisted_copies) <= alert["group"]["count"]
+            and all(
+                _is_right_kind(alert, problem)
+                for problem in problems
+                if problem.copy in unlisted_copies
+            )
+            for alert in overflow_alerts
         ):
-            return [one for one in left if one.copy not in unlisted]
-        return left
+            return [problem for problem in problems if problem.copy not in unlisted_copies]
+        return problems
 
-    def explains(self, alert: Alert, overdue: Overdue) -> bool:
+    def explains(self, alert: Alert, overdue: OverdueProblem) -> bool:
         """Return whether an alert is about the name, and names the address, if there is one."""
         if not _is_right_kind(alert, overdue):
             return False
         if overdue.problem == "unchecked":  # One alert lists all such names.
-            unchecked = {one.copy.key for one in self.overdue if one.problem == "unchecked"}
-            unnamed = unchecked - _words(alert["sentence"])
-            return overdue.copy.key not in unnamed or len(unnamed) <= _omitted(alert)
+            unchecked_keys = {
+                problem.copy.key
+                for problem in self.overdue_problems
+                if problem.problem == "unchecked"
+            }
+            unnamed_keys = unchecked_keys - _words(alert["sentence"])
+            return overdue.copy.key not in unnamed_keys or len(unnamed_keys) <= _omitted_count(
+                alert
+            )
         if alert["subject"] != overdue.copy.key:
             return False
         return overdue.problem != "failed" or overdue.value in _words(alert["sentence"])
@@ -193,7 +234,9 @@ class AlertOracle:
     def has_cause(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
         obstacles = self._oracle.obstacles
-        return obstacles.justify(alert["kind"], self.copies_of(alert)) or self.awaits_read(alert)
+        return obstacles.justifies_alert(alert["kind"], self.copies_of(alert)) or self.awaits_read(
+            alert
+        )
 
     def awaits_read(self, alert: Alert) -> bool:
         """Return whether a readiness alert may stay until the next zone read or `sync`.
@@ -207,27 +250,27 @@ class AlertOracle:
         return any(
             now <= refused_at + ZONE_READ_S and oracle.history(copy).written_at < refused_at + 1
             for copy in self.copies_of(alert)
-            for refused_at in [oracle.obstacles.of[copy].refused_at]
+            for refused_at in [oracle.obstacles.by_copy[copy].refused_at]
         )
 
-    def copies_of(self, alert: Alert) -> list[Copy]:
+    def copies_of(self, alert: Alert) -> list[ProviderCopy]:
         """Return the names that an alert is about; for a zone or a provider, all of its names."""
-        copies, about = self._truth.all_copies, alert.get("about") or {}
+        copies, facts = self._truth.all_copies, alert.get("about") or {}
         subject = _words(alert["subject"])
-        named = subject | {about.get("name"), *about.get("names", ())}
+        named_keys = subject | {facts.get("name"), *facts.get("names", ())}
         if alert["kind"] == "held-withdrawal" and alert["subject"] != "more":
-            named |= _words(alert["sentence"])
+            named_keys |= _words(alert["sentence"])
         # An alert about any other name or zone has no cause.
         is_general = not any(re.search(r"\.[a-z]+(@|$)", word) for word in subject)
         return (
-            [one for one in copies if one.key in named]
-            or [one for one in copies if one.key.removeprefix(f"{one.name.label}.") in subject]
-            or [one for one in copies if one.provider.name in subject]
+            [copy for copy in copies if copy.key in named_keys]
+            or [copy for copy in copies if copy.key.removeprefix(f"{copy.name.label}.") in subject]
+            or [copy for copy in copies if copy.provider.name in subject]
             or list(copies if is_general else ())
         )
 
 
-def _is_right_kind(alert: Alert, overdue: Overdue) -> bool:
+def _is_right_kind(alert: Alert, overdue: OverdueProblem) -> bool:
     kinds = {
         "all-down": ("failover-blocked", "all-down"),
         "unchecked": ("leader-lacks-name",),
@@ -236,10 +279,10 @@ def _is_right_kind(alert: Alert, overdue: Overdue) -> bool:
     return alert["kind"] in kinds and alert["severity"] in overdue.severities
 
 
-def _omitted(alert: Alert) -> int:
+def _omitted_count(alert: Alert) -> int:
     """Return N for a sentence that begins with "A, B, C and N more are"."""
-    found = re.match(r"(?:\S+ )+?and (\d+) more are ", alert["sentence"])
-    return int(found[1]) if found else 0
+    count_match = re.match(r"(?:\S+ )+?and (\d+) more are ", alert["sentence"])
+    return int(count_match[1]) if count_match else 0
 
 
 def _words(text: str) -> set[str]:

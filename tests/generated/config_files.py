@@ -9,9 +9,9 @@ from pathlib import Path
 from tests.generated import declarations, receiver
 from tests.generated.ground_truth import Balancer, Entry, GroundTruth
 from tests.generated.scenario import (
-    ANCHOR,
+    ANCHOR_SERVER,
     BARE_CHECKS,
-    FALLBACK,
+    FALLBACK_ADDRESS,
     HOSTS_ZONE,
     HTTP_CHECKS,
     Name,
@@ -27,8 +27,8 @@ def url(check: str, host: str) -> str:
     if check in BARE_CHECKS:
         return host
     host = f"[{host}]" if ":" in host else host
-    endings = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}
-    return f"{check}://{host}{endings.get(check, '')}"
+    url_suffixes = {"tcp": ":80", "tls": ":443", "none": ":80", "exec": ":80/bin/true"}
+    return f"{check}://{host}{url_suffixes.get(check, '')}"
 
 
 def check_port(entry: Entry) -> int:
@@ -63,7 +63,7 @@ def write_all(
 ) -> None:
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(truth, directory)
-    tables = "".join(_provider_text(*one) for one in provider_settings.items())
+    tables = "".join(_provider_text(*item) for item in provider_settings.items())
     tables += f'[notify]\nwebhook = "{receiver.URL}"\n'
     tables += _load_balancer_tables(truth, directory)
     for member in truth.scenario.member_ids:
@@ -85,7 +85,9 @@ def member_address(member: str) -> str:
 
 
 def _agent_settings(scenario: Scenario, directory: Path, member: str) -> dict[str, object]:
-    settings = {"anchors": [url("tcp", scenario.address(ANCHOR))]} if scenario.anchors else {}
+    settings = (
+        {"anchors": [url("tcp", scenario.address(ANCHOR_SERVER))]} if scenario.anchors else {}
+    )
     if not scenario.agents:
         return settings
     return settings | {
@@ -111,7 +113,9 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
         "election": "raft",
         "raft-dir": str(directory / "state"),
         "raft-address": f"{member_address(member)}:7000",
-        "raft-first-members": [f"{one}={member_address(one)}:7000" for one in scenario.member_ids],
+        "raft-first-members": [
+            f"{peer}={member_address(peer)}:7000" for peer in scenario.member_ids
+        ],
         "raft-profile": scenario.raft_profile,
     }
 
@@ -138,7 +142,7 @@ def _policy(name: Name) -> dict[str, object]:
         "record": name.source == "cname" and "CNAME",
         "min-published": name.min_published > 1 and name.min_published,
         "when-all-down": name.when_all_down != "keep" and name.when_all_down,
-        "fallback": name.when_all_down == "fallback" and [FALLBACK],
+        "fallback": name.when_all_down == "fallback" and [FALLBACK_ADDRESS],
     }
     return {key: value for key, value in options.items() if value}
 
@@ -154,7 +158,9 @@ def _endpoints(balancer: Balancer, directory: Path) -> dict[str, object]:
         case "file":
             sources = [f"{directory}/{label}.json" for label in (name.label, "empty")]
         case "nodes":
-            sources = [f"k8s://nodes?selector=pool={one}&{check}" for one in (name.label, "empty")]
+            sources = [
+                f"k8s://nodes?selector=pool={pool}&{check}" for pool in (name.label, "empty")
+            ]
         case "service":
             labels = (name.label.replace(".", "-"), "empty")
             sources = [f"k8s://shop/services/{label}?{check}" for label in labels]
@@ -165,7 +171,7 @@ def _endpoints(balancer: Balancer, directory: Path) -> dict[str, object]:
 
 def _listed_endpoints(balancer: Balancer) -> list[object]:
     name, endpoints = balancer.name, []
-    for entry in balancer.listed:
+    for entry in balancer.listed_entries:
         table: dict[str, object] = {"monitor": check_url(balancer, entry)}
         if name.source == "table":
             table["address"] = entry.value
@@ -182,7 +188,7 @@ def service_name(balancer: Balancer) -> str:
     return f"_{service}._tcp.{balancer.name.label}.{HOSTS_ZONE}"
 
 
-def _group(balancer: Balancer, entry: Entry, labels: dict[str, str]) -> dict[str, object]:
+def _target_group(balancer: Balancer, entry: Entry, labels: dict[str, str]) -> dict[str, object]:
     labels = labels | {"priority": str(entry.priority), "site": entry.site}
     return {"targets": [check_url(balancer, entry)], "labels": labels}
 
@@ -194,13 +200,15 @@ def _write_targets_files(truth: GroundTruth, directory: Path) -> None:
     for balancer in truth.balancers.values():
         name = balancer.name
         if name.source == "file":
-            contents[name.label] = [_group(balancer, entry, {}) for entry in balancer.listed]
+            contents[name.label] = [
+                _target_group(balancer, entry, {}) for entry in balancer.listed_entries
+            ]
         elif entries := declarations.entries_by_kind(balancer).get("targets"):
             labels = declarations.file_labels(truth.scenario, name)
-            contents[name.domain] += [_group(balancer, entry, labels) for entry in entries]
+            contents[name.domain] += [_target_group(balancer, entry, labels) for entry in entries]
     for label, groups in contents.items():
         path, text = directory / f"{label}.json", json.dumps(groups)
-        if (label, "targets") in truth.unreadable:
+        if (label, "targets") in truth.source_faults:
             text = text[: len(text) // 2]
         if not path.exists() or path.read_text() != text:
             (directory / "new").write_text(text)

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.generated.ground_truth import Balancer, Entry, GroundTruth
-from tests.generated.scenario import RIVAL, Name, Scenario
+from tests.generated.scenario import RIVAL_ADDRESS, Name, Scenario
 
 NAMESPACE = "shop"
-_MIXED = ("ingress", "route", "targets")
+_MIXED_KINDS = ("ingress", "route", "targets")
 _GATEWAY_API = "gateway.networking.k8s.io"
 Object = dict[str, Any]
 
@@ -24,13 +24,15 @@ def kind_of(name: Name, entry: Entry) -> str:
     """Return the kind of source that lists an entry."""
     if entry.priority and name.source != "targets":
         return "standby"
-    return _MIXED[entry.server % 3] if name.source == "mixed" else name.source
+    return _MIXED_KINDS[entry.server % 3] if name.source == "mixed" else name.source
 
 
 def entries_by_kind(balancer: Balancer) -> dict[str, list[Entry]]:
     """Return what each source declares about a name; nothing for a configured name."""
     kinds: dict[str, list[Entry]] = {}
-    for entry in balancer.listed if balancer.name.is_discovered and balancer.is_declared else ():
+    for entry in (
+        balancer.listed_entries if balancer.name.is_discovered and balancer.is_declared else ()
+    ):
         kinds.setdefault(kind_of(balancer.name, entry), []).append(entry)
     return kinds
 
@@ -42,7 +44,7 @@ def _has_intruders(scenario: Scenario) -> bool:
 def table_settings(scenario: Scenario, domain: str, directory: Path) -> dict[str, object]:
     """Return a table's sources and limits."""
     names = scenario.tables[domain]
-    kinds = {*_MIXED} if names[0].source == "mixed" else {names[0].source}
+    kinds = {*_MIXED_KINDS} if names[0].source == "mixed" else {names[0].source}
     if _has_intruders(scenario):
         kinds.add("ingress")
     if any(name.standby and name.source != "targets" for name in names):
@@ -79,11 +81,14 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Object]]:
             hosts, addresses, path = _contents(balancer, entries)
             if kind == "route":
                 objects[f"route={domain}"][label] = _route(hosts, path, label)
-                objects["gateways"] |= {label: _gateway(addresses), "other": _gateway([RIVAL])}
+                objects["gateways"] |= {
+                    label: _gateway(addresses),
+                    "other": _gateway([RIVAL_ADDRESS]),
+                }
             elif kind != "targets":
                 objects[f"{kind}={domain}"][f"{label}-{kind}"] = _ingress(hosts, addresses, path)
     for domain, (namespace, hosts) in truth.intruders.items():
-        intruder = _ingress(hosts, [RIVAL], "")
+        intruder = _ingress(hosts, [RIVAL_ADDRESS], "")
         # Its age must not count against what has been stored.
         intruder["metadata"] = {"namespace": namespace, "creationTimestamp": "2020-01-01T00:00:00Z"}
         objects[f"ingress={domain}"]["intruder"] = intruder
@@ -93,10 +98,10 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Object]]:
 def _contents(balancer: Balancer, entries: list[Entry]) -> tuple[list[str], list[str], str]:
     """Return an object's hosts, addresses and path. An invalid one also has a wrong address."""
     name, flaw = balancer.name, balancer.flaw
-    invalid = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
-    addresses = [entry.value for entry in entries] + ([RIVAL] if flaw else [])
+    invalid_hosts = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
+    addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if flaw else [])
     return (
-        [name.fqdn, *invalid.get(flaw, ())],
+        [name.fqdn, *invalid_hosts.get(flaw, ())],
         [] if flaw == "empty" else addresses,
         "no path\r\n" if flaw == "path" else balancer.path,
     )
@@ -130,7 +135,7 @@ def _route(hosts: list[str], path: str, gateway: str) -> Object:
     ]
     return {
         "metadata": _metadata(path),
-        "spec": {"hostnames": hosts, "parentRefs": [one["parentRef"] for one in parents]},
+        "spec": {"hostnames": hosts, "parentRefs": [parent["parentRef"] for parent in parents]},
         "status": {"parents": parents},
     }
 
@@ -139,5 +144,5 @@ def _gateway(addresses: Iterable[str]) -> Object:
     return {
         "metadata": _metadata(),
         "spec": {"listeners": [{"name": "web", "port": 80, "protocol": "HTTP"}]},
-        "status": {"addresses": [{"type": "IPAddress", "value": one} for one in addresses]},
+        "status": {"addresses": [{"type": "IPAddress", "value": address} for address in addresses]},
     }

@@ -20,27 +20,27 @@ class DnsScript:
         self._truth, self._provider, self._zones = truth, provider, zones
 
     async def run(self, arguments: Sequence[str], limit_s: float) -> CapturedOutput:
-        verb, zone, *rest = arguments
-        assert verb in ("get", "set"), arguments
-        faults, half_s = self._truth.faults[self._provider], self._truth.scenario.call_s / 2
-        effect = faults.effect(MEMBER.get(), zone, writes=verb == "set")
+        command, zone, *operands = arguments
+        assert command in ("get", "set"), arguments
+        faults, half_call_s = self._truth.faults[self._provider], self._truth.scenario.call_s / 2
+        effect = faults.effect(MEMBER.get(), zone, is_write=command == "set")
         if effect == "hang":
             await trio.sleep(limit_s)
             return CapturedOutput(None, b"", b"")
-        await trio.sleep(half_s)
+        await trio.sleep(half_call_s)
         if effect:
             result = _failure(f"the server's state is {effect}")
         else:
-            result = (self._get if verb == "get" else self._set)(self._zones[zone], *rest)
-        await trio.sleep(half_s)
+            result = (self._get if command == "get" else self._set)(self._zones[zone], *operands)
+        await trio.sleep(half_call_s)
         return result
 
     def _get(self, zone: Zone, *names: str) -> CapturedOutput:
-        wanted = set(names)
+        requested_names = set(names)
         lines = (
             f"{name} {ttl} {rtype} {value}\n"
             for (name, rtype), (ttl, values) in zone.rrsets.items()
-            if name in wanted
+            if name in requested_names
             for value in sorted(values)
         )
         return CapturedOutput(0, "".join(lines).encode(), b"")
@@ -49,10 +49,10 @@ class DnsScript:
         faults = self._truth.faults[self._provider]
         if name in faults.refused_names or faults.refused_values.intersection(values):
             return _failure(f"the policy does not allow this change of {name}")
-        if faults.glitch and rtype in ADDRESS_TYPES:
-            faults.glitch = ""
+        if faults.next_write_fault and rtype in ADDRESS_TYPES:
+            faults.next_write_fault = ""
             return _failure("a temporary error")
-        rrsets = {key: one for key, one in zone.rrsets.items() if key != (name, rtype)}
+        rrsets = {key: rrset for key, rrset in zone.rrsets.items() if key != (name, rtype)}
         if values:
             texts = (f'"{value}"' if rtype == "TXT" else value for value in values)
             rrsets[name, rtype] = int(ttl), frozenset(texts)

@@ -13,8 +13,15 @@ from dataclasses import dataclass
 
 from tests.generated.alert_oracle import Alert
 from tests.generated.expectations import DETECTION_S, SLACK_S, damping_s
-from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, Copy, Entry, Faults
-from tests.generated.oracle import GUARANTEE_S, STALE_WRITE_S, Oracle, Violation, listed
+from tests.generated.ground_truth import (
+    LONG_AGO,
+    NEVER,
+    Balancer,
+    Entry,
+    ProviderCopy,
+    ProviderFaults,
+)
+from tests.generated.oracle import GUARANTEE_S, STALE_WRITE_S, Oracle, Violation, format_values
 from tests.generated.overrides import Override
 from tests.generated.scenario import Provider
 
@@ -24,13 +31,13 @@ SHORT_TTL_S = 60
 
 
 @dataclass(eq=False)
-class Wait:
+class DrainWait:
     """A ``drain --wait`` in progress."""
 
     override: Override
-    entries: list[tuple[Copy, Entry]]
+    entries: list[tuple[ProviderCopy, Entry]]
     """The records that it must wait for."""
-    began: float
+    started_at: float
     may_fail: bool = False
     may_be_interrupted: bool = False
 
@@ -38,75 +45,81 @@ class Wait:
 class DrainOracle:
     def __init__(self, oracle: Oracle, ttls: Callable[[str, Provider], set[int]]) -> None:
         self._oracle, self._truth, self._ttls = oracle, oracle.truth, ttls
-        self.waits: list[Wait] = []
+        self.waits: list[DrainWait] = []
         self.violation: Violation | None = None
         """What a wait found in the background; the next `judge` raises it."""
         self._has_waits = any(step.action == "drain_wait" for step in oracle.scenario.steps)
-        self._ttl: dict[Copy, int] = {}
-        self._longest_ttl: dict[Copy, int] = {}
-        self._cached_until: dict[tuple[Copy, str], float] = {}
+        self._ttl: dict[ProviderCopy, int] = {}
+        self._longest_ttl: dict[ProviderCopy, int] = {}
+        self._cached_until: dict[tuple[ProviderCopy, str], float] = {}
 
     # ------------------------------------------------------------------------------------- health
 
     def _usable_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when the leader certainly counts an entry as healthy, also after a start."""
         expected = self._oracle.expected
-        checked = max(expected.started, expected.agents_ready_from, balancer.added)
-        checked += expected.round_s + expected.detection_s(balancer, entry.server) + SLACK_S
-        checked += damping_s(self._truth.servers[entry.server].failures)
+        checked_from = max(expected.started_at, expected.agents_ready_from, balancer.added_at)
+        checked_from += expected.round_s + expected.detection_s(balancer, entry.server) + SLACK_S
+        checked_from += damping_s(self._truth.servers[entry.server].failures)
         if balancer.is_bare:
-            checked += DETECTION_S if entry.has_passed else NEVER
-        return max(expected.usable_from(balancer, entry), checked)
+            checked_from += DETECTION_S if entry.has_passed else NEVER
+        return max(expected.usable_from(balancer, entry), checked_from)
 
-    def _others(self, balancer: Balancer, override: Override) -> list[Entry]:
-        return [one for one in balancer.entries.values() if not override.covers(balancer, one)]
+    def _other_entries(self, balancer: Balancer, override: Override) -> list[Entry]:
+        return [
+            entry for entry in balancer.entries.values() if not override.covers(balancer, entry)
+        ]
 
-    def _usable_others(self, balancer: Balancer, override: Override, since: float) -> int:
-        others = self._others(balancer, override)
-        return sum(self._usable_from(balancer, one) < since for one in others)
+    def _count_alternatives(self, balancer: Balancer, override: Override, since: float) -> int:
+        other_entries = self._other_entries(balancer, override)
+        return sum(self._usable_from(balancer, entry) < since for entry in other_entries)
 
-    def _has_no_other(self, balancer: Balancer, override: Override, since: float) -> bool:
+    def _has_no_alternative(self, balancer: Balancer, override: Override, since: float) -> bool:
         """Return whether all other addresses have certainly been down or removed ``since``."""
         return all(
-            not (one.override or one.is_cordoned)
-            and self._oracle.expected.unusable_from(balancer, one) < since
-            for one in self._others(balancer, override)
+            not (entry.override or entry.is_cordoned)
+            and self._oracle.expected.unusable_from(balancer, entry) < since
+            for entry in self._other_entries(balancer, override)
         )
 
     # ------------------------------------------------------------------------------------- writes
 
-    def on_write(self, copy: Copy, before: set[str], after: set[str]) -> None:
+    def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
         oracle, now, balancer = self._oracle, self._truth.now(), copy.balancer
         # Exception: "a write that was already sent".
-        sent = now - oracle.times(copy, is_urgent=False).write_s - oracle.patience_s
+        sent_at = now - oracle.write_times_for(copy, is_urgent=False).write_s - oracle.patience_s
         for entry in balancer.entries.values():
             override = self._truth.override_of(balancer, entry)
             if entry.value not in after - before or override is None or override.kind == "force-up":
                 continue
-            if max(override.acknowledged, entry.override_changed) > sent:
+            if max(override.acknowledged_at, entry.override_changed) > sent_at:
                 continue
             # Exceptions: "a drained address that passes its checks", "`when-all-down`".
             is_allowed = override.has_last_resort(balancer, entry)
             is_allowed |= copy.name.when_all_down == "all"
-            if not is_allowed or self._usable_others(balancer, override, now - STALE_WRITE_S):
-                change = f"{copy.key} changed from {listed(before)} to {listed(after)}"
+            if not is_allowed or self._count_alternatives(balancer, override, now - STALE_WRITE_S):
+                change = (
+                    f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
+                )
                 raise Violation("drained", f"{change}, despite {override.kind} {override.subject}")
 
-    def judge_alerts(self, alerts: Sequence[Alert]) -> None:
+    def check_alerts(self, alerts: Sequence[Alert]) -> None:
         """Require an alert for each name that has no alternative to its last resort."""
-        oracle, due = self._oracle, self._truth.now() - GUARANTEE_S
+        oracle, cutoff = self._oracle, self._truth.now() - GUARANTEE_S
         kinds = ("drain-ignored", "all-down", "unknown")
-        named = {alert["subject"] for alert in alerts if alert["kind"] in kinds}
+        alert_subjects = {alert["subject"] for alert in alerts if alert["kind"] in kinds}
         for copy in self._truth.copies.values() if self._truth.overrides else ():
             balancer, published_at = copy.balancer, oracle.history(copy).published_at
-            for entry in (one for one in balancer.listed if one.override == "drain"):
-                since = max(entry.override_changed, entry.listed_changed, balancer.added)
+            for entry in (entry for entry in balancer.listed_entries if entry.override == "drain"):
+                since = max(entry.override_changed, entry.listed_changed, balancer.added_at)
                 since = max(since, published_at.get(entry.value, NEVER))
                 if (
-                    max(since, oracle.leads_from(copy, is_urgent=True)) < due
-                    and entry.value in oracle.served(copy)[0]
-                    and self._has_no_other(balancer, self._truth.override_of(balancer, entry), due)
-                    and named.isdisjoint((copy.key, "more"))
+                    max(since, oracle.leads_from(copy, is_urgent=True)) < cutoff
+                    and entry.value in oracle.served_values(copy)[0]
+                    and self._has_no_alternative(
+                        balancer, self._truth.override_of(balancer, entry), cutoff
+                    )
+                    and alert_subjects.isdisjoint((copy.key, "more"))
                 ):
                     text = f"{copy.key} has only the drained {entry.value}, and no alert reports it"
                     raise Violation("silent", text)
@@ -116,20 +129,21 @@ class DrainOracle:
     def may_refuse(self, override: Override) -> bool:
         """Return whether a drain may leave a name with too few healthy addresses."""
         return override.kind == "drain" and any(
-            self._usable_others(one, override, self._truth.now()) < one.name.min_published
-            for one in self._truth.balancers.values()
-            if any(override.covers(one, entry) for entry in one.entries.values())
-            and (one.name.min_published > 1 or not override.is_site)
+            self._count_alternatives(balancer, override, self._truth.now())
+            < balancer.name.min_published
+            for balancer in self._truth.balancers.values()
+            if any(override.covers(balancer, entry) for entry in balancer.entries.values())
+            and (balancer.name.min_published > 1 or not override.is_site)
         )
 
     def must_refuse(self, override: Override) -> bool:
         """Return whether a drain that is not issued yet selects a name's last healthy address."""
         now, balancers = self._truth.now(), self._truth.balancers
         return (override.kind, override.is_site) == ("drain", False) and any(
-            self._has_no_other(balancer, override, now - SLACK_S)
+            self._has_no_alternative(balancer, override, now - SLACK_S)
             and self._usable_from(balancer, entry) < now
             for balancer in map(balancers.get, override.revisions)
-            for entry in balancer.listed
+            for entry in balancer.listed_entries
             if entry.value == override.target
         )
 
@@ -143,69 +157,77 @@ class DrainOracle:
             if ttls := self._ttls(copy.name.fqdn, copy.provider):
                 self._ttl[copy] = min(ttls)
                 self._longest_ttl[copy] = max(self._longest_ttl.get(copy, 0), *ttls)
-            until = self._truth.now() + self._ttl.get(copy, 0)
-            for value in self._visible(copy):
+            cached_until = self._truth.now() + self._ttl.get(copy, 0)
+            for value in self._visible_values(copy):
                 self._cached_until[copy, value] = max(
-                    until, self._cached_until.get((copy, value), 0)
+                    cached_until, self._cached_until.get((copy, value), 0)
                 )
         for wait in self.waits:
             self._note_obstacles(wait)
 
-    def _visible(self, copy: Copy) -> set[str]:
+    def _visible_values(self, copy: ProviderCopy) -> set[str]:
         """Return the values of dnslb's records. Exception: "`--wait` cannot observe the name"."""
-        at_provider, at_secondary = self._oracle.served(copy)
+        provider_values, secondary_values = self._oracle.served_values(copy)
         if self._truth.scenario.is_verified(copy.provider):
-            at_provider = at_provider | at_secondary
-        return at_provider.difference(self._oracle.history(copy).noticed_by)
+            provider_values = provider_values | secondary_values
+        return provider_values.difference(self._oracle.history(copy).noticed_by)
 
-    def begin_wait(self, override: Override) -> Wait:
-        wait = Wait(override, [*self._records(override)], self._truth.now())
+    def begin_wait(self, override: Override) -> DrainWait:
+        wait = DrainWait(override, [*self._records(override)], self._truth.now())
         # Rule 5.7: a released name that still has the address must keep the wait from succeeding.
         values = {entry.value for _, entry in wait.entries if override.is_unlimited}
-        for copy in self._truth.released.values():
-            kept = values & self._visible(copy)
-            wait.entries += [(copy, e) for e in copy.balancer.entries.values() if e.value in kept]
-            wait.may_fail |= bool(kept)
+        for copy in self._truth.released_copies.values():
+            visible_values = values & self._visible_values(copy)
+            wait.entries += [
+                (copy, e) for e in copy.balancer.entries.values() if e.value in visible_values
+            ]
+            wait.may_fail |= bool(visible_values)
         self.waits.append(wait)
         self._note_obstacles(wait)
         return wait
 
-    def _records(self, override: Override) -> Iterator[tuple[Copy, Entry]]:
+    def _records(self, override: Override) -> Iterator[tuple[ProviderCopy, Entry]]:
         """Yield the records that a wait covers, whether or not they are still configured."""
         pairs = [(c, e) for c in self._truth.copies.values() for e in c.balancer.entries.values()]
-        covered = [(copy, entry) for copy, entry in pairs if override.covers(copy.balancer, entry)]
-        values = {entry.value for _, entry in covered} if override.is_unlimited else ()
-        return (pair for pair in pairs if pair[1].value in values or pair in covered)
+        covered_pairs = [
+            (copy, entry) for copy, entry in pairs if override.covers(copy.balancer, entry)
+        ]
+        values = {entry.value for _, entry in covered_pairs} if override.is_unlimited else ()
+        return (pair for pair in pairs if pair[1].value in values or pair in covered_pairs)
 
-    def _note_obstacles(self, wait: Wait) -> None:
+    def _note_obstacles(self, wait: DrainWait) -> None:
         truth, oracle, override, now = self._truth, self._oracle, wait.override, self._truth.now()
-        changed = max(oracle.expected.ready_from, oracle.expected.stopped, oracle.handed_over)
-        wait.may_be_interrupted |= changed > wait.began or bool(truth.stopped_agents)
+        changed_at = max(
+            oracle.expected.ready_from, oracle.expected.stopped_at, oracle.handed_over_at
+        )
+        wait.may_be_interrupted |= changed_at > wait.started_at or bool(truth.stopped_agents)
         wait.may_fail |= truth.overrides.get(override.target) is not override
         for copy, entry in self._records(override):
-            balancer, excuses = copy.balancer, oracle.obstacles.of[copy]
-            takeover_s, write_s = oracle.times(copy, is_urgent=False)
+            balancer, obstacles = copy.balancer, oracle.obstacles.by_copy[copy]
+            takeover_s, write_s = oracle.write_times_for(copy, is_urgent=False)
             wait.may_fail |= (
-                truth.faults[copy.provider] != Faults()
-                or max(excuses.blocked_until, excuses.refused_at) > wait.began
-                or bool(excuses.may_be_held or oracle.history(copy).noticed_by)
+                truth.faults[copy.provider] != ProviderFaults()
+                or max(obstacles.blocked_until, obstacles.refused_at) > wait.started_at
+                or bool(obstacles.may_be_held or oracle.history(copy).noticed_by)
                 or takeover_s + write_s > WAIT_TIMEOUT_S - SHORT_TTL_S - GUARANTEE_S
                 or self._longest_ttl.get(copy, 0) > SHORT_TTL_S
                 or truth.override_of(balancer, entry) is not override
-                or self._usable_others(balancer, override, now) < copy.name.min_published
+                or self._count_alternatives(balancer, override, now) < copy.name.min_published
             )
 
-    def end_wait(self, wait: Wait, status: int | None, reply: object) -> None:
+    def end_wait(self, wait: DrainWait, status: int | None, reply: object) -> None:
         """Judge the result of a wait; ``status`` is None if its connection was lost."""
         self._note_obstacles(wait)
         self.waits.remove(wait)
-        words, now = f"drain {wait.override.subject} --wait", self._truth.now()
+        command_line, now = f"drain {wait.override.subject} --wait", self._truth.now()
         if status != 200:
             if not (wait.may_be_interrupted or (wait.may_fail and status == 409)):
-                raise Violation("command", f"{words} returned {status} without a cause: {reply}")
+                raise Violation(
+                    "command", f"{command_line} returned {status} without a cause: {reply}"
+                )
             return
         for copy, entry in wait.entries:
             left_s = self._cached_until.get((copy, entry.value), LONG_AGO) - now
-            if left_s > 0.01 or entry.value in self._visible(copy):
-                cached = f"resolvers may have {entry.value} for {copy.key} for {left_s:.0f} s more"
-                raise Violation("cached", f"{words} succeeded, but {cached}")
+            if left_s > 0.01 or entry.value in self._visible_values(copy):
+                detail = f"resolvers may have {entry.value} for {copy.key} for {left_s:.0f} s more"
+                raise Violation("cached", f"{command_line} succeeded, but {detail}")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from tests.generated import config_files
-from tests.generated.drain_oracle import WAIT_TIMEOUT_S, DrainOracle, Wait
+from tests.generated.drain_oracle import WAIT_TIMEOUT_S, DrainOracle, DrainWait
 from tests.generated.expectations import SOURCE_LAG_S
 from tests.generated.ground_truth import Balancer, Entry
 from tests.generated.oracle import Violation
@@ -18,8 +18,8 @@ from tests.generated.scenario import Step
 if TYPE_CHECKING:
     from tests.generated.runner import Runner
 
-IN_CONFIGURATION = ("static", "table", "cname")
-EDITABLE = (*IN_CONFIGURATION, "file", "targets", "srv")
+CONFIG_SOURCES = ("static", "table", "cname")
+EDITABLE_SOURCES = (*CONFIG_SOURCES, "file", "targets", "srv")
 """The sources that give each endpoint a check of its own."""
 
 
@@ -31,34 +31,41 @@ class DrainSteps:
         self.oracle = DrainOracle(runner.oracle, runner.installation.ttls)
         self._revisions = count(1)
 
-    def _find(self, step: Step) -> tuple[Balancer, Entry] | None:
+    def _find_entry(self, step: Step) -> tuple[Balancer, Entry] | None:
         balancer = self._truth.balancers.get(step.target)
         entry = balancer and balancer.entries.get(step.server)
         return entry and (balancer, entry)
 
     def _entries(self, server: int) -> list[tuple[Balancer, Entry]]:
         balancers = self._truth.balancers.values()
-        return [(one, one.entries[server]) for one in balancers if server in one.entries]
+        return [
+            (balancer, balancer.entries[server])
+            for balancer in balancers
+            if server in balancer.entries
+        ]
 
     def known_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when dnslb has certainly discovered an entry, with its current check."""
         if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
             return entry.listed_changed
         ready_from = self._runner.oracle.expected.ready_from
-        return max(entry.listed_changed, balancer.added, ready_from) + lag_s
+        return max(entry.listed_changed, balancer.added_at, ready_from) + lag_s
 
     async def _wait_until_known(self, server: int) -> None:
-        while self._runner.running and any(
-            self.known_from(*one) > self._truth.now() for one in self._entries(server)
+        while self._runner.running_members and any(
+            self.known_from(*pair) > self._truth.now() for pair in self._entries(server)
         ):
             await self._runner.tick()
 
     # ---------------------------------------------------------------------------------- overrides
 
     async def override(self, step: Step) -> None:
-        if not (found := self._find(step)) or not await self._runner.wait_until_ready():
+        if (
+            not (lb_and_entry := self._find_entry(step))
+            or not await self._runner.wait_until_ready()
+        ):
             return
-        balancer, entry = found
+        balancer, entry = lb_and_entry
         if step.how == "cordon":
             entry.is_cordoned, entry.cordon_changed = True, self._truth.now()
         elif step.how == "pause":
@@ -69,9 +76,9 @@ class DrainSteps:
                 # Only the drain of a whole address also covers what dnslb discovers later.
                 await self._wait_until_known(step.server)
             if entry.is_listed or not (step.select or step.how == "force-up"):
-                await self._issue(self._build(step, balancer, entry))
+                await self._issue(self._build_override(step, balancer, entry))
 
-    def _build(self, step: Step, balancer: Balancer, entry: Entry) -> Override:
+    def _build_override(self, step: Step, balancer: Balancer, entry: Entry) -> Override:
         subject = target = _target(step, entry)
         lb = step.target if step.select.endswith("lb") else ""
         if step.select in ("url", "port") and _has_own_check(balancer):
@@ -84,40 +91,45 @@ class DrainSteps:
             ):
                 lb = step.target
         revisions = {
-            one.name.fqdn: each.revision
-            for one, each in self._entries(entry.server)
-            if each.is_listed and each.value == entry.value
-            if self.known_from(one, each) <= self._truth.now()
-            if one is balancer or (subject == target and not lb)
+            owner.name.fqdn: server_entry.revision
+            for owner, server_entry in self._entries(entry.server)
+            if server_entry.is_listed and server_entry.value == entry.value
+            if self.known_from(owner, server_entry) <= self._truth.now()
+            if owner is balancer or (subject == target and not lb)
         }
         return Override(step.how, target, subject, lb, revisions)
 
     async def _issue(self, override: Override) -> None:
-        excuses = () if override.revisions else ("no endpoint matches",)
+        allowed_errors = () if override.revisions else ("no endpoint matches",)
         if self.oracle.may_refuse(override):
-            excuses += ("would leave", "min-published")
+            allowed_errors += ("would leave", "min-published")
         must_refuse = self.oracle.must_refuse(override)
         self._truth.set_override(override.target, override)
         lb = {"lb": override.lb} if override.lb else {}
-        if not await self._runner.command(override.kind, override.subject, excuses=excuses, **lb):
+        if not await self._runner.command(
+            override.kind, override.subject, allowed_errors=allowed_errors, **lb
+        ):
             self._truth.set_override(override.target, None)
         elif must_refuse:
             raise Violation("command", f"{override.subject} was drained as the last healthy one")
-        override.acknowledged = self._truth.now()
+        override.acknowledged_at = self._truth.now()
 
     async def clear(self, step: Step) -> None:
-        if not (found := self._find(step)) or not await self._runner.wait_until_ready():
+        if (
+            not (lb_and_entry := self._find_entry(step))
+            or not await self._runner.wait_until_ready()
+        ):
             return
-        balancer, entry = found
+        balancer, entry = lb_and_entry
         if entry.is_cordoned:
             entry.is_cordoned, entry.cordon_changed = False, self._truth.now()
         if balancer.is_paused:
             balancer.is_paused = False
             await self._runner.command("resume", step.target)
         if override := self._truth.overrides.get(_target(step, entry)):
-            await self._end(override)
+            await self._clear_override(override)
 
-    async def _end(self, override: Override) -> None:
+    async def _clear_override(self, override: Override) -> None:
         """Clear an override with the words that set it, even if its check is gone."""
         self._truth.set_override(override.target, None)
         lb = {"lb": override.lb} if override.lb else {}
@@ -131,22 +143,26 @@ class DrainSteps:
         if not self._truth.overrides or not await self._runner.wait_until_ready():
             return
         for override in list(self._truth.overrides.values()):
-            await self._end(override)
+            await self._clear_override(override)
         await self.await_drain(step)
         await self._runner.tick()
-        _, left = await self._runner.installation.request(self._runner.running[-1], "overrides")
-        if left := [one for one in left if one["kind"] in ("drain", "force-down", "force-up")]:
-            raise Violation("command", f"after every clear, these overrides are left: {left}")
+        _, overrides = await self._runner.installation.request(
+            self._runner.running_members[-1], "overrides"
+        )
+        if overrides := [
+            item for item in overrides if item["kind"] in ("drain", "force-down", "force-up")
+        ]:
+            raise Violation("command", f"after every clear, these overrides are left: {overrides}")
 
     # -------------------------------------------------------------------------------------- waits
 
     async def drain_wait(self, step: Step) -> None:
         """Repeat a drain with ``--wait``, which runs beside the following steps."""
-        found = self._find(step)
-        override = found and self._truth.overrides.get(_target(step, found[1]))
+        lb_and_entry = self._find_entry(step)
+        override = lb_and_entry and self._truth.overrides.get(_target(step, lb_and_entry[1]))
         if not override or override.kind != "drain" or not await self._runner.wait_until_ready():
             return
-        if override.is_site and not found[1].is_listed:
+        if override.is_site and not lb_and_entry[1].is_listed:
             return
         body = {"kind": "drain", "subjects": [override.subject], "reason": "generated"}
         body |= {"wait": True, "timeout": WAIT_TIMEOUT_S, "lb": override.lb or None}
@@ -154,10 +170,12 @@ class DrainSteps:
         self._runner.installation.nursery.start_soon(self._run_wait, wait, body)
         await self._runner.tick()
 
-    async def _run_wait(self, wait: Wait, body: dict[str, Any]) -> None:
+    async def _run_wait(self, wait: DrainWait, body: dict[str, Any]) -> None:
         runner = self._runner
         try:
-            status, reply = await runner.installation.request(runner.running[-1], "commands", body)
+            status, reply = await runner.installation.request(
+                runner.running_members[-1], "commands", body
+            )
         except (ConnectionError, trio.BrokenResourceError) as error:
             status, reply = None, repr(error)
         runner.log(f"drain {wait.override.subject} --wait: {status} {reply}")
@@ -168,7 +186,7 @@ class DrainSteps:
 
     async def await_drain(self, step: Step) -> None:
         while self.oracle.waits:
-            if self._truth.now() > self.oracle.waits[0].began + WAIT_TIMEOUT_S + 10:
+            if self._truth.now() > self.oracle.waits[0].started_at + WAIT_TIMEOUT_S + 10:
                 raise Violation("command", "drain --wait did not end at its timeout")
             await self._runner.tick()
 
@@ -182,16 +200,20 @@ class DrainSteps:
                 if (override := self._truth.overrides.get(value)) and override.is_unlimited:
                     await self._wait_until_known(server)
                     if override.has_lapsed and await self._runner.wait_until_ready():
-                        await self._end(override)
+                        await self._clear_override(override)
 
     async def edit_check(self, step: Step) -> None:
         """Change the path or the port of a check, in the configuration or in the source."""
         await self._runner.names.repair_declarations()
-        if (found := self._find(step)) and found[1].is_listed and self._edit(*found):
-            await self._apply(found[0])
+        if (
+            (lb_and_entry := self._find_entry(step))
+            and lb_and_entry[1].is_listed
+            and self._edit(*lb_and_entry)
+        ):
+            await self._apply(lb_and_entry[0])
 
     def _edit(self, balancer: Balancer, entry: Entry) -> bool:
-        if not _has_own_check(balancer, EDITABLE) or self._truth.outdated_member:
+        if not _has_own_check(balancer, EDITABLE_SOURCES) or self._truth.outdated_member:
             return False
         self.revise(balancer, [entry])
         return True
@@ -207,9 +229,13 @@ class DrainSteps:
 
     async def restore(self, step: Step) -> None:
         """List a removed endpoint again, with another check if ``step.how`` is "edited"."""
-        if not (found := self._find(step)) or found[1].is_listed or self._truth.outdated_member:
+        if (
+            not (lb_and_entry := self._find_entry(step))
+            or lb_and_entry[1].is_listed
+            or self._truth.outdated_member
+        ):
             return
-        balancer, entry = found
+        balancer, entry = lb_and_entry
         await self._runner.names.repair_declarations()
         override = self._truth.overrides.get(entry.value)
         if override is None or step.target in override.revisions:
@@ -220,12 +246,12 @@ class DrainSteps:
 
     async def fail_others(self, step: Step) -> None:
         balancer = self._truth.balancers.get(step.target)
-        for entry in balancer.listed[:5] if balancer else ():
+        for entry in balancer.listed_entries[:5] if balancer else ():
             if not entry.override:
                 self._truth.set_state(entry.server, "refused")
 
     async def _apply(self, balancer: Balancer) -> None:
-        if balancer.name.source in IN_CONFIGURATION:
+        if balancer.name.source in CONFIG_SOURCES:
             await self._runner.reload()
 
 
@@ -233,6 +259,6 @@ def _target(step: Step, entry: Entry) -> str:
     return f"site:{entry.site}" if step.select.startswith("site") and entry.site else entry.value
 
 
-def _has_own_check(balancer: Balancer, sources: tuple[str, ...] = EDITABLE[:-1]) -> bool:
+def _has_own_check(balancer: Balancer, sources: tuple[str, ...] = EDITABLE_SOURCES[:-1]) -> bool:
     name = balancer.name
     return name.source in sources and not balancer.is_bare and name.check not in ("exec", "none")

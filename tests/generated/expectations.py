@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, Entry, GroundTruth
-from tests.generated.scenario import FALLBACK, record_type
+from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
 """Defaults from the configuration reference."""
@@ -41,15 +41,15 @@ Row: "a removed address waits for its replacement".
 class Bounds:
     """What a name must and must not publish; each value has the time since when, or from when."""
 
-    required: dict[str, float] = field(default_factory=dict)
-    forbidden: dict[str, float] = field(default_factory=dict)
-    down: dict[str, float] = field(default_factory=dict)
+    required_from: dict[str, float] = field(default_factory=dict)
+    forbidden_from: dict[str, float] = field(default_factory=dict)
+    down_from: dict[str, float] = field(default_factory=dict)
     """The addresses that a majority votes down."""
-    failed: dict[str, float] = field(default_factory=dict)
+    failed_from: dict[str, float] = field(default_factory=dict)
     """The addresses that are down and have enough healthy alternatives."""
-    static: dict[str, float] = field(default_factory=dict)
+    static_from: dict[str, float] = field(default_factory=dict)
     """The addresses without a majority, which must stay if they are published (rule 4.1)."""
-    ideal: set[str] = field(default_factory=set)
+    ideal_values: set[str] = field(default_factory=set)
     """What the name publishes in the end; empty if no address is usable."""
     usable_from: float = NEVER
     """When the name certainly has a usable address."""
@@ -59,7 +59,7 @@ class Bounds:
 class Expectations:
     def __init__(self, truth: GroundTruth) -> None:
         self.truth = truth
-        self.started, self.stopped = NEVER, LONG_AGO
+        self.started_at, self.stopped_at = NEVER, LONG_AGO
         """When dnslb was last started after no instance was running, and when it last stopped."""
         self.ready_from = NEVER
         """When a leader has certainly been elected."""
@@ -72,11 +72,11 @@ class Expectations:
         self._all_down_until: dict[str, float] = {}
 
     def on_start(self) -> None:
-        self.started = self.truth.now()
+        self.started_at = self.truth.now()
         for server in self.truth.servers.values():
-            is_recent = server.since + 3 * damping_s(server.failures) + 30 > self.stopped
+            is_recent = server.changed_at + 3 * damping_s(server.failures) + 30 > self.stopped_at
             if is_recent and server.failures:
-                server.since = self.started
+                server.changed_at = self.started_at
 
     def on_agents_reconnect(self) -> None:
         """Row: "the first round of checks"."""
@@ -87,16 +87,16 @@ class Expectations:
         """Return the bounds of every name, and note what they imply for later."""
         truth, now = self.truth, self.truth.now()
         self._count_names_per_server()
-        self._has_timed_out |= any(one.times_out for one in truth.servers.values())
-        found = {fqdn: self.bounds(one) for fqdn, one in truth.balancers.items()}
+        self._has_timed_out |= any(server.times_out for server in truth.servers.values())
+        bounds_by_name = {fqdn: self.bounds(lb) for fqdn, lb in truth.balancers.items()}
         for fqdn, balancer in truth.balancers.items():
-            if found[fqdn].usable_from > now:
+            if bounds_by_name[fqdn].usable_from > now:
                 # Row: "recovery from a total outage".
                 failures = max(truth.servers[server].failures for server in balancer.entries)
                 self._all_down_until[fqdn] = now + 10 + damping_s(failures) + SLACK_S
             if balancer.is_bare:
                 self._note_passed_checks(balancer)
-        return found
+        return bounds_by_name
 
     # ---------------------------------------------------------------------------------- detection
 
@@ -118,36 +118,36 @@ class Expectations:
         spread_s = max(self._page_intervals.values(), default=0) / 5
         return spread_s + (12 if spread_s and self._has_timed_out else 0)
 
-    def detection_s(self, balancer: Balancer, number: int) -> float:
+    def detection_s(self, balancer: Balancer, server_id: int) -> float:
         """Return how long the checks may take to notice the server's current state.
 
         Row: "checks have not failed often enough".
         """
-        server = self.truth.servers[number]
+        server = self.truth.servers[server_id]
         if not balancer.is_bare:
             return (balancer.name.interval or 1) + (3 if server.times_out else 1.5)
         if server.state in ("refused", "timeout"):
             return 4
-        return self.page_interval_s(balancer, number) + 12
+        return self.page_interval_s(balancer, server_id) + 12
 
     def checked_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when the standalone agents certainly check an entry."""
         if not self.truth.scenario.agents:
             return LONG_AGO
-        listed = max(balancer.added, entry.listed_changed, self.started)
-        listed += SOURCE_LAG_S.get(balancer.name.source, 0)
+        listed_at = max(balancer.added_at, entry.listed_changed, self.started_at)
+        listed_at += SOURCE_LAG_S.get(balancer.name.source, 0)
         # They get an auto-detected check only after they have voted on its detection.
         rounds = 3 if balancer.is_bare else 1
-        return max(self.agents_ready_from, listed) + rounds * AGENT_SYNC_S
+        return max(self.agents_ready_from, listed_at) + rounds * AGENT_SYNC_S
 
     def _note_passed_checks(self, balancer: Balancer) -> None:
         is_slow = any(self.truth.servers[server].failures for server in balancer.entries)
-        detected = max(self.ready_from, balancer.added) + self.round_s
-        detected += DETECTION_S if is_slow else 1
-        for entry in balancer.listed:
+        detected_at = max(self.ready_from, balancer.added_at) + self.round_s
+        detected_at += DETECTION_S if is_slow else 1
+        for entry in balancer.listed_entries:
             if not entry.has_passed and not entry.override:
                 usable_from = self.usable_from(balancer, entry)
-                entry.has_passed = self.truth.now() > max(detected, usable_from)
+                entry.has_passed = self.truth.now() > max(detected_at, usable_from)
 
     # -------------------------------------------------------------------------------- one address
 
@@ -158,16 +158,16 @@ class Expectations:
             return NEVER
         if entry.override == "force-up":
             return NEVER
-        since = truth.servers[entry.server].since
-        if since > self.stopped - 60:
-            since = max(since, min(self.started, truth.now()))
+        since = truth.servers[entry.server].changed_at
+        if since > self.stopped_at - 60:
+            since = max(since, min(self.started_at, truth.now()))
         if balancer.name.down_after:
-            loaded = self.loaded_by_leader.get(balancer.name.fqdn, balancer.added)
-            since = max(since, self.started, loaded, entry.listed_changed)
+            loaded_at = self.loaded_by_leader.get(balancer.name.fqdn, balancer.added_at)
+            since = max(since, self.started_at, loaded_at, entry.listed_changed)
         since = max(since, entry.override_changed, entry.check_changed)
         since = max(since, self.checked_from(balancer, entry))
         if balancer.is_bare and not entry.has_passed:
-            since = max(since, self.started, balancer.added, entry.listed_changed)
+            since = max(since, self.started_at, balancer.added_at, entry.listed_changed)
             since += self.round_s + DETECTION_S
         since += ANCHORS_S * truth.scenario.anchors
         return since + self.detection_s(balancer, entry.server) + balancer.name.down_after
@@ -192,9 +192,13 @@ class Expectations:
         if not self.truth.scenario.ipv6:
             return LONG_AGO
         kind = record_type(entry.value), entry.priority
-        others = (one for one in balancer.listed if (record_type(one.value), one.priority) == kind)
-        usable = [self.usable_from(balancer, one) for one in others]
-        return _nth(usable, max(1, balancer.name.min_published))
+        alternatives = (
+            peer
+            for peer in balancer.listed_entries
+            if (record_type(peer.value), peer.priority) == kind
+        )
+        usable_times = [self.usable_from(balancer, peer) for peer in alternatives]
+        return _nth_earliest(usable_times, max(1, balancer.name.min_published))
 
     def _removed_from(self, balancer: Balancer, entry: Entry) -> float:
         """Return when it must go. Row: "a removed address waits for its replacement"."""
@@ -203,8 +207,8 @@ class Expectations:
         if balancer.name.source in ("host", "srv"):
             lag_s, since = DNS_SOURCE_REMOVAL_S, max(since, self.ready_from)
         known_from = [
-            min(self.usable_from(balancer, one), self.unusable_from(balancer, one))
-            for one in balancer.listed
+            min(self.usable_from(balancer, peer), self.unusable_from(balancer, peer))
+            for peer in balancer.listed_entries
         ]
         return max(since + lag_s, *known_from)
 
@@ -213,18 +217,20 @@ class Expectations:
         if not entry.is_listed or (override != "force-up" and (override or entry.is_cordoned)):
             return NEVER
         server = self.truth.servers[entry.server]
-        loaded = self.loaded_by_leader.get(balancer.name.fqdn, LONG_AGO)
-        listed_from = max(entry.listed_changed, loaded) + SOURCE_LAG_S.get(balancer.name.source, 1)
-        changed = max(entry.override_changed, entry.cordon_changed)
+        loaded_at = self.loaded_by_leader.get(balancer.name.fqdn, LONG_AGO)
+        listed_from = max(entry.listed_changed, loaded_at) + SOURCE_LAG_S.get(
+            balancer.name.source, 1
+        )
+        changed_at = max(entry.override_changed, entry.cordon_changed)
         if override == "force-up":
-            return max(listed_from, changed) + SLACK_S
+            return max(listed_from, changed_at) + SLACK_S
         if not self.truth.passes(balancer.name.check, entry.server):
             return NEVER
         detection_s = self.detection_s(balancer, entry.server)
         first_check = max(listed_from, self.checked_from(balancer, entry))
         first_check += detection_s if balancer.is_bare else 2
         return damping_s(server.failures) + max(
-            server.since + detection_s, first_check, changed + 3
+            server.changed_at + detection_s, first_check, changed_at + 3
         )
 
     def _static_from(self, balancer: Balancer, entry: Entry) -> float:
@@ -239,42 +245,42 @@ class Expectations:
         if not is_unknown or entry.override:
             return NEVER
         since = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
-        changed = max(entry.override_changed, entry.cordon_changed)
-        return max(since + damping_s(server.failures), changed, entry.listed_changed)
+        changed_at = max(entry.override_changed, entry.cordon_changed)
+        return max(since + damping_s(server.failures), changed_at, entry.listed_changed)
 
     # ----------------------------------------------------------------------------------- one name
 
     def bounds(self, balancer: Balancer) -> Bounds:
         entries, name = list(balancer.entries.values()), balancer.name
-        usable = {entry.value: self.usable_from(balancer, entry) for entry in entries}
-        unusable = {entry.value: self.unusable_from(balancer, entry) for entry in entries}
-        bounds = Bounds(usable_from=min(usable.values()))
-        known = (min(usable[value], unusable[value]) for value in usable)
-        bounds.certain_from = max((time for time in known if time < NEVER), default=LONG_AGO)
-        preferred = [entry.value for entry in entries if not entry.priority]
-        preferred_from = _nth(map(usable.get, preferred), name.min_published)
-        standby_from = max(map(unusable.get, preferred))
+        usable_from = {entry.value: self.usable_from(balancer, entry) for entry in entries}
+        unusable_from = {entry.value: self.unusable_from(balancer, entry) for entry in entries}
+        bounds = Bounds(usable_from=min(usable_from.values()))
+        known_times = (min(usable_from[value], unusable_from[value]) for value in usable_from)
+        bounds.certain_from = max((time for time in known_times if time < NEVER), default=LONG_AGO)
+        preferred_values = [entry.value for entry in entries if not entry.priority]
+        preferred_from = _nth_earliest(map(usable_from.get, preferred_values), name.min_published)
+        standby_from = max(map(unusable_from.get, preferred_values))
         for entry in entries:
-            since = max(usable[entry.value], standby_from if entry.priority else LONG_AGO)
+            since = max(usable_from[entry.value], standby_from if entry.priority else LONG_AGO)
             if since < NEVER:
-                bounds.required[entry.value] = since
-        bounds.ideal = set(bounds.required)
+                bounds.required_from[entry.value] = since
+        bounds.ideal_values = set(bounds.required_from)
         enough_from = bounds.usable_from
         if name.min_published > 1:  # Row: "`min-published`".
-            enough_from = _nth(bounds.required.values(), name.min_published)
+            enough_from = _nth_earliest(bounds.required_from.values(), name.min_published)
         enough_from = max(enough_from, self._all_down_until.get(name.fqdn, LONG_AGO))
         for entry in entries:
             value = entry.value
-            since = max(unusable[value], enough_from)
+            since = max(unusable_from[value], enough_from)
             if entry.priority and entry.override != "force-up":
                 since = min(since, max(preferred_from, enough_from))
-            bounds.forbidden[value] = since
-            if usable[value] == NEVER:
-                bounds.down[value] = self._down_from(balancer, entry)
-                bounds.failed[value] = max(bounds.down[value], enough_from)
-                bounds.static[value] = self._static_from(balancer, entry)
-        bounds.forbidden[FALLBACK] = enough_from
-        self._add_all_down_policy(balancer, bounds, max(unusable.values()))
+            bounds.forbidden_from[value] = since
+            if usable_from[value] == NEVER:
+                bounds.down_from[value] = self._down_from(balancer, entry)
+                bounds.failed_from[value] = max(bounds.down_from[value], enough_from)
+                bounds.static_from[value] = self._static_from(balancer, entry)
+        bounds.forbidden_from[FALLBACK_ADDRESS] = enough_from
+        self._add_all_down_policy(balancer, bounds, max(unusable_from.values()))
         return bounds
 
     def _add_all_down_policy(self, balancer: Balancer, bounds: Bounds, down_from: float) -> None:
@@ -283,7 +289,7 @@ class Expectations:
         ):
             return
         if balancer.name.when_all_down == "fallback":
-            bounds.required = {FALLBACK: down_from}
+            bounds.required_from = {FALLBACK_ADDRESS: down_from}
 
 
 def damping_s(failures: int) -> float:
@@ -291,6 +297,6 @@ def damping_s(failures: int) -> float:
     return min(300, UP_AFTER_S * 2 ** max(0, failures - 1))
 
 
-def _nth(times: Iterable[float], count: int) -> float:
+def _nth_earliest(times: Iterable[float], count: int) -> float:
     """Return the time at which ``count`` of ``times`` have been reached."""
     return [*sorted(times), *[NEVER] * count][count - 1]

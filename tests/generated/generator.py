@@ -10,7 +10,7 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tests.generated.scenario import ANCHOR, BARE_CHECKS, Name, Scenario, Step
+from tests.generated.scenario import ANCHOR_SERVER, BARE_CHECKS, Name, Scenario, Step
 
 NAME_COUNTS = {
     1: 22,
@@ -36,7 +36,7 @@ ZONE_COUNTS = {1: 20, 2: 8, 3: 2, 9: 0.5, 65: 0.1}
 SERVER_COUNTS = {2: 4, 3: 4, 4: 6, 6: 4, 8: 3, 26: 0.6, 100: 0.2}
 """Kubernetes lists 25 nodes per page, and name servers accept 100 addresses per name."""
 SERVICE_CHECKS = ("tls", "dns", "redis", "postgres", "mysql", "smtp", "imap", "ssh", "ldap", "mqtt")
-SOURCES = {
+SOURCE_WEIGHTS = {
     "static": 8,
     "table": 1,
     "cname": 2,
@@ -46,8 +46,8 @@ SOURCES = {
     "nodes": 1.5,
     "service": 0.7,
 }
-WITH_PRIORITIES = ("static", "table", "cname", "file", "srv")
-THEMES = {
+PRIORITY_SOURCES = ("static", "table", "cname", "file", "srv")
+THEME_WEIGHTS = {
     "failure": 3,
     "all_down": 1,
     "override": 2,
@@ -83,10 +83,10 @@ def _with_receiver_fault(scenario: Scenario) -> Scenario:
     """Let the webhook receiver fail during some steps of every third scenario."""
     source, steps = random.Random(f"receiver {scenario.seed}"), list(scenario.steps)
     if source.random() < 1 / 3:
-        first, last = sorted(source.sample(range(len(steps) + 1), 2))
-        how = source.choice(["down", "error", "hang", "no-response"])
-        steps.insert(last, Step("receiver", wait=source.choice([0, None])))
-        steps.insert(first, Step("receiver", how=how, wait=0))
+        start_index, end_index = sorted(source.sample(range(len(steps) + 1), 2))
+        fault = source.choice(["down", "error", "hang", "no-response"])
+        steps.insert(end_index, Step("receiver", wait=source.choice([0, None])))
+        steps.insert(start_index, Step("receiver", how=fault, wait=0))
     return replace(scenario, steps=tuple(steps))
 
 
@@ -97,10 +97,10 @@ class _Generator:
         self.provider = self.pick(
             {"bind": 4, "file": 2, "cloudflare": 2, "route53": 2.5, "exec": 3}
         )
-        self.second = self.pick({"": 12, "bind": 1, "exec": 0.6, "route53": 0.4})
+        self.second_provider = self.pick({"": 12, "bind": 1, "exec": 0.6, "route53": 0.4})
         self.members = self.pick({1: 6, 3: 1})
         self.agents = self.pick({0: 12, 2: 2, 1: 0.2} if self.members == 1 else {0: 8, 2: 1})
-        self.anchors = self.chance(0.5 if self.agents else 0.15)
+        self.has_anchors = self.chance(0.5 if self.agents else 0.15)
         self.servers = list(range(1, self.pick(SERVER_COUNTS) + 1))
         self.sites = self.pick({0: 4, 2: 2, 3: 1})
         self.leftover = ""
@@ -108,14 +108,16 @@ class _Generator:
             self.leftover = self.pick(LEFTOVERS)
         self.names = self.make_names()
         # These choices have their own stream, so they leave the other scenarios as they are.
-        self.declaring = random.Random(f"names {seed}")
-        if self.declaring.random() < DECLARING_SHARE:
+        self.names_rng = random.Random(f"names {seed}")
+        if self.names_rng.random() < DECLARING_SHARE:
             self.names = self.with_declarations(self.names)
-        self.discovered = [name for name in self.names if name.is_discovered and not name.later]
+        self.discovered_names = [
+            name for name in self.names if name.is_discovered and not name.later
+        ]
         self.delete_after, self.name_limit = 0, ""
-        if self.discovered:
-            self.delete_after = self.declaring.choice([0, 10, 10, 30])
-            self.name_limit = self.declaring.choice(["", "max-names", "max-names-per-namespace"])
+        if self.discovered_names:
+            self.delete_after = self.names_rng.choice([0, 10, 10, 30])
+            self.name_limit = self.names_rng.choice(["", "max-names", "max-names-per-namespace"])
         self.new_servers = iter(range(len(self.servers) + 1, 200))
 
     def pick(self, weights: dict):
@@ -127,8 +129,8 @@ class _Generator:
     def scenario(self) -> Scenario:
         ipv6_share = self.pick({0: 6, 0.4: 3, 1: 1})
         slow_share = self.pick({0: 3, 0.5: 1})
-        numbers = range(1, len(self.servers) + 4)
-        has_exec = "exec" in (self.provider, self.second)
+        server_ids = range(1, len(self.servers) + 4)
+        has_exec = "exec" in (self.provider, self.second_provider)
         return Scenario(
             self.seed,
             tuple(self.names),
@@ -136,19 +138,19 @@ class _Generator:
             self.provider,
             self.members,
             self.pick({"wan": 6, "lan": 1}) if self.members > 1 else "wan",
-            ipv6=tuple(one for one in numbers if self.chance(ipv6_share)),
-            slow=tuple(one for one in numbers if self.chance(slow_share)),
+            ipv6=tuple(server for server in server_ids if self.chance(ipv6_share)),
+            slow=tuple(server for server in server_ids if self.chance(slow_share)),
             guard=self.chance(0.6),
             journal=self.chance(0.3),
-            transfers="bind" not in (self.provider, self.second) or self.chance(0.7),
+            transfers="bind" not in (self.provider, self.second_provider) or self.chance(0.7),
             leftover=self.leftover,
             sites=self.sites,
-            second=self.second,
-            shared=bool(self.second) and self.chance(0.5),
+            second=self.second_provider,
+            shared=bool(self.second_provider) and self.chance(0.5),
             verifies=self.leftover.endswith("subzone") or self.chance(0.4 if has_exec else 0.85),
             call_s=self.pick({0.05: 3, 0.3: 2, 1: 1}) if has_exec else 0.05,
             agents=self.agents,
-            anchors=self.anchors,
+            anchors=self.has_anchors,
             delete_after=self.delete_after,
             name_limit=self.name_limit,
         )
@@ -164,25 +166,25 @@ class _Generator:
             count = max(count, zone_count)
         elif self.agents:
             count = min(count, 11)  # Each agent runs all checks.
-        zones = ["example.org", *(f"z{number}.example" for number in range(1, zone_count))]
+        zones = ["example.org", *(f"z{i}.example" for i in range(1, zone_count))]
         templates = [self.make_template() for _ in range(self.pick({1: 3, 2: 2, 4: 2}))]
         is_same_servers = self.chance(0.3)
         names = []
-        for number in range(count + self.pick({0: 3, 1: 4, 6: 1})):
-            template, zone = self.random.choice(templates), zones[number % zone_count]
-            in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and number < 4
+        for index in range(count + self.pick({0: 3, 1: 4, 6: 1})):
+            template, zone = self.random.choice(templates), zones[index % zone_count]
+            in_subzone = self.leftover.endswith("subzone") and zone == "example.org" and index < 4
             if self.leftover == "private-subzone":
                 # Only a record with the configured addresses shows that the public zone is meant.
-                in_subzone &= number < count and template.existing == "same"
+                in_subzone &= index < count and template.existing == "same"
                 in_subzone &= template.source in ("static", "table", "cname")
-            name = replace(template, label=f"n{number}{'.eu' if in_subzone else ''}", zone=zone)
-            if number >= count:
+            name = replace(template, label=f"n{index}{'.eu' if in_subzone else ''}", zone=zone)
+            if index >= count:
                 name = replace(name, later=True, existing="none")
             names.append(name if is_same_servers else self.with_servers(name))
         return names
 
     def make_template(self) -> Name:
-        source = self.pick(SOURCES)
+        source = self.pick(SOURCE_WEIGHTS)
         checks = {"tcp": 2, "http": 2, "https": 1}
         if source == "static":
             checks |= dict.fromkeys(BARE_CHECKS, 2) | {"none": 0.1}
@@ -209,47 +211,50 @@ class _Generator:
         count = min(len(self.servers), self.pick({1: 0.4, 2: 5, 3: 4, 4: 2}))
         if len(self.servers) > 8 and name.source != "cname":
             count = len(self.servers) - self.pick({0: 1, 1: 1})
-        chosen = self.random.sample(self.servers, count)
-        has_priorities = name.source in WITH_PRIORITIES and name.check not in BARE_CHECKS
-        cut = count - 1 if count > 1 and has_priorities and self.chance(0.3) else count
-        servers, standby = tuple(sorted(chosen[:cut])), tuple(chosen[cut:])
+        chosen_servers = self.random.sample(self.servers, count)
+        has_priorities = name.source in PRIORITY_SOURCES and name.check not in BARE_CHECKS
+        primary_count = count - 1 if count > 1 and has_priorities and self.chance(0.3) else count
+        servers, standby = (
+            tuple(sorted(chosen_servers[:primary_count])),
+            tuple(chosen_servers[primary_count:]),
+        )
         min_published = min(name.min_published, len(servers))
         return replace(name, servers=servers, standby=standby, min_published=min_published)
 
     def with_declarations(self, names: list[Name]) -> list[Name]:
         """Move most names into delegated domains, one for each kind of name, and declare them."""
-        source, tables, result = self.declaring, dict[Name, tuple[str, str]](), []
+        source, tables, result = self.names_rng, dict[Name, tuple[str, str]](), []
         for name in names:
             kind = replace(name, label="", servers=(), standby=(), existing="", later=False)
             is_eligible = name.source != "cname" and "." not in name.label
             if not is_eligible or (kind not in tables and len(tables) == TABLES_MAX):
                 result.append(name)
                 continue
-            (how,) = source.choices([*DECLARING_SOURCES], [*DECLARING_SOURCES.values()])
-            label, how = tables.setdefault(kind, (f"t{len(tables)}", how))
-            moved = replace(name, label=f"{name.label}.{label}")
+            (source_kind,) = source.choices([*DECLARING_SOURCES], [*DECLARING_SOURCES.values()])
+            label, source_kind = tables.setdefault(kind, (f"t{len(tables)}", source_kind))
+            moved_name = replace(name, label=f"{name.label}.{label}")
             if not result or source.random() < 0.8:
                 check = name.check if name.check in ("tcp", "https") else "http"
                 existing = source.choice([name.existing, "none"])
-                moved = replace(moved, source=how, check=check, existing=existing)
-            result.append(moved)
+                moved_name = replace(moved_name, source=source_kind, check=check, existing=existing)
+            result.append(moved_name)
         return result
 
     # ---------------------------------------------------------------------------------- steps
 
     def make_steps(self) -> Iterator[Step]:
-        themes = THEMES | (CLUSTER_THEMES if self.members > 1 else {})
+        themes = THEME_WEIGHTS | (CLUSTER_THEMES if self.members > 1 else {})
         themes |= {"site_failure": 3} if self.sites else {}
         themes |= AGENT_THEMES if self.members + self.agents > 1 else {}
-        themes |= {"anchor_failure": 3, "offline_agents": 3} if self.anchors else {}
-        chosen = [self.pick(themes) for _ in range(3)]
-        if self.discovered:
-            chosen[:2] = self.declaring.choices([*NAME_THEMES], [*NAME_THEMES.values()], k=2)
-            chosen.append(self.pick(themes))
+        themes |= {"anchor_failure": 3, "offline_agents": 3} if self.has_anchors else {}
+        chosen_themes = [self.pick(themes) for _ in range(3)]
+        if self.discovered_names:
+            chosen_themes[:2] = self.names_rng.choices([*NAME_THEMES], [*NAME_THEMES.values()], k=2)
+            chosen_themes.append(self.pick(themes))
         name = self.name()
         if self.chance(0.1):
-            yield self.fail(name, wait=0)
-        if self.anchors and self.chance(0.4):
+            yield self.fail(name, wait_s=0)
+        if self.has_anchors and self.chance(0.4):
             yield Step("start", wait=0.5)
             yield from self.rolling_deploy(name)
         elif self.chance(0.3):
@@ -260,8 +265,8 @@ class _Generator:
         for _ in range(
             2 if len(self.names) > 30 or self.members > 1 else self.random.randint(2, 3)
         ):
-            provider = self.random.randrange(2) if self.second else 0
-            for step in getattr(self, self.random.choice(chosen))(self.name()):
+            provider = self.random.randrange(2) if self.second_provider else 0
+            for step in getattr(self, self.random.choice(chosen_themes))(self.name()):
                 yield replace(step, provider=provider) if step.action in PROVIDER_STEPS else step
 
     def name(self) -> Name:
@@ -274,9 +279,9 @@ class _Generator:
         """Return a wait that often lets the next step overlap with the reaction to this one."""
         return self.pick({None: 6, 0: 1, 0.1: 1, 1.1: 1, 3: 1, 12: 0.5})
 
-    def fail(self, name: Name, wait: float | None = None) -> Step:
-        how = self.pick({"refused": 5, "timeout": 2, "error": 1})
-        return Step("fail", self.server(name), how=how, wait=wait)
+    def fail(self, name: Name, wait_s: float | None = None) -> Step:
+        fault = self.pick({"refused": 5, "timeout": 2, "error": 1})
+        return Step("fail", self.server(name), how=fault, wait=wait_s)
 
     def failure(self, name: Name) -> Iterator[Step]:
         yield (failure := self.fail(name, self.pause_s()))
@@ -294,8 +299,8 @@ class _Generator:
     def site_failure(self, name: Name) -> Iterator[Step]:
         site = self.server(name) % self.sites
         servers = [server for server in self.servers if server % self.sites == site]
-        how = self.pick({"refused": 1, "timeout": 1})
-        yield from (Step("fail", server, how=how, wait=0) for server in servers)
+        fault = self.pick({"refused": 1, "timeout": 1})
+        yield from (Step("fail", server, how=fault, wait=0) for server in servers)
         yield Step("wait")
         yield from (Step("recover", server, wait=0) for server in servers)
         yield Step("wait", wait=self.pause_s())
@@ -314,15 +319,15 @@ class _Generator:
         """Take a server out, and change its check or its listing before it is cleared."""
         server, fqdn = self.server(name), name.fqdn
         kind = self.pick({"drain": 8, "force-down": 2, "force-up": 1})
-        selects = {"": 4, "lb": 1.5, "url": 1, "port": 1}
+        selector_weights = {"": 4, "lb": 1.5, "url": 1, "port": 1}
         if self.sites and kind != "force-up":
-            selects |= {"site": 2, "site-lb": 1}
-        select = self.pick(selects)
+            selector_weights |= {"site": 2, "site-lb": 1}
+        selector = self.pick(selector_weights)
         if self.chance(0.3):
             yield Step("edit_check", server, fqdn, wait=self.pause_s())
-        yield Step("override", server, fqdn, kind, self.pause_s(), select=select)
+        yield Step("override", server, fqdn, kind, self.pause_s(), select=selector)
         if self.chance(0.6):
-            yield Step("drain_wait", server, fqdn, wait=self.pick({0: 2, 5: 1}), select=select)
+            yield Step("drain_wait", server, fqdn, wait=self.pick({0: 2, 5: 1}), select=selector)
         for _ in range(self.random.randint(1, 2)):
             match self.pick({"edit": 4, "remove": 4, "other": 3}):
                 case "edit":
@@ -338,7 +343,7 @@ class _Generator:
             yield Step("await_drain", wait=0)
         if self.chance(0.3):
             yield from self.others_down(name)
-        yield Step("clear", server, fqdn, kind, self.pause_s(), select=select)
+        yield Step("clear", server, fqdn, kind, self.pause_s(), select=selector)
 
     def others_down(self, name: Name) -> Iterator[Step]:
         """Fail each server that has no override, so that only a last resort is left."""
@@ -347,16 +352,24 @@ class _Generator:
             yield Step("recover", server, wait=0)
 
     def reload(self, name: Name) -> Iterator[Step]:
-        if any(one.later for one in self.names) and self.chance(0.5):
+        if any(candidate.later for candidate in self.names) and self.chance(0.5):
             yield Step("grow", wait=self.pause_s())
             return
-        old = self.server(name)
-        new = next(self.new_servers) if self.chance(0.5) else self.random.choice(self.servers)
+        old_server = self.server(name)
+        new_server = (
+            next(self.new_servers) if self.chance(0.5) else self.random.choice(self.servers)
+        )
         if self.chance(0.15):
-            yield Step("fail", new, how="refused", wait=0)
-        yield Step("replace", old, name.fqdn, str(new) if self.chance(0.7) else "", self.pause_s())
+            yield Step("fail", new_server, how="refused", wait=0)
+        yield Step(
+            "replace",
+            old_server,
+            name.fqdn,
+            str(new_server) if self.chance(0.7) else "",
+            self.pause_s(),
+        )
         if self.chance(0.6):
-            yield Step("fail", old, how="refused")
+            yield Step("fail", old_server, how="refused")
 
     def restart(self, name: Name) -> Iterator[Step]:
         if self.chance(0.4):
@@ -370,8 +383,8 @@ class _Generator:
 
     def provider_outage(self, name: Name) -> Iterator[Step]:
         zone = name.zone if self.chance(0.4) else ""
-        how = self.pick({"down": 2, "hang": 2, "deny": 2, "error": 1})
-        yield Step("break", target=zone, how=how, wait=self.pick({0: 2, 7: 1}))
+        fault = self.pick({"down": 2, "hang": 2, "deny": 2, "error": 1})
+        yield Step("break", target=zone, how=fault, wait=self.pick({0: 2, 7: 1}))
         yield self.fail(name, self.pick({None: 2, 3: 1, 15: 1}))
         if self.chance(0.3):
             yield from self.random.choice([self.failure, self.restart])(self.name())
@@ -382,11 +395,11 @@ class _Generator:
         yield self.fail(name)
 
     def refusal(self, name: Name) -> Iterator[Step]:
-        new = next(self.new_servers)
-        yield Step("refuse", new, name.fqdn, self.pick({"": 1, "name": 1}), wait=0)
-        for one in dict.fromkeys([name, self.name()]):
-            old = self.server(one) if self.chance(0.4) else 0
-            yield Step("replace", old, one.fqdn, str(new), wait=0)
+        new_server = next(self.new_servers)
+        yield Step("refuse", new_server, name.fqdn, self.pick({"": 1, "name": 1}), wait=0)
+        for affected_name in dict.fromkeys([name, self.name()]):
+            old_server = self.server(affected_name) if self.chance(0.4) else 0
+            yield Step("replace", old_server, affected_name.fqdn, str(new_server), wait=0)
         yield Step("wait", wait=self.random.choice([0.5, 2, 5, 15]))
         yield from self.failure(self.random.choice([name, self.name()]))
         if self.chance(0.5):
@@ -411,13 +424,13 @@ class _Generator:
 
     def rolling_deploy(self, name: Name) -> Iterator[Step]:
         """Restart the servers one after another, while one of them fails for good."""
-        failure = self.fail(name, wait=0)
-        others = [server for server in self.servers if server != failure.server][:6]
-        gap_s, how = self.random.choice([1, 2, 4]), self.pick({"refused": 3, "error": 1})
-        for number, server in enumerate(others * self.pick({1: 2, 2: 1})):
-            yield Step("fail", server, how=how, wait=gap_s)
-            yield Step("recover", server, wait=0 if others[1:] else gap_s)
-            if not number:
+        failure = self.fail(name, wait_s=0)
+        other_servers = [server for server in self.servers if server != failure.server][:6]
+        gap_s, fault = self.random.choice([1, 2, 4]), self.pick({"refused": 3, "error": 1})
+        for index, server in enumerate(other_servers * self.pick({1: 2, 2: 1})):
+            yield Step("fail", server, how=fault, wait=gap_s)
+            yield Step("recover", server, wait=0 if other_servers[1:] else gap_s)
+            if not index:
                 yield failure
         yield Step("recover", failure.server, wait=self.pause_s())
 
@@ -428,10 +441,10 @@ class _Generator:
         yield Step("recover", failure.server, wait=self.pause_s())
 
     def external_edit(self, name: Name) -> Iterator[Step]:
-        how = self.pick({"foreign": 2, "remove": 2, "delete": 1})
-        yield Step("edit", self.server(name), name.fqdn, how, self.random.choice([0, 1.1, 5]))
+        edit_kind = self.pick({"foreign": 2, "remove": 2, "delete": 1})
+        yield Step("edit", self.server(name), name.fqdn, edit_kind, self.random.choice([0, 1.1, 5]))
         if self.chance(0.7):
-            yield self.fail(name, wait=15)
+            yield self.fail(name, wait_s=15)
         yield Step("sync")
 
     def disagreement(self, name: Name) -> Iterator[Step]:
@@ -450,7 +463,7 @@ class _Generator:
         agents = self.shuffled_agents()
         for agent in agents[: self.random.randint(1, len(agents) // 2 + 1)]:
             yield Step("agent_fault", target=agent, how="offline", wait=self.pick({0: 2, 1.1: 1}))
-        yield self.fail(name, wait=self.pick({None: 1, 12: 2}))
+        yield self.fail(name, wait_s=self.pick({None: 1, 12: 2}))
         yield Step("agents_recover")
 
     def shuffled_agents(self) -> list[str]:
@@ -458,16 +471,16 @@ class _Generator:
         return self.random.sample(agents, len(agents))
 
     def anchor_failure(self, name: Name) -> Iterator[Step]:
-        yield Step("fail", ANCHOR, how=self.pick({"refused": 1, "timeout": 1}), wait=5)
-        yield self.fail(name, wait=self.pick({None: 1, 5: 3}))
-        yield Step("recover", ANCHOR)
+        yield Step("fail", ANCHOR_SERVER, how=self.pick({"refused": 1, "timeout": 1}), wait=5)
+        yield self.fail(name, wait_s=self.pick({None: 1, 5: 3}))
+        yield Step("recover", ANCHOR_SERVER)
 
     def rolling_restart(self, name: Name) -> Iterator[Step]:
-        failing = self.random.randrange(3)
-        for number, member in enumerate(self.random.sample(["m1", "m2", "m3"], 3)):
+        failure_index = self.random.randrange(3)
+        for index, member in enumerate(self.random.sample(["m1", "m2", "m3"], 3)):
             yield Step("stop", target=member, how="term", wait=self.random.choice([0, 1.1]))
-            if number == failing:
-                yield self.fail(name, wait=0)
+            if index == failure_index:
+                yield self.fail(name, wait_s=0)
             yield Step("start", wait=self.random.choice([1.1, 3]))
         yield Step("wait")
 
@@ -475,8 +488,8 @@ class _Generator:
         """Change the leader while one member still has the old file."""
         yield Step("hold_back", self.random.randrange(2), wait=0)
         yield Step("grow", wait=0)
-        old = self.server(name) if self.chance(0.5) else 0
-        yield Step("replace", old, name.fqdn, str(next(self.new_servers)), wait=3)
+        old_server = self.server(name) if self.chance(0.5) else 0
+        yield Step("replace", old_server, name.fqdn, str(next(self.new_servers)), wait=3)
         yield Step("wait")
         if self.chance(0.4):
             yield Step("transfer", target=self.pick({"": 1, "outdated": 2}), wait=self.pause_s())
@@ -491,8 +504,8 @@ class _Generator:
             yield Step("transfer", wait=self.pause_s())
             yield from self.failure(name)
             return
-        how = self.pick({"term": 1, "kill": 2, "isolate": 1})
-        yield Step("stop", target="leader", how=how, wait=self.pause_s())
+        fault = self.pick({"term": 1, "kill": 2, "isolate": 1})
+        yield Step("stop", target="leader", how=fault, wait=self.pause_s())
         yield from self.failure(name)
         yield Step("start", wait=self.pause_s())
 
@@ -508,9 +521,9 @@ class _Generator:
     # ------------------------------------------------------------------------ discovered names
 
     def discovered_name(self, name: Name) -> Name:
-        return name if name.is_discovered else self.random.choice(self.discovered)
+        return name if name.is_discovered else self.random.choice(self.discovered_names)
 
-    def meanwhile(self, name: Name) -> Iterator[Step]:
+    def failover_steps(self, name: Name) -> Iterator[Step]:
         """Require a failover, often from a leader that knows only what was stored."""
         themes = [self.failure, self.restart, self.leader if self.members > 1 else self.failure]
         yield from self.random.choice(themes)(name)
@@ -535,26 +548,26 @@ class _Generator:
 
     def flawed(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
-        how = self.pick({"empty": 3, "path": 2, "wildcard": 1, "marker": 1})
-        yield Step("spoil", target=name.fqdn, how=how, wait=self.pause_s())
-        yield from self.meanwhile(name)
+        flaw = self.pick({"empty": 3, "path": 2, "wildcard": 1, "marker": 1})
+        yield Step("spoil", target=name.fqdn, how=flaw, wait=self.pause_s())
+        yield from self.failover_steps(name)
 
     def new_path(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
         if self.chance(0.3):
             yield self.fail(name, self.pause_s())
         yield Step("annotate", target=name.fqdn, wait=self.pause_s())
-        yield from self.meanwhile(name)
+        yield from self.failover_steps(name)
 
     def intruder(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
-        how = "excess" if self.name_limit and self.chance(0.6) else "rival"
-        yield Step("intrude", target=name.fqdn, how=how, wait=8)
-        yield from self.meanwhile(name)
+        intruder_kind = "excess" if self.name_limit and self.chance(0.6) else "rival"
+        yield Step("intrude", target=name.fqdn, how=intruder_kind, wait=8)
+        yield from self.failover_steps(name)
 
     def unreadable(self, name: Name) -> Iterator[Step]:
         name = self.discovered_name(name)
         server = self.server(name) if self.chance(0.5) else 0
-        how = self.pick({"deny": 1, "error": 1})
-        yield Step("break_source", server, name.fqdn, how, self.pause_s())
-        yield from self.meanwhile(name)
+        fault = self.pick({"deny": 1, "error": 1})
+        yield Step("break_source", server, name.fqdn, fault, self.pause_s())
+        yield from self.failover_steps(name)

@@ -14,7 +14,14 @@ from functools import cache
 from typing import Any
 
 from tests.generated.overrides import Override
-from tests.generated.scenario import ANCHOR, BARE_CHECKS, HTTP_CHECKS, Name, Provider, Scenario
+from tests.generated.scenario import (
+    ANCHOR_SERVER,
+    BARE_CHECKS,
+    HTTP_CHECKS,
+    Name,
+    Provider,
+    Scenario,
+)
 
 LONG_AGO, NEVER = -math.inf, math.inf
 
@@ -25,7 +32,7 @@ class Server:
     """up, refused, timeout, error (HTTP 503) or unroutable (checks are inconclusive)."""
     views: tuple[str, ...] = ()
     """The state that each agent sees, or "" if it has no vote; empty if all see ``state``."""
-    since: float = LONG_AGO
+    changed_at: float = LONG_AGO
     """When the state or the majority's result last changed."""
     failures: int = 0
     down_until: float = LONG_AGO
@@ -62,7 +69,7 @@ class Entry:
 @dataclass
 class Balancer:
     name: Name
-    added: float
+    added_at: float
     entries: dict[int, Entry] = field(default_factory=dict)
     is_paused: bool = False
     is_declared: bool = True
@@ -72,7 +79,7 @@ class Balancer:
     """What is wrong with those objects: an empty status, or an invalid path, wildcard or marker."""
 
     @property
-    def listed(self) -> list[Entry]:
+    def listed_entries(self) -> list[Entry]:
         return [entry for entry in self.entries.values() if entry.is_listed]
 
     @property
@@ -81,7 +88,7 @@ class Balancer:
 
 
 @dataclass(eq=False)
-class Copy:
+class ProviderCopy:
     """A load balancer's records at one provider."""
 
     balancer: Balancer
@@ -95,30 +102,34 @@ class Copy:
 
 
 @dataclass
-class Faults:
+class ProviderFaults:
     """What is wrong with one provider and its name servers."""
 
     outage: str = ""
     """down, hang, deny (writes), error (on writes) or reload (the command fails)."""
     outage_zone: str = ""
     """The only zone that the outage affects; "" for all."""
-    glitch: str = ""
+    next_write_fault: str = ""
     """deny or error, for the next write only."""
     refused_values: set[str] = field(default_factory=set)
     """The addresses that a hosted service or a script does not accept."""
     refused_names: set[str] = field(default_factory=set)
     """The names that BIND's update policy or a script denies."""
-    cut: str = ""
-    """down, hang or hang-writes, for `cut_member` only."""
-    cut_member: str = ""
+    link_fault: str = ""
+    """down, hang or hang-writes, for `link_fault_member` only."""
+    link_fault_member: str = ""
     frozen_zone: str = ""
     """The zone that the secondary name server no longer updates."""
 
-    def effect(self, member: str, zone: str, *, writes: bool) -> str:
+    def effect(self, member: str, zone: str, *, is_write: bool) -> str:
         """Return what happens to a request: down, hang, deny, error, or "" if it is served."""
-        if self.cut and member == self.cut_member and (writes or self.cut != "hang-writes"):
-            return self.cut.removesuffix("-writes")
-        if self.outage_zone in ("", zone) and (writes or self.outage in ("down", "hang")):
+        if (
+            self.link_fault
+            and member == self.link_fault_member
+            and (is_write or self.link_fault != "hang-writes")
+        ):
+            return self.link_fault.removesuffix("-writes")
+        if self.outage_zone in ("", zone) and (is_write or self.outage in ("down", "hang")):
             return self.outage
         return ""
 
@@ -129,17 +140,17 @@ class GroundTruth:
         self.now = now
         self.servers: defaultdict[int, Server] = defaultdict(Server)
         self.balancers: dict[str, Balancer] = {}
-        self.copies: dict[tuple[str, Provider], Copy] = {}
-        self.released: dict[tuple[str, Provider], Copy] = {}
+        self.copies: dict[tuple[str, Provider], ProviderCopy] = {}
+        self.released_copies: dict[tuple[str, Provider], ProviderCopy] = {}
         """The copies of the undeclared names. dnslb still looks after their zones."""
-        self.faults: defaultdict[Provider, Faults] = defaultdict(Faults)
+        self.faults: defaultdict[Provider, ProviderFaults] = defaultdict(ProviderFaults)
         self.stopped_agents: set[str] = set()
         """The standalone agents and the members of a cluster that do not report."""
         self.offline_agents: set[str] = set()
         """The agents that still report, but reach neither a server nor the anchor."""
         self.blind_spots: set[tuple[str, int]] = set()
         """Each agent that cannot reach a server, with that server."""
-        self.alert_logged = LONG_AGO
+        self.alert_logged_at = LONG_AGO
         """When a member last logged a new warning or critical alert."""
         self.outdated_member = ""
         """The member whose file a rollout has not reached yet."""
@@ -153,11 +164,11 @@ class GroundTruth:
         """The active drains and forces, by `Override.target`."""
         self.is_paused = False
         """Whether all names are paused."""
-        self.unreadable: dict[tuple[str, str], str] = {}
+        self.source_faults: dict[tuple[str, str], str] = {}
         """How each source of names fails (deny or error), by its domain and its kind."""
         self.intruders: dict[str, tuple[str, list[str]]] = {}
         """The namespace and the hosts of an Ingress that must be refused, by the table's domain."""
-        self.requested: set[tuple[str | None, str]] = set()
+        self.check_requests: set[tuple[str | None, str]] = set()
         """The Host header and the path of every check so far."""
         for name in scenario.names:
             if not name.later:
@@ -168,16 +179,18 @@ class GroundTruth:
         for priority, servers in enumerate((name.servers, name.standby)):
             for server in servers:
                 balancer.entries[server] = self._entry(name, server, priority)
-        providers = [one for one in self.scenario.providers if name.zone in one.zones]
+        providers = [
+            provider for provider in self.scenario.providers if name.zone in provider.zones
+        ]
         for provider in providers:
             key = f"{name.fqdn}@{provider.name}" if providers[1:] else name.fqdn
-            self.copies[name.fqdn, provider] = Copy(balancer, provider, key)
+            self.copies[name.fqdn, provider] = ProviderCopy(balancer, provider, key)
         if self.overrides:
             self.update_overrides()
 
     @property
-    def all_copies(self) -> list[Copy]:
-        return [*self.copies.values(), *self.released.values()]
+    def all_copies(self) -> list[ProviderCopy]:
+        return [*self.copies.values(), *self.released_copies.values()]
 
     def _entry(self, name: Name, server: int, priority: int) -> Entry:
         scenario = self.scenario
@@ -202,84 +215,91 @@ class GroundTruth:
 
     def override_of(self, balancer: Balancer, entry: Entry) -> Override | None:
         """Return the override in effect for an entry: its own, or else its site's."""
-        found = (self.overrides.get(target) for target in (entry.value, f"site:{entry.site}"))
-        return next((one for one in found if one and one.covers(balancer, entry)), None)
+        candidates = (self.overrides.get(target) for target in (entry.value, f"site:{entry.site}"))
+        return next(
+            (override for override in candidates if override and override.covers(balancer, entry)),
+            None,
+        )
 
     def update_overrides(self) -> None:
         """Apply a change of the overrides or of the endpoints to `Entry.override`."""
-        listed = set()
+        listed_values = set()
         for fqdn, balancer in self.balancers.items():
-            listed.update(entry.value for entry in balancer.listed)
+            listed_values.update(entry.value for entry in balancer.listed_entries)
             for entry in balancer.entries.values():
                 override = self.override_of(balancer, entry)
                 if (kind := override.kind if override else "") != entry.override:
                     entry.override, entry.override_changed = kind, self.now()
                 if override and not entry.is_listed:
-                    override.left.add(fqdn)
+                    override.absent_from.add(fqdn)
         for target, override in self.overrides.items():
-            override.has_lapsed |= target not in listed
+            override.has_lapsed |= target not in listed_values
 
     # -------------------------------------------------------------------------------------- votes
 
-    def set_state(self, number: int, state: str) -> None:
-        self._update_server(number, state)
-        if number == ANCHOR:
+    def set_state(self, server_id: int, state: str) -> None:
+        self._update_server(server_id, state)
+        if server_id == ANCHOR_SERVER:
             self.update_views()
 
     def update_views(self) -> None:
         """Apply a change of the agents' faults, or of the outdated names, to every server."""
-        for number in {number for one in self.balancers.values() for number in one.entries}:
-            self._update_server(number, self.servers[number].state)
+        for server_id in {
+            server_id for balancer in self.balancers.values() for server_id in balancer.entries
+        }:
+            self._update_server(server_id, self.servers[server_id].state)
 
-    def _update_server(self, number: int, state: str) -> None:
-        server, old = self.servers[number], self._results(number)
+    def _update_server(self, server_id: int, state: str) -> None:
+        server, old_results = self.servers[server_id], self._results(server_id)
         has_changed, had_dissent = state != server.state, "timeout" in server.views
         server.state = state
-        views = tuple(self._view(agent, number) for agent in self.scenario.agent_ids)
+        views = tuple(self._view(agent, server_id) for agent in self.scenario.agent_ids)
         server.views = () if {*views} == {state} else views
-        results = self._results(number)
+        results = self._results(server_id)
         # The vote of an agent that has just stopped still counts for a while.
-        if False in old or (had_dissent and self.stopped_agents):
+        if False in old_results or (had_dissent and self.stopped_agents):
             server.down_until = self.now()
-        if has_changed or results != old:
+        if has_changed or results != old_results:
             server.failures += not all(results)
-            server.since = self.now()
+            server.changed_at = self.now()
 
-    def _results(self, number: int) -> list[bool | None]:
-        return [self.passes(check, number) for check in ("http", "tcp", "none")]
+    def _results(self, server_id: int) -> list[bool | None]:
+        return [self.passes(check, server_id) for check in ("http", "tcp", "none")]
 
-    def is_in_outdated_name(self, number: int) -> bool:
+    def is_in_outdated_name(self, server_id: int) -> bool:
         """Return whether a server belongs to a name that the outdated member has differently."""
-        return any(number in self.balancers[fqdn].entries for fqdn in self.outdated_names)
+        return any(server_id in self.balancers[fqdn].entries for fqdn in self.outdated_names)
 
-    def _view(self, agent: str, number: int) -> str:
-        is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR) != "up"
+    def _view(self, agent: str, server_id: int) -> str:
+        is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR_SERVER) != "up"
         # A standalone agent may get its checks from the outdated member.
         may_be_outdated = agent == self.outdated_member or agent not in self.scenario.member_ids
-        is_unlisted = may_be_outdated and self.is_in_outdated_name(number)
+        is_unlisted = may_be_outdated and self.is_in_outdated_name(server_id)
         has_vote = not (is_isolated or is_unlisted or agent in self.stopped_agents)
-        return self.state_for(agent, number) if has_vote else ""
+        return self.state_for(agent, server_id) if has_vote else ""
 
     def state_for(self, agent: str, server: int) -> str:
         """Return a server's state as one agent sees it."""
         is_cut_off = agent in self.offline_agents or (agent, server) in self.blind_spots
         return "timeout" if is_cut_off else self.servers[server].state
 
-    def votes(self, check: str, number: int) -> list[bool | None]:
-        server = self.servers[number]
+    def votes(self, check: str, server_id: int) -> list[bool | None]:
+        server = self.servers[server_id]
         return [check_result(check, view) for view in server.views or (server.state,)]
 
-    def passes(self, check: str, number: int) -> bool | None:
+    def passes(self, check: str, server_id: int) -> bool | None:
         """Return the majority's result for a check of this kind; None if there is none."""
-        server = self.servers[number]
+        server = self.servers[server_id]
         return _majority(check, server.views or (server.state,))
 
     @property
     def has_quorum_of_agents(self) -> bool:
-        agents, silent = self.scenario.agent_ids, set(self.stopped_agents)
+        agents, unreachable_agents = self.scenario.agent_ids, set(self.stopped_agents)
         if self.scenario.anchors:
-            silent |= {agent for agent in agents if self.state_for(agent, ANCHOR) != "up"}
-        return 2 * len(silent) < len(agents)
+            unreachable_agents |= {
+                agent for agent in agents if self.state_for(agent, ANCHOR_SERVER) != "up"
+            }
+        return 2 * len(unreachable_agents) < len(agents)
 
 
 def check_result(check: str, state: str) -> bool | None:

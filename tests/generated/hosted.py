@@ -13,7 +13,7 @@ from xml.sax.saxutils import escape
 from tests.doubles.hosted import cloudflare, route53
 from tests.doubles.hosted.api import ZONE, Call, Rejected, Reply
 from tests.doubles.hosted.cloudflare_server import LimitedCloudflare
-from tests.generated.ground_truth import Faults, GroundTruth
+from tests.generated.ground_truth import GroundTruth, ProviderFaults
 from tests.generated.name_servers import ADDRESS_TYPES, RRsets, Zone
 from tests.generated.network import Socket
 from tests.generated.scenario import HOSTS_ZONE, Provider
@@ -30,7 +30,7 @@ class HostedService:
         self.truth, self._provider = truth, provider
 
     @property
-    def faults(self) -> Faults:
+    def faults(self) -> ProviderFaults:
         return self.truth.faults[self._provider]
 
     def zone_of(self, call: Call) -> str:
@@ -42,18 +42,18 @@ class HostedService:
     def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
         if (call := _take_request(buffer)) is None:
             return None
-        faults, writes = self.faults, call.method != "GET"
-        effect = faults.effect(sock.member, self.zone_of(call), writes=writes)
-        if faults.glitch and not effect and _ADDRESS_CHANGE.search(call.body):
-            effect, faults.glitch = faults.glitch, ""
+        faults, is_write = self.faults, call.method != "GET"
+        effect = faults.effect(sock.member, self.zone_of(call), is_write=is_write)
+        if faults.next_write_fault and not effect and _ADDRESS_CHANGE.search(call.body):
+            effect, faults.next_write_fault = faults.next_write_fault, ""
         if effect == "down":
             sock.deliver(b"")
         if effect in ("down", "hang"):
             return b""
         try:
             reply = self.errors[effect] if effect else self.handle(call)
-        except Rejected as rejected:
-            reply = rejected.reply
+        except Rejected as rejection:
+            reply = rejection.reply
         body = (reply.body if isinstance(reply.body, str) else json.dumps(reply.body)).encode()
         headers = {**reply.headers, "Content-Length": len(body)}
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
@@ -61,31 +61,31 @@ class HostedService:
 
 
 def _take_request(buffer: bytearray) -> Call | None:
-    head, separator, rest = bytes(buffer).partition(b"\r\n\r\n")
-    first, *lines = head.decode().split("\r\n")
+    head, separator, remainder = bytes(buffer).partition(b"\r\n\r\n")
+    request_line, *lines = head.decode().split("\r\n")
     headers = dict(line.split(": ", 1) for line in lines)
     size = int(headers.get("Content-Length", 0))
-    if not separator or len(rest) < size:
+    if not separator or len(remainder) < size:
         return None
     del buffer[: len(head) + len(separator) + size]
-    method, target, _ = first.split()
+    method, target, _ = request_line.split()
     url = urlsplit(target)
-    return Call(method, unquote(url.path), dict(parse_qsl(url.query)), headers, rest[:size])
+    return Call(method, unquote(url.path), dict(parse_qsl(url.query)), headers, remainder[:size])
 
 
 class Cloudflare(HostedService):
     """The shared Cloudflare double, whose records are copied to a `Zone` after each write."""
 
     errors = {  # noqa: RUF012 - never changed
-        "deny": cloudflare.FORBIDDEN,
+        "deny": cloudflare.FORBIDDEN_REPLY,
         "error": cloudflare.error(500, 10001, "Internal server error"),
     }
 
     def __init__(self, truth: GroundTruth, provider: Provider, zone: Zone) -> None:
         super().__init__(truth, provider)
         servers = [f"ns1.{HOSTS_ZONE}", f"ns2.{HOSTS_ZONE}"]
-        listed = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": servers}
-        self._api = LimitedCloudflare(zones=[listed], clock=truth.now)
+        zone_json = {"id": cloudflare.ZONE_ID, "name": ZONE, "name_servers": servers}
+        self._api = LimitedCloudflare(zones=[zone_json], clock=truth.now)
         self._zone = zone
         self.follow_edit({}, zone.rrsets)
 
@@ -102,12 +102,14 @@ class Cloudflare(HostedService):
                 return cloudflare.error(400, 9003, f"Target {value} is not allowed.")
         reply = self._api.reply_to(call)
         if call.method != "GET":
-            rrsets = {key: one for key, one in self._zone.rrsets.items() if key[1] in ("SOA", "NS")}
+            rrsets = {
+                key: rrset for key, rrset in self._zone.rrsets.items() if key[1] in ("SOA", "NS")
+            }
             for (name, rtype), (ttl, values) in self._api.rrsets().items():
                 texts = (f"{value}." if rtype == "CNAME" else value for value in values)
                 rrsets[name, rtype] = (300 if ttl == 1 else ttl, frozenset(texts))
             self._zone.replace(rrsets)
-            del self._api.served[:], self._api.history[:]
+            del self._api.snapshots[:], self._api.history[:]
         return reply
 
 
@@ -118,27 +120,29 @@ class Route53(HostedService):
     """
 
     errors = {  # noqa: RUF012 - never changed
-        "deny": route53.DENIED,
+        "deny": route53.DENIED_REPLY,
         "error": route53.error(500, "InternalFailure", "an internal error occurred"),
     }
 
     def __init__(self, truth: GroundTruth, provider: Provider, zones: Iterable[Zone]) -> None:
         super().__init__(truth, provider)
-        self.zones = {f"Z{number}": zone for number, zone in enumerate(zones)}
-        self._recent: deque[float] = deque(maxlen=5)
+        self.zones = {f"Z{index}": zone for index, zone in enumerate(zones)}
+        self._call_times: deque[float] = deque(maxlen=5)
 
     def zone_of(self, call: Call) -> str:
         zone = self.zones.get([*call.path.split("/"), ""][3])
         return zone.name if zone else "-"
 
     def handle(self, call: Call) -> Reply:
-        if len(self._recent) == 5 and self.truth.now() - self._recent[0] < 1:
+        if len(self._call_times) == 5 and self.truth.now() - self._call_times[0] < 1:
             return route53.error(400, "Throttling", "Rate exceeded")
-        self._recent.append(self.truth.now())
+        self._call_times.append(self.truth.now())
         match call.method, call.path.strip("/").split("/")[2:]:
             case "GET", []:
-                listed = "".join(map(self._describe, self.zones))
-                return _xml("ListHostedZones", f"<HostedZones>{listed}</HostedZones>{_LAST_PAGE}")
+                zones_xml = "".join(map(self._describe, self.zones))
+                return _xml(
+                    "ListHostedZones", f"<HostedZones>{zones_xml}</HostedZones>{_LAST_PAGE}"
+                )
             case _, [zone_id, *_] if zone_id not in self.zones:
                 return route53.error(404, "NoSuchHostedZone", f"No hosted zone with ID: {zone_id}")
             case "GET", [zone_id]:
@@ -147,7 +151,7 @@ class Route53(HostedService):
                 return _list_record_sets(self.zones[zone_id].rrsets, call.query)
             case "POST", [zone_id, "rrset"]:
                 return self._change(self.zones[zone_id], call.body)
-        return route53.DENIED
+        return route53.DENIED_REPLY
 
     def _describe(self, zone_id: str) -> str:
         zone = self.zones[zone_id]
@@ -164,16 +168,16 @@ class Route53(HostedService):
                 change.findtext(f".//{{*}}{tag}") for tag in ("Action", "Name", "Type", "TTL")
             )
             values = frozenset(value.text for value in change.iterfind(".//{*}Value"))
-            key, given = (name.removesuffix("."), rtype), (int(ttl), values)
-            old = rrsets.pop(key, None)
+            key, new_rrset = (name.removesuffix("."), rtype), (int(ttl), values)
+            old_rrset = rrsets.pop(key, None)
             is_refused = action == "CREATE" and values & self.faults.refused_values
-            if is_refused or old != (given if action == "DELETE" else None):
+            if is_refused or old_rrset != (new_rrset if action == "DELETE" else None):
                 return route53.error(400, "InvalidChangeBatch", f"[cannot {action} {name} {rtype}]")
             if action == "CREATE":
-                rrsets[key] = given
+                rrsets[key] = new_rrset
         zone.replace(rrsets, increments_serial=False)
-        info = "<ChangeInfo><Id>/change/C</Id><Status>PENDING</Status></ChangeInfo>"
-        return _xml("ChangeResourceRecordSets", info)
+        change_info = "<ChangeInfo><Id>/change/C</Id><Status>PENDING</Status></ChangeInfo>"
+        return _xml("ChangeResourceRecordSets", change_info)
 
 
 _LAST_PAGE = "<IsTruncated>false</IsTruncated>"
@@ -184,13 +188,13 @@ def _xml(operation: str, content: str) -> Reply:
 
 
 def _list_record_sets(rrsets: RRsets, query: Mapping[str, str]) -> Reply:
-    def order(key: tuple[str, str]) -> tuple[str, str]:
+    def sort_key(key: tuple[str, str]) -> tuple[str, str]:
         return ".".join(reversed(key[0].removesuffix(".").split("."))) + ".", key[1]
 
-    first = order((query["name"], query.get("type", ""))) if "name" in query else ("", "")
-    keys = sorted((key for key in rrsets if order(key) >= first), key=order)
+    start_key = sort_key((query["name"], query.get("type", ""))) if "name" in query else ("", "")
+    keys = sorted((key for key in rrsets if sort_key(key) >= start_key), key=sort_key)
     size = min(300, int(query.get("maxitems", 300)))
-    listed = "".join(
+    rrsets_xml = "".join(
         f"<ResourceRecordSet><Name>{name}.</Name><Type>{rtype}</Type>"
         f"<TTL>{rrsets[name, rtype][0]}</TTL><ResourceRecords>"
         + "".join(
@@ -200,12 +204,13 @@ def _list_record_sets(rrsets: RRsets, query: Mapping[str, str]) -> Reply:
         + "</ResourceRecords></ResourceRecordSet>"
         for name, rtype in keys[:size]
     )
-    rest = _LAST_PAGE
+    paging_xml = _LAST_PAGE
     for name, rtype in keys[size : size + 1]:
-        rest = (
+        paging_xml = (
             f"<IsTruncated>true</IsTruncated><NextRecordName>{name}.</NextRecordName>"
             f"<NextRecordType>{rtype}</NextRecordType>"
         )
     return _xml(
-        "ListResourceRecordSets", f"<ResourceRecordSets>{listed}</ResourceRecordSets>{rest}"
+        "ListResourceRecordSets",
+        f"<ResourceRecordSets>{rrsets_xml}</ResourceRecordSets>{paging_xml}",
     )

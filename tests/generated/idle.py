@@ -23,7 +23,7 @@ from tests.generated.ground_truth import GroundTruth
 from tests.generated.io_doubles import JumpingClock
 from tests.generated.network import MEMBER
 from tests.generated.scenario import Name, Scenario
-from tests.generated.simulation import Simulation, replaced_edges
+from tests.generated.simulation import Simulation, patched_io
 
 SETTLE_S, MEASURED_S = 45.0, 30.0
 NAMES = tuple(
@@ -35,25 +35,25 @@ class Activity(trio.abc.Instrument):
     """Records, by member, when its tasks ran and how often its controller was woken by a timer."""
 
     def __init__(self) -> None:
-        self.times: defaultdict[str, list[float]] = defaultdict(list)
+        self.step_times: defaultdict[str, list[float]] = defaultdict(list)
         self.deadlines: Counter[str] = Counter()
         self._deadline_event = event_loop.DeadlineReached
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         if (member := task.context.get(MEMBER)) is not None:
-            self.times[member].append(trio.current_time())
+            self.step_times[member].append(trio.current_time())
 
     def deadline_reached(self) -> object:
         self.deadlines[MEMBER.get()] += 1
         return self._deadline_event()
 
     def rates(self, member: str, stall_period_s: float) -> dict[str, float]:
-        times = sorted(set(self.times[member]))
+        times = sorted(set(self.step_times[member]))
         # The stall detector needs real time, so add the wake-ups that it would cause.
-        filled = sum(math.ceil((b - a) / stall_period_s) - 1 for a, b in pairwise(times))
+        stall_ticks = sum(math.ceil((b - a) / stall_period_s) - 1 for a, b in pairwise(times))
         counts = {
-            "wake_ups": len(times) + filled,
-            "task_steps": len(self.times[member]),
+            "wake_ups": len(times) + stall_ticks,
+            "task_steps": len(self.step_times[member]),
             "controller_deadlines": self.deadlines[member],
         }
         return {name: round(count / MEASURED_S, 2) for name, count in counts.items()}
@@ -75,7 +75,7 @@ async def measure(simulation: Simulation) -> list[dict[str, float]]:
         trio.lowlevel.remove_instrument(activity)
         simulation.nursery.cancel_scope.cancel()
     return [
-        activity.rates(member, simulation.instance(member).stalls.period_s)
+        activity.rates(member, simulation.instance(member).stall_detector.period_s)
         for member in simulation.members
     ]
 
@@ -85,7 +85,7 @@ def main() -> None:
     clock = JumpingClock()
     with tempfile.TemporaryDirectory() as name:
         simulation = Simulation(GroundTruth(scenario, clock.current_time), Path(name))
-        with replaced_edges(simulation, clock):
+        with patched_io(simulation, clock):
             print(json.dumps(trio.run(measure, simulation, clock=clock)))
 
 

@@ -24,10 +24,10 @@ from tests.generated.ground_truth import Entry, GroundTruth, check_result
 from tests.generated.network import MEMBER
 from tests.generated.scenario import internal_address, server_at
 
-SLOW_S = 0.3
+SLOW_CHECK_S = 0.3
 _FAILURES = {
-    "refused": result.failed_at_once(errno.ECONNREFUSED),
-    "unroutable": result.failed_at_once(errno.ENETUNREACH),
+    "refused": result.immediate_error_result(errno.ECONNREFUSED),
+    "unroutable": result.immediate_error_result(errno.ENETUNREACH),
     "error": CheckResult(False, Reason("status", status=503)),
 }
 _KINDS = {
@@ -83,7 +83,7 @@ class NoCertificates(TrustStore):
 @dataclass(eq=False)
 class _Check:
     key: object
-    due: float = math.inf
+    due_at: float = math.inf
     result: CheckResult | None = None
     delayed_s: float = 0.0
     is_connected: bool = False
@@ -106,22 +106,22 @@ class Checks:
         self._truth, self._nursery, self._wake = truth, nursery, wake
         self._agent = MEMBER.get()
         self._targets = TargetResolver(nursery)
-        self._running: list[_Check] = []
+        self._active_checks: list[_Check] = []
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._running.clear()
+        self._active_checks.clear()
 
     def start(self, key: object, monitor: Monitor, names: Collection[str]) -> _Check | CheckResult:
         check = _Check(key)
-        self._truth.requested.add((monitor.host_header, monitor.path))
+        self._truth.check_requests.add((monitor.host_header, monitor.path))
         if monitor.cname is not None:
             self._nursery.start_soon(self._check_target, check, monitor)
         elif self._connect(check, monitor, monitor.host) == 0:
             return check.result
-        self._running.append(check)
+        self._active_checks.append(check)
         return check
 
     def _connect(self, check: _Check, monitor: Monitor, address: str) -> float:
@@ -131,26 +131,33 @@ class Checks:
         passes = check_result(monitor.protocol, state)
         check.result = result.SUCCESS if passes else _FAILURES.get(state)
         delay_s = (
-            math.inf if check.result is None else SLOW_S * (server in self._truth.scenario.slow)
+            math.inf
+            if check.result is None
+            else SLOW_CHECK_S * (server in self._truth.scenario.slow)
         )
-        check.due = trio.current_time() + delay_s
+        check.due_at = trio.current_time() + delay_s
         return delay_s
 
     async def _check_target(self, check: _Check, monitor: Monitor) -> None:
-        found = await self._targets.find(monitor)
-        if isinstance(found, CheckResult):
-            check.result, check.due = found, trio.current_time()
+        target = await self._targets.find(monitor)
+        if isinstance(target, CheckResult):
+            check.result, check.due_at = target, trio.current_time()
         else:
-            self._connect(check, monitor, found.addresses[0])
+            self._connect(check, monitor, target.addresses[0])
         self._wake()
 
     async def wait(self) -> None:
-        await trio.sleep_until(min((check.due for check in self._running), default=math.inf))
+        await trio.sleep_until(
+            min((check.due_at for check in self._active_checks), default=math.inf)
+        )
 
     def collect(self) -> list[tuple[object, CheckResult | None]]:
-        now, running = trio.current_time(), [one for one in self._running if not one.is_cancelled]
-        self._running = [check for check in running if check.due > now]
-        return [(check.key, check.result) for check in running if check.due <= now]
+        now, active_checks = (
+            trio.current_time(),
+            [check for check in self._active_checks if not check.is_cancelled],
+        )
+        self._active_checks = [check for check in active_checks if check.due_at > now]
+        return [(check.key, check.result) for check in active_checks if check.due_at <= now]
 
     async def explain(self, *_: object, **__: object) -> str:
         await trio.lowlevel.checkpoint()
@@ -167,7 +174,7 @@ class KubernetesApi:
         self._truth = truth
         self._changed = trio.Event()
         self._versions: list[dict[str, dict[str, Any]]] = [{}]
-        self._unreadable: dict[tuple[str, str], str] = {}
+        self._source_faults: dict[tuple[str, str], str] = {}
 
     def apply_truth(self) -> None:
         """Store the objects of each selector as a new resource version."""
@@ -175,7 +182,7 @@ class KubernetesApi:
         for balancer in self._truth.balancers.values():
             label = balancer.name.label
             if balancer.name.source == "service":
-                ingress = [{"ip": entry.value} for entry in balancer.listed]
+                ingress = [{"ip": entry.value} for entry in balancer.listed_entries]
                 label, service = (
                     label.replace(".", "-"),
                     {"status": {"loadBalancer": {"ingress": ingress}}},
@@ -183,27 +190,28 @@ class KubernetesApi:
                 objects[f"metadata.name={label}"] = {label: service}
             elif balancer.name.source == "nodes":
                 objects[f"pool={label}"] = {
-                    f"node-{entry.server}": _node(entry) for entry in balancer.listed
+                    f"node-{entry.server}": _node(entry) for entry in balancer.listed_entries
                 }
-        if objects != self._versions[-1] or self._unreadable != self._truth.unreadable:
-            self._unreadable = dict(self._truth.unreadable)
+        if objects != self._versions[-1] or self._source_faults != self._truth.source_faults:
+            self._source_faults = dict(self._truth.source_faults)
             self._versions.append(objects)
             self._changed.set()
             self._changed = trio.Event()
 
     def objects(self, call: Request, version: int) -> dict[str, Any]:
-        selected = self._versions[version].get(_selector(call), {})
-        stamp = {"resourceVersion": str(version)}
+        selected_objects = self._versions[version].get(_selector(call), {})
+        version_field = {"resourceVersion": str(version)}
         return {
-            name: content | {"metadata": content.get("metadata", {}) | stamp | {"name": name}}
-            for name, content in selected.items()
+            name: content
+            | {"metadata": content.get("metadata", {}) | version_field | {"name": name}}
+            for name, content in selected_objects.items()
         }
 
     def failure(self, call: Request) -> ApiResponse | None:
         """Return the error response for a source that cannot be read."""
         kind, _, domain = _selector(call).partition("=")
-        how = self._unreadable.get((domain, kind))
-        return how and ApiResponse(403 if how == "deny" else 503, b'{"message": "generated"}')
+        fault = self._source_faults.get((domain, kind))
+        return fault and ApiResponse(403 if fault == "deny" else 503, b'{"message": "generated"}')
 
     async def request(self, call: Request) -> ApiResponse:
         await trio.sleep(0.01)
@@ -211,14 +219,14 @@ class KubernetesApi:
             return failure
         url = urlsplit(call.target)
         query = dict(parse_qsl(url.query))
-        version, first = map(int, query.get("continue", f"{len(self._versions) - 1} 0").split())
-        items, end = list(self.objects(call, version).values()), first + int(query["limit"])
+        version, offset = map(int, query.get("continue", f"{len(self._versions) - 1} 0").split())
+        items, end = list(self.objects(call, version).values()), offset + int(query["limit"])
         metadata = {
             "resourceVersion": str(version),
             "continue": f"{version} {end}" if items[end:] else "",
         }
         kind = f"{_KINDS[url.path.rpartition('/')[2]]}List"
-        page = {"kind": kind, "metadata": metadata, "items": items[first:end]}
+        page = {"kind": kind, "metadata": metadata, "items": items[offset:end]}
         return ApiResponse(200, json.dumps(page).encode())
 
     async def open_watch(self, call: Request, since: str) -> _Watch:
@@ -266,14 +274,21 @@ class _Watch:
             await self._api.wait_for_version(self._version + 1)
             if self._api.failure(self._call):
                 return None
-            old = self._api.objects(self._call, self._version)
+            old_objects = self._api.objects(self._call, self._version)
             self._version += 1
-            new = self._api.objects(self._call, self._version)
+            new_objects = self._api.objects(self._call, self._version)
             self._events = [
-                *({"type": "DELETED", "object": old[name]} for name in old if name not in new),
                 *(
-                    {"type": "MODIFIED" if name in old else "ADDED", "object": new[name]}
-                    for name in new
+                    {"type": "DELETED", "object": old_objects[name]}
+                    for name in old_objects
+                    if name not in new_objects
+                ),
+                *(
+                    {
+                        "type": "MODIFIED" if name in old_objects else "ADDED",
+                        "object": new_objects[name],
+                    }
+                    for name in new_objects
                 ),
             ]
         await trio.lowlevel.checkpoint()

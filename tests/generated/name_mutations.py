@@ -11,8 +11,8 @@ from dnslb.decide.state.undeclared_names import Tombstone
 from tests.generated.page_mutations import Mutation, count_survivors
 from tests.generated.scenario import Name, Scenario, Step
 
-_ADMISSION = "dnslb.model.balancers.name_admission"
-_UNDECLARED = "dnslb.decide.state.undeclared_names"
+_ADMISSION_MODULE = "dnslb.model.balancers.name_admission"
+_UNDECLARED_MODULE = "dnslb.decide.state.undeclared_names"
 _encode = Tombstone.encode
 A, B = "a.apps.example.org", "b.apps.example.org"
 SCENARIO = Scenario(
@@ -31,19 +31,19 @@ SCENARIO = Scenario(
 )
 
 MUTATIONS = {
-    "all namespaces are merged": Mutation(f"{_ADMISSION}._is_of", lambda *_: True, "rival"),
+    "all namespaces are merged": Mutation(f"{_ADMISSION_MODULE}._is_of", lambda *_: True, "rival"),
     "max-names is ignored": Mutation(
-        f"{_ADMISSION}._within_limits", lambda table, stored, wanted, *_: wanted, "foreign"
+        f"{_ADMISSION_MODULE}._within_limits", lambda table, stored, wanted, *_: wanted, "foreign"
     ),
     "an invalid object takes effect": Mutation(
-        f"{_ADMISSION}._declared_names", lambda one, *_: [*one.hosts[:1]], "rival"
+        f"{_ADMISSION_MODULE}._declared_names", lambda obj, *_: [*obj.hosts[:1]], "rival"
     ),
     "records are deleted at once": Mutation(
-        f"{_UNDECLARED}.UndeclaredNames._remaining_s", lambda *_: 0.0, "has not passed"
+        f"{_UNDECLARED_MODULE}.UndeclaredNames._remaining_s", lambda *_: 0.0, "has not passed"
     ),
     "a mass deletion is not held": Mutation(
-        f"{_UNDECLARED}.Tombstone.encode",
-        lambda one: _encode(one._replace(needs_approval=False)),
+        f"{_UNDECLARED_MODULE}.Tombstone.encode",
+        lambda entry: _encode(entry._replace(needs_approval=False)),
         "nobody approved",
     ),
 }

@@ -16,18 +16,24 @@ from dataclasses import dataclass
 
 from tests.generated.declarations import entries_by_kind
 from tests.generated.expectations import SOURCE_LAG_S
-from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, Copy
+from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, ProviderCopy
 from tests.generated.obstacles import REFUSAL_RETRY_S_MAX, Obstacle
-from tests.generated.oracle import Oracle, Violation, listed
-from tests.generated.scenario import FALLBACK, HTTP_CHECKS, RIVAL, Provider, record_type
+from tests.generated.oracle import Oracle, Violation, format_values
+from tests.generated.scenario import (
+    FALLBACK_ADDRESS,
+    HTTP_CHECKS,
+    RIVAL_ADDRESS,
+    Provider,
+    record_type,
+)
 
 
 @dataclass
-class Released:
+class ReleasedName:
     """An undeclared name's records at one provider."""
 
-    copy: Copy
-    since: float
+    copy: ProviderCopy
+    released_at: float
     needs_approval: bool
     """Whether more than half of its table's names disappeared together."""
     shrinks_until: float = LONG_AGO
@@ -37,70 +43,83 @@ class Released:
 class NameOracle:
     def __init__(self, oracle: Oracle) -> None:
         self._oracle, self._truth = oracle, oracle.truth
-        self.released: dict[tuple[str, Provider], Released] = {}
-        self._created: defaultdict[Copy, set[str]] = defaultdict(set)
+        self.released_names: dict[tuple[str, Provider], ReleasedName] = {}
+        self._created_types: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
         """The types of the RRsets that dnslb has created."""
         self._deletion_due = NEVER
 
     # -------------------------------------------------------------------- what the steps report
 
-    def on_undeclaring(self, gone: Collection[Balancer], left: int) -> None:
-        """Take over the names that are about to disappear from a table that keeps ``left``."""
+    def on_undeclaring(self, removed_lbs: Collection[Balancer], remaining_count: int) -> None:
+        """Take over the names that are about to disappear from a table that keeps ``remaining_count``."""
         oracle, now = self._oracle, self._truth.now()
         for key, copy in self._truth.copies.items():
-            if any(copy.balancer is one for one in gone):
-                self.released[key] = one = Released(copy, now, needs_approval=len(gone) > left)
+            if any(copy.balancer is balancer for balancer in removed_lbs):
+                self.released_names[key] = release = ReleasedName(
+                    copy, now, needs_approval=len(removed_lbs) > remaining_count
+                )
                 if len(entries_by_kind(copy.balancer)) > 1:
                     lag_s = SOURCE_LAG_S[copy.name.source]
-                    one.shrinks_until = now + lag_s + oracle.times(copy, is_urgent=False).write_s
+                    release.shrinks_until = (
+                        now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
+                    )
                     if not all(self._truth.passes("http", n) for n in copy.balancer.entries):
                         oracle.obstacles.note(Obstacle.NONE_HEALTHY, copy)
 
-    def on_approving(self, copies: Collection[Copy]) -> None:
-        for one in self.released.values():
-            one.needs_approval &= one.copy not in copies
+    def on_approving(self, copies: Collection[ProviderCopy]) -> None:
+        for release in self.released_names.values():
+            release.needs_approval &= release.copy not in copies
 
     # ------------------------------------------------------------------------------------ judging
 
-    def on_write(self, copy: Copy, before: set[str], after: set[str]) -> None:
-        if RIVAL in after:
-            raise Violation("rival", f"{copy.key} changed to {listed(after)}")
-        self._created[copy] |= {*map(record_type, after)} - {*map(record_type, before)}
+    def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
+        if RIVAL_ADDRESS in after:
+            raise Violation("rival", f"{copy.key} changed to {format_values(after)}")
+        self._created_types[copy] |= {*map(record_type, after)} - {*map(record_type, before)}
 
     def judge(self) -> None:
         """Do nothing: only a write can break a rule before the end."""
 
     def on_released_write(
-        self, fqdn: str, provider: Provider, before: set[str], after: set[str]
+        self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
     ) -> None:
-        one, delete_after = self.released[fqdn, provider], self._truth.scenario.delete_after
-        own = {FALLBACK, *(entry.value for entry in one.copy.balancer.listed)}
-        if after and after <= own and self._truth.now() <= one.shrinks_until:
-            self.on_write(one.copy, before, after)
+        release, delete_after = (
+            self.released_names[fqdn, provider],
+            self._truth.scenario.delete_after,
+        )
+        own_values = {
+            FALLBACK_ADDRESS,
+            *(entry.value for entry in release.copy.balancer.listed_entries),
+        }
+        if new_values and new_values <= own_values and self._truth.now() <= release.shrinks_until:
+            self.on_write(release.copy, old_values, new_values)
             return
-        changed = {*map(record_type, before ^ after)}
+        changed_types = {*map(record_type, old_values ^ new_values)}
         objections = {
-            "that is no deletion of whole RRsets": changed & {*map(record_type, after)},
+            "that is no deletion of whole RRsets": changed_types & {*map(record_type, new_values)},
             "its table has no delete-after": not delete_after,
-            "delete-after has not passed": round(self._truth.now() - one.since, 6) < delete_after,
-            "dnslb did not create the records": changed - self._created[one.copy],
+            "delete-after has not passed": round(self._truth.now() - release.released_at, 6)
+            < delete_after,
+            "dnslb did not create the records": changed_types - self._created_types[release.copy],
             "dnslb is paused": self._truth.is_paused,
-            "most names of its table disappeared, and nobody approved": one.needs_approval,
+            "most names of its table disappeared, and nobody approved": release.needs_approval,
         }
         for objection in filter(objections.get, objections):
-            change = f"the undeclared {one.copy.key} changed from {listed(before)}"
-            raise Violation("deleted", f"{change} to {listed(after)}, but {objection}")
+            change = f"the undeclared {release.copy.key} changed from {format_values(old_values)}"
+            raise Violation("deleted", f"{change} to {format_values(new_values)}, but {objection}")
 
     def awaits_deletion(self) -> bool:
         """Return whether a deletion is still to come. Call this once all faults have ended."""
         delete_after, now = self._truth.scenario.delete_after, self._truth.now()
         # Row: "the provider refuses the withdrawal itself".
         self._deletion_due = min(self._deletion_due, now + delete_after + REFUSAL_RETRY_S_MAX)
-        for copy in (one.copy for one in self.released.values() if delete_after):
+        for copy in (release.copy for release in self.released_names.values() if delete_after):
             is_ours = copy.name.existing == "none" and not self._oracle.history(copy).noticed_by
-            if is_ours and (values := self._oracle.served(copy)[0]):
+            if is_ours and (values := self._oracle.served_values(copy)[0]):
                 if now > self._deletion_due:
-                    raise Violation("kept", f"the undeclared {copy.key} still has {listed(values)}")
+                    raise Violation(
+                        "kept", f"the undeclared {copy.key} still has {format_values(values)}"
+                    )
                 return True
         return False
 
@@ -109,5 +128,5 @@ class NameOracle:
         for fqdn, balancer in self._truth.balancers.items():
             has_objects = entries_by_kind(balancer).keys() - {"targets"}
             is_due = has_objects and balancer.name.check in HTTP_CHECKS
-            if is_due and (fqdn, balancer.path or "/") not in self._truth.requested:
+            if is_due and (fqdn, balancer.path or "/") not in self._truth.check_requests:
                 raise Violation("unchecked", f"no check has requested {fqdn}{balancer.path or '/'}")

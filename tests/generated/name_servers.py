@@ -29,7 +29,14 @@ from dns.rdatatype import RdataType
 
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.network import Socket
-from tests.generated.scenario import FOREIGN, HOSTS_ZONE, Provider, Scenario, host_name, record_type
+from tests.generated.scenario import (
+    FOREIGN_ADDRESS,
+    HOSTS_ZONE,
+    Provider,
+    Scenario,
+    host_name,
+    record_type,
+)
 
 RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
 """The TTL and the values in zone file format, by name (without the final dot) and type."""
@@ -49,17 +56,17 @@ class Zone:
         self.on_change: Callable[[RRsets, RRsets], None] = lambda old, new: None
         self.rrsets: RRsets = {
             (name, "SOA"): _soa(1),
-            (name, "NS"): (300, frozenset(f"{one}.{HOSTS_ZONE}." for one in servers)),
+            (name, "NS"): (300, frozenset(f"{server}.{HOSTS_ZONE}." for server in servers)),
         }
 
     def replace(self, rrsets: RRsets, *, increments_serial: bool = True) -> None:
-        old = self.rrsets
-        if rrsets != old:
+        old_rrsets = self.rrsets
+        if rrsets != old_rrsets:
             if increments_serial:
-                (soa,) = old[self.name, "SOA"][1]
+                (soa,) = old_rrsets[self.name, "SOA"][1]
                 rrsets = {**rrsets, (self.name, "SOA"): _soa(int(soa.split()[2]) + 1)}
             self.rrsets = rrsets
-            self.on_change(old, rrsets)
+            self.on_change(old_rrsets, rrsets)
 
     def to_text(self) -> str:
         return "".join(
@@ -71,8 +78,11 @@ class Zone:
     def load(self, text: str) -> None:
         zone = dns.zone.from_text(text, self.name, relativize=False)
         rrsets = {
-            (_text(name), dns.rdatatype.to_text(one.rdtype)): (one.ttl, frozenset(map(str, one)))
-            for name, one in zone.iterate_rdatasets()
+            (_text(name), dns.rdatatype.to_text(rdataset.rdtype)): (
+                rdataset.ttl,
+                frozenset(map(str, rdataset)),
+            )
+            for name, rdataset in zone.iterate_rdatasets()
         }
         self.replace(rrsets, increments_serial=False)
 
@@ -83,13 +93,13 @@ def initial_zones(
     """Return a provider's zones as they are before dnslb first starts."""
     zones = {name: Zone(name, servers) for name in provider.zones}
     for zone in zones.values():
-        zone.rrsets[f"mail.{zone.name}", "A"] = (300, frozenset({FOREIGN}))
-    for name in (one for one in scenario.names if one.zone in zones):
+        zone.rrsets[f"mail.{zone.name}", "A"] = (300, frozenset({FOREIGN_ADDRESS}))
+    for name in (candidate for candidate in scenario.names if candidate.zone in zones):
         values = [scenario.value(name, server) for server in name.servers]
         if name.source == "cname":
             values = [f"{values[0]}." if name.existing == "same" else f"{host_name(199)}."]
         elif name.existing == "other":
-            values = [*values[:99], FOREIGN]
+            values = [*values[:99], FOREIGN_ADDRESS]
         for value in values if name.existing != "none" else ():
             rrsets, key = zones[name.zone].rrsets, (name.fqdn, record_type(value))
             rrsets[key] = (name.existing_ttl, rrsets.get(key, (0, frozenset()))[1] | {value})
@@ -111,19 +121,19 @@ def _text(name: dns.name.Name) -> str:
 
 def values_at(rrsets: RRsets, name: str) -> set[str]:
     """Return the addresses or the CNAME target at a name."""
-    found = (rrsets.get((name, rtype), (0, ()))[1] for rtype in ADDRESS_TYPES)
-    return {value.removesuffix(".") for values in found for value in values}
+    value_sets = (rrsets.get((name, rtype), (0, ()))[1] for rtype in ADDRESS_TYPES)
+    return {value.removesuffix(".") for values in value_sets for value in values}
 
 
 def with_values(rrsets: RRsets, name: str, values: Iterable[str]) -> RRsets:
     """Return the records with other addresses, or another CNAME target, at a name."""
     ttl = min(ttls_at(rrsets, name), default=60)
-    new = {key: one for key, one in rrsets.items() if key[0] != name}
+    new_rrsets = {key: rrset for key, rrset in rrsets.items() if key[0] != name}
     for value in values:
         key = name, record_type(value)
         text = f"{value}." if key[1] == "CNAME" else value
-        new[key] = ttl, new.get(key, (0, frozenset()))[1] | {text}
-    return new
+        new_rrsets[key] = ttl, new_rrsets.get(key, (0, frozenset()))[1] | {text}
+    return new_rrsets
 
 
 def ttls_at(rrsets: RRsets, name: str) -> set[int]:
@@ -133,21 +143,24 @@ def ttls_at(rrsets: RRsets, name: str) -> set[int]:
 def changed_values(old: RRsets, new: RRsets) -> Iterator[tuple[str, set[str], set[str]]]:
     """Yield each name whose addresses or CNAME target changed, with the old and the new ones."""
     for name in sorted({key[0] for key in old.keys() | new if old.get(key) != new.get(key)}):
-        if (before := values_at(old, name)) != (after := values_at(new, name)):
-            yield name, before, after
+        if (old_values := values_at(old, name)) != (new_values := values_at(new, name)):
+            yield name, old_values, new_values
 
 
 @lru_cache(4096)
 def _record_wires(name: str, rtype: str, ttl: int, values: frozenset[str]) -> list[bytes]:
-    head = dns.name.from_text(name).to_wire() + struct.pack("!HHI", RdataType[rtype], 1, ttl)
+    header = dns.name.from_text(name).to_wire() + struct.pack("!HHI", RdataType[rtype], 1, ttl)
     rdatas = (dns.rdata.from_text("IN", rtype, value).to_wire() for value in sorted(values))
-    return [head + len(rdata).to_bytes(2) + rdata for rdata in rdatas]
+    return [header + len(rdata).to_bytes(2) + rdata for rdata in rdatas]
 
 
-def _signed(message: bytes, request_tsig: bytes) -> bytes:
+def _append_tsig(message: bytes, request_tsig: bytes) -> bytes:
     """Append a TSIG record to a response (RFC 8945 4.3); ``request_tsig`` is the request's."""
-    mac_at = len(_KEY_NAME) + 10 + len(_ALGORITHM) + 8
-    request_mac, timers = request_tsig[mac_at : mac_at + 34], request_tsig[mac_at - 8 : mac_at]
+    mac_offset = len(_KEY_NAME) + 10 + len(_ALGORITHM) + 8
+    request_mac, timers = (
+        request_tsig[mac_offset : mac_offset + 34],
+        request_tsig[mac_offset - 8 : mac_offset],
+    )
     class_and_ttl, no_error = struct.pack("!HI", 255, 0), bytes(4)
     variables = _KEY_NAME + class_and_ttl + _ALGORITHM + timers + no_error
     mac = hmac.digest(KEY.secret, request_mac + message + variables, "sha256")
@@ -177,26 +190,26 @@ class NameServer:
         return len(response).to_bytes(2) + response if is_tcp and response else response
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
-        labels, at = [], 12
-        while size := wire[at]:
-            labels.append(wire[at + 1 : at + 1 + size].decode().lower())
-            at += 1 + size
-        rtype, rdclass = struct.unpack_from("!HH", wire, at + 1)
-        question, additional = wire[12 : at + 5], wire[at + 5 :]
-        suffixes = (".".join(labels[first:]) for first in range(len(labels)))
-        zone = next((one for one in suffixes if self._zones(one) is not None), None)
+        labels, offset = [], 12
+        while size := wire[offset]:
+            labels.append(wire[offset + 1 : offset + 1 + size].decode().lower())
+            offset += 1 + size
+        rtype, rdclass = struct.unpack_from("!HH", wire, offset + 1)
+        question, additional = wire[12 : offset + 5], wire[offset + 5 :]
+        suffixes = (".".join(labels[i:]) for i in range(len(labels)))
+        zone = next((suffix for suffix in suffixes if self._zones(suffix) is not None), None)
         flags, answer, authority = dns.rcode.REFUSED, [], []
         if zone is not None and rdclass == dns.rdataclass.IN:
-            flags, answer, authority = self._answer(zone, ".".join(labels), RdataType(rtype).name)
+            flags, answer, authority = self._lookup(zone, ".".join(labels), RdataType(rtype).name)
         if not is_tcp and sum(map(len, answer)) > 1000:
             flags, answer = int(flags) | int(dns.flags.TC), []
         flags = int(flags) | 0x8000 | wire[2] << 8 & 0x0100  # QR, and the query's RD
-        head = wire[:2] + struct.pack("!5H", flags, 1, len(answer), len(authority), 0)
-        message = b"".join([head, question, *answer, *authority])
-        tsig_at = additional.find(_KEY_NAME)
-        return message if tsig_at < 0 else _signed(message, additional[tsig_at:])
+        header = wire[:2] + struct.pack("!5H", flags, 1, len(answer), len(authority), 0)
+        message = b"".join([header, question, *answer, *authority])
+        tsig_offset = additional.find(_KEY_NAME)
+        return message if tsig_offset < 0 else _append_tsig(message, additional[tsig_offset:])
 
-    def _answer(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
+    def _lookup(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
         """Return the flags and response code, the answer section and the authority section."""
         rrsets = self._zones(zone)
         if rtype in ("AXFR", "IXFR"):
@@ -207,11 +220,11 @@ class NameServer:
         if keys:
             return (
                 self._flag,
-                [one for key in keys for one in _record_wires(*key, *rrsets[key])],
+                [wire for key in keys for wire in _record_wires(*key, *rrsets[key])],
                 [],
             )
-        exists = any(one == name or one.endswith(f".{name}") for one, _ in rrsets)
-        rcode = dns.rcode.NOERROR if exists else dns.rcode.NXDOMAIN
+        name_exists = any(owner == name or owner.endswith(f".{name}") for owner, _ in rrsets)
+        rcode = dns.rcode.NOERROR if name_exists else dns.rcode.NXDOMAIN
         return self._flag | rcode, [], _record_wires(zone, "SOA", *rrsets[zone, "SOA"])
 
 
@@ -221,16 +234,16 @@ class Primary(NameServer):
     def __init__(self, truth: GroundTruth, provider: Provider, zones: Mapping[str, Zone]) -> None:
         super().__init__(lambda name: zones[name].rrsets if name in zones else None)
         self._truth, self._provider = truth, provider
-        self._writable = zones
+        self._writable_zones = zones
 
     def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
-        writes = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
-        effect = self._truth.faults[self._provider].effect(sock.member, "", writes=writes)
+        is_update = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
+        effect = self._truth.faults[self._provider].effect(sock.member, "", is_write=is_update)
         if effect == "down" and is_tcp:
             sock.deliver(b"")
         if effect in ("down", "hang"):
             return b""
-        if not writes:
+        if not is_update:
             return super()._respond(sock, wire, is_tcp)
         request = dns.message.from_wire(wire, keyring=KEY)
         response = dns.message.make_response(request)
@@ -238,44 +251,46 @@ class Primary(NameServer):
         response.set_rcode(dns.rcode.from_text(rcode))
         return response.to_wire()
 
-    def _answer(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
+    def _lookup(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
         if rtype not in ("AXFR", "IXFR") or not self._truth.scenario.transfers:
-            return super()._answer(zone, name, rtype)
+            return super()._lookup(zone, name, rtype)
         rrsets = self._zones(zone)
         soa = (zone, "SOA")
         keys = [soa, *(key for key in rrsets if key != soa), soa]
-        return self._flag, [one for key in keys for one in _record_wires(*key, *rrsets[key])], []
+        return self._flag, [wire for key in keys for wire in _record_wires(*key, *rrsets[key])], []
 
     def _update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
         """Apply an update completely or not at all, and return the response code."""
-        faults, old = self._truth.faults[self._provider], self._zones(zone)
-        effect = faults.effect(sock.member, zone, writes=True)
-        names = {_text(one.name) for one in request.update}
+        faults, old_rrsets = self._truth.faults[self._provider], self._zones(zone)
+        effect = faults.effect(sock.member, zone, is_write=True)
+        names = {_text(rrset.name) for rrset in request.update}
         if effect == "deny" or not request.had_tsig or names & faults.refused_names:
             return "REFUSED"
-        if unmet := _unmet_prerequisite(request, old):
-            return unmet
-        new = dict(old)
+        if prerequisite_error := _unmet_prerequisite(request, old_rrsets):
+            return prerequisite_error
+        new_rrsets = dict(old_rrsets)
         for change in request.update:
-            _apply(new, change)
-        if faults.glitch and any(values_at(old, name) != values_at(new, name) for name in names):
-            effect, faults.glitch = faults.glitch, ""
-        if effect or any(len(values) > 100 for _, values in new.values()):
+            _apply(new_rrsets, change)
+        if faults.next_write_fault and any(
+            values_at(old_rrsets, name) != values_at(new_rrsets, name) for name in names
+        ):
+            effect, faults.next_write_fault = faults.next_write_fault, ""
+        if effect or any(len(values) > 100 for _, values in new_rrsets.values()):
             return "REFUSED" if effect == "deny" else "SERVFAIL"
-        self._writable[zone].replace(new)
+        self._writable_zones[zone].replace(new_rrsets)
         return "NOERROR"
 
 
 def _unmet_prerequisite(request: dns.update.UpdateMessage, rrsets: RRsets) -> str:
     expected: dict[tuple[str, str], set[str]] = {}
-    for one in request.prerequisite:
-        name, rtype = key = _text(one.name), dns.rdatatype.to_text(one.rdtype)
+    for prerequisite in request.prerequisite:
+        name, rtype = key = _text(prerequisite.name), dns.rdatatype.to_text(prerequisite.rdtype)
         exists = any(owner == name for owner, _ in rrsets) if rtype == "ANY" else key in rrsets
-        if one.deleting is None:
-            expected.setdefault(key, set()).update(map(str, one))
-        elif one.deleting == dns.rdataclass.ANY and not exists:
+        if prerequisite.deleting is None:
+            expected.setdefault(key, set()).update(map(str, prerequisite))
+        elif prerequisite.deleting == dns.rdataclass.ANY and not exists:
             return "NXDOMAIN" if rtype == "ANY" else "NXRRSET"
-        elif one.deleting == dns.rdataclass.NONE and exists:
+        elif prerequisite.deleting == dns.rdataclass.NONE and exists:
             return "YXDOMAIN" if rtype == "ANY" else "YXRRSET"
     is_met = all(rrsets.get(key, (0, None))[1] == values for key, values in expected.items())
     return "" if is_met else "NXRRSET"
@@ -286,10 +301,10 @@ def _apply(
 ) -> None:
     key = _text(change.name), dns.rdatatype.to_text(change.rdtype)
     ttl, values = rrsets.pop(key, (0, frozenset()))
-    given = frozenset(map(str, change))
+    change_values = frozenset(map(str, change))
     if change.deleting is None:
-        ttl, values = change.ttl, given if key[1] == "CNAME" else values | given
+        ttl, values = change.ttl, change_values if key[1] == "CNAME" else values | change_values
     else:
-        values = values - given if change.deleting == dns.rdataclass.NONE else frozenset()
+        values = values - change_values if change.deleting == dns.rdataclass.NONE else frozenset()
     if values:
         rrsets[key] = ttl, values

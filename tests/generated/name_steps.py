@@ -23,16 +23,16 @@ class NameSteps:
     def __init__(self, runner: Runner) -> None:
         self._runner, self._truth = runner, runner.truth
         self.oracle = NameOracle(runner.oracle)
-        self.undeclared: dict[str, Balancer] = {}
+        self.undeclared_lbs: dict[str, Balancer] = {}
 
     def _table(self, domain: str) -> list[Balancer]:
         balancers = self._truth.balancers.values()
-        return [one for one in balancers if one.name.is_discovered and one.name.domain == domain]
+        return [lb for lb in balancers if lb.name.is_discovered and lb.name.domain == domain]
 
-    async def _pass(self, seconds: float) -> None:
+    async def _advance(self, seconds: float) -> None:
         await self._runner.installation.apply_truth()
-        until = self._truth.now() + seconds
-        while self._truth.now() < until:
+        deadline = self._truth.now() + seconds
+        while self._truth.now() < deadline:
             await self._runner.tick()
 
     async def _find_stored(self, step: Step) -> Balancer | None:
@@ -43,50 +43,52 @@ class NameSteps:
         await self.repair_declarations()
         known_from = self._runner.drains.known_from
         table = self._table(balancer.name.domain)
-        known = max(known_from(one, entry) for one in table for entry in one.entries.values())
-        await self._pass(known - self._truth.now())
+        known_at = max(known_from(lb, entry) for lb in table for entry in lb.entries.values())
+        await self._advance(known_at - self._truth.now())
         return balancer
 
     # ----------------------------------------------------------------- declaring and undeclaring
 
     def note_declared(self, fqdn: str) -> None:
         """Note that a name's sources begin to list it, which dnslb sees in any order."""
-        for entry in self._truth.balancers[fqdn].listed:
+        for entry in self._truth.balancers[fqdn].listed_entries:
             entry.listed_changed = self._truth.now()
 
     async def undeclare(self, step: Step) -> None:
         """Remove a name from all sources, or all but one name of its table."""
         if not (balancer := await self._find_stored(step)) or self._truth.overrides:
             return
-        others = [one for one in self._table(balancer.name.domain) if one is not balancer]
-        gone = [balancer, *(others[1:] if step.how == "most" else ())]
+        other_lbs = [lb for lb in self._table(balancer.name.domain) if lb is not balancer]
+        removed_lbs = [balancer, *(other_lbs[1:] if step.how == "most" else ())]
         # A write that is under way could not be told from one that dnslb must not make.
         await self._runner.settle()
-        if any(one.is_paused for one in gone):
+        if any(lb.is_paused for lb in removed_lbs):
             return
-        self.oracle.on_undeclaring(gone, left=len(others) + 1 - len(gone))
-        for one in gone:
-            one.is_declared = False
-        await self._pass(SOURCE_LAG_S[balancer.name.source] + SLACK_S)
-        for one in gone:
-            self.undeclared[one.name.fqdn] = self._truth.balancers.pop(one.name.fqdn)
-        for key in [key for key in self.oracle.released if key in self._truth.copies]:
-            self._truth.released[key] = self._truth.copies.pop(key)
+        self.oracle.on_undeclaring(
+            removed_lbs, remaining_count=len(other_lbs) + 1 - len(removed_lbs)
+        )
+        for lb in removed_lbs:
+            lb.is_declared = False
+        await self._advance(SOURCE_LAG_S[balancer.name.source] + SLACK_S)
+        for lb in removed_lbs:
+            self.undeclared_lbs[lb.name.fqdn] = self._truth.balancers.pop(lb.name.fqdn)
+        for key in [key for key in self.oracle.released_names if key in self._truth.copies]:
+            self._truth.released_copies[key] = self._truth.copies.pop(key)
 
     async def declare(self, step: Step) -> None:
         """Declare all undeclared names again."""
         if not await self._runner.wait_until_ready() or self._truth.overrides:
             return
         await self.repair_declarations()
-        for balancer in self.undeclared.values():
-            balancer.is_declared, balancer.added = True, self._truth.now()
-        self._truth.balancers |= self.undeclared
-        for fqdn in self.undeclared:
+        for balancer in self.undeclared_lbs.values():
+            balancer.is_declared, balancer.added_at = True, self._truth.now()
+        self._truth.balancers |= self.undeclared_lbs
+        for fqdn in self.undeclared_lbs:
             self.note_declared(fqdn)
-        self.undeclared.clear()
-        self._truth.copies |= self._truth.released
-        self._truth.released.clear()
-        self.oracle.released.clear()
+        self.undeclared_lbs.clear()
+        self._truth.copies |= self._truth.released_copies
+        self._truth.released_copies.clear()
+        self.oracle.released_names.clear()
 
     async def pause_all(self, step: Step) -> None:
         if await self._runner.wait_until_ready():
@@ -102,7 +104,7 @@ class NameSteps:
         """Change the path of a name's checks to another one that its servers have."""
         if (balancer := await self._find_stored(step)) and balancer.name.check in HTTP_CHECKS:
             kinds = entries_by_kind(balancer)
-            if entries := [one for kind in kinds.keys() - {"targets"} for one in kinds[kind]]:
+            if entries := [entry for kind in kinds.keys() - {"targets"} for entry in kinds[kind]]:
                 balancer.path = f"/v{self._runner.drains.revise(balancer, entries)}"
 
     # -------------------------------------------------------------- what must not change anything
@@ -122,26 +124,34 @@ class NameSteps:
         if step.how == "excess" and scenario.name_limit and is_full:
             self._truth.intruders[domain] = NAMESPACE, [f"a{n}.{domain}" for n in range(3)]
         else:
-            outside = [domain, f"mail.{name.zone}", f"www.x{domain}", f"{name.fqdn}.{name.zone}"]
-            self._truth.intruders[domain] = "rival", [*[*self._truth.balancers][:20], *outside]
+            forbidden_hosts = [
+                domain,
+                f"mail.{name.zone}",
+                f"www.x{domain}",
+                f"{name.fqdn}.{name.zone}",
+            ]
+            self._truth.intruders[domain] = (
+                "rival",
+                [*[*self._truth.balancers][:20], *forbidden_hosts],
+            )
 
     async def break_source(self, step: Step) -> None:
         """Make the source of ``step.server`` unreadable, or all sources of the name."""
         if balancer := await self._find_stored(step):
-            for entry in balancer.listed:
+            for entry in balancer.listed_entries:
                 if step.server in (0, entry.server):
                     kind = kind_of(balancer.name, entry)
-                    self._truth.unreadable[balancer.name.domain, kind] = step.how
+                    self._truth.source_faults[balancer.name.domain, kind] = step.how
 
     async def repair_declarations(self, step: Step | None = None) -> None:
         """End the faults above, because they would delay or refuse a change of the endpoints."""
         truth = self._truth
         if step is not None:
             await self.resume_all(step)
-        flawed = [one for one in truth.balancers.values() if one.flaw]
-        if flawed or truth.intruders or truth.unreadable:
-            has_backed_off = any(kind != "targets" for _, kind in truth.unreadable)
-            for balancer in flawed:
+        flawed_lbs = [lb for lb in truth.balancers.values() if lb.flaw]
+        if flawed_lbs or truth.intruders or truth.source_faults:
+            has_backed_off = any(kind != "targets" for _, kind in truth.source_faults)
+            for balancer in flawed_lbs:
                 balancer.flaw = ""
-            truth.intruders, truth.unreadable = {}, {}
-            await self._pass(SLACK_S + (SOURCE_RETRY_S if has_backed_off else 1))
+            truth.intruders, truth.source_faults = {}, {}
+            await self._advance(SLACK_S + (SOURCE_RETRY_S if has_backed_off else 1))

@@ -34,8 +34,8 @@ class Network(trio.abc.SocketFactory):
         self.services: dict[Address, Service] = {}
         self.listeners: dict[Address, Socket] = {}
         self.sockets: WeakSet[Socket] = WeakSet()
-        self.killed: set[str] = set()
-        self.isolated: set[str] = set()
+        self.killed_members: set[str] = set()
+        self.isolated_members: set[str] = set()
         """The members that cannot reach the other members."""
 
     def socket(self, family: int = socket.AF_INET, kind: int = socket.SOCK_STREAM, proto: int = 0):
@@ -48,24 +48,26 @@ class Network(trio.abc.SocketFactory):
 
     def kill(self, member: str) -> None:
         """End a member's connections, and discard whatever it still sends."""
-        self.killed.add(member)
+        self.killed_members.add(member)
         self._end_connections(lambda sock: sock.member == member)
 
     def isolate(self, member: str) -> None:
-        self.isolated.add(member)
+        self.isolated_members.add(member)
 
     def rejoin(self, member: str) -> None:
         """End an isolation. The connections that lost data have timed out by now."""
         self._end_connections(
             lambda sock: sock.peer is not None and self.separates(sock, sock.peer)
         )
-        self.isolated.discard(member)
+        self.isolated_members.discard(member)
 
-    def separates(self, one: Socket, other: Socket) -> bool:
-        return bool(one.member and other.member and {one.member, other.member} & self.isolated)
+    def separates(self, sock: Socket, peer: Socket) -> bool:
+        return bool(
+            sock.member and peer.member and {sock.member, peer.member} & self.isolated_members
+        )
 
     def _end_connections(self, is_affected: Callable[[Socket], bool]) -> None:
-        for sock in sorted(filter(is_affected, self.sockets), key=lambda sock: sock.number):
+        for sock in sorted(filter(is_affected, self.sockets), key=lambda sock: sock.socket_id):
             if sock.peer is not None:
                 sock.peer.deliver(b"")
 
@@ -78,7 +80,7 @@ class Socket(trio.socket.SocketType):
 
     def __init__(self, network: Network, family: int, kind: int, member: str) -> None:
         self.network, self.family, self.type, self.member = network, family, kind, member
-        Socket._count = self.number = Socket._count + 1
+        Socket._count = self.socket_id = Socket._count + 1
         self.address: Address = ("127.0.0.1", 40000)
         self.peer: Socket | None = None
         self._service: Service | None = None
@@ -103,7 +105,7 @@ class Socket(trio.socket.SocketType):
         if (
             listener is None
             or listener._is_closed
-            or {listener.member, self.member} & network.killed
+            or {listener.member, self.member} & network.killed_members
         ):
             raise OSError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
         if network.separates(self, listener):
@@ -115,7 +117,7 @@ class Socket(trio.socket.SocketType):
     async def send(self, data: Any) -> int:
         await trio.lowlevel.checkpoint_if_cancelled()
         self._require_open()
-        if self.member in self.network.killed:
+        if self.member in self.network.killed_members:
             pass
         elif self._service is not None:
             self._request += data
@@ -129,7 +131,7 @@ class Socket(trio.socket.SocketType):
         await trio.lowlevel.cancel_shielded_checkpoint()
         return len(data)
 
-    async def _next(self) -> Any:
+    async def _next_item(self) -> Any:
         if self._inbox:
             await trio.lowlevel.checkpoint()
         while not self._inbox and not self._is_closed:
@@ -140,7 +142,7 @@ class Socket(trio.socket.SocketType):
         return self._inbox[0][1]
 
     async def recv(self, size: int, flags: int = 0) -> bytes:
-        data = await self._next()
+        data = await self._next_item()
         if data and not flags & socket.MSG_PEEK:
             self._inbox.popleft()
             if data[size:]:
@@ -148,7 +150,7 @@ class Socket(trio.socket.SocketType):
         return data[:size]
 
     async def accept(self) -> tuple[Socket, Address]:
-        sock = await self._next()
+        sock = await self._next_item()
         self._inbox.popleft()
         return sock, sock.address
 
@@ -178,7 +180,7 @@ class Socket(trio.socket.SocketType):
         self.close()
 
     def fileno(self) -> int:
-        return -1 if self._is_closed else self.number
+        return -1 if self._is_closed else self.socket_id
 
     def getsockname(self) -> Address:
         return self.address

@@ -22,8 +22,8 @@ class Override:
     lb: str
     revisions: dict[str, int]
     """The names in which the command certainly selected an endpoint, with its `Entry.revision`."""
-    acknowledged: float = math.inf
-    left: set[str] = field(default_factory=set)
+    acknowledged_at: float = math.inf
+    absent_from: set[str] = field(default_factory=set)
     """The names from which the address has been absent since."""
     has_lapsed: bool = False
     """Whether no name had the address at some time, after which later names may not inherit it."""
@@ -52,4 +52,8 @@ class Override:
         fqdn = balancer.name.fqdn
         if self.is_site or fqdn not in self.revisions:
             return self.kind == "drain"
-        return self.kind == "drain" and fqdn in self.left and self.revisions[fqdn] != entry.revision
+        return (
+            self.kind == "drain"
+            and fqdn in self.absent_from
+            and self.revisions[fqdn] != entry.revision
+        )

@@ -40,7 +40,7 @@ class Mutation(NamedTuple):
 
 
 def _any_open_incident(log: IncidentLog, *_: object) -> object:
-    return next((one for one in log.incidents if one.problems), None)
+    return next((incident for incident in log.incidents if incident.problems), None)
 
 
 MUTATIONS = {

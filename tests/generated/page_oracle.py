@@ -40,26 +40,26 @@ Cause = tuple[object, ...]
 """Something that is wrong in the ground truth: a server, or a fault of a provider."""
 
 
-class _Linked(NamedTuple):
+class _LinkedAlert(NamedTuple):
     """An alert with its relatives."""
 
     alert: Alert
-    root: Alert
+    root_cause: Alert
     """Its root cause, or else the alert itself."""
     keys: frozenset[Key]
     """The alert, its root and the root's other effects; for an outage, only the alert."""
 
 
 @dataclass
-class _Sighting:
+class _UnpagedAlert:
     """A critical alert of the leader that no page covers."""
 
-    linked: _Linked
+    linked_alert: _LinkedAlert
     causes: set[Cause]
-    first: float
-    last: float
-    recurred: float
-    """When the alert last began, which is ``first`` unless it has ended and recurred."""
+    first_seen: float
+    last_seen: float
+    recurred_at: float
+    """When the alert last began, which is ``first_seen`` unless it has ended and recurred."""
     lasted_until: float
     """When it was last seen, apart from a recurrence that is too short for a page."""
 
@@ -69,11 +69,11 @@ class _Page:
     """An open critical incident, as the receiver knows it."""
 
     title: str
-    at: float
+    sent_at: float
     justified_at: float
     """When one of its alerts was last seen."""
-    named: set[Key] = field(default_factory=set)
-    covered: set[Key] = field(default_factory=set)
+    named_keys: set[Key] = field(default_factory=set)
+    covered_keys: set[Key] = field(default_factory=set)
     """The alerts that it does not name, but that have been seen to follow from its cause."""
     families: set[str] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
@@ -89,8 +89,8 @@ class PageOracle:
         self._truth, self._alert_oracle = oracle.truth, alert_oracle
         self._slack_s = SLACK_S + oracle.patience_s
         self._pages: dict[str, _Page] = {}
-        self._read, self._judged = 0, LONG_AGO
-        self._waiting: dict[Key, _Sighting] = {}
+        self._read_count, self._checked_at = 0, LONG_AGO
+        self._unpaged_alerts: dict[Key, _UnpagedAlert] = {}
         self._cause_seen: dict[Cause, float] = {}
         self._family_seen: dict[str, float] = {}
         # When each critical alert was first and last seen, apart from brief recoveries.
@@ -107,17 +107,17 @@ class PageOracle:
         """Whether a page is open whose alerts have ended."""
 
     @property
-    def has_news(self) -> bool:
+    def has_unchecked_events(self) -> bool:
         """Whether a message has arrived, or a brief alert may be keeping a page open."""
-        has_alert = self.is_resolving and self._truth.alert_logged > self._judged
-        return has_alert or self._read < len(self._truth.notifications)
+        has_alert = self.is_resolving and self._truth.alert_logged_at > self._checked_at
+        return has_alert or self._read_count < len(self._truth.notifications)
 
     @property
     def is_settled(self) -> bool:
         """Whether no page will become due unless something changes."""
-        return not self._waiting or bool(self._truth.receiver_fault)
+        return not self._unpaged_alerts or bool(self._truth.receiver_fault)
 
-    def update(self, running: int) -> None:
+    def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
         now, is_faulty = self._truth.now(), bool(self._truth.receiver_fault)
         self._cause_seen |= dict.fromkeys(self._causes(), now)
@@ -126,10 +126,10 @@ class PageOracle:
         if is_faulty or self._was_faulty:
             self._faulty_at = now
         self._was_faulty = is_faulty
-        if running < self._truth.scenario.members:
+        if running_count < self._truth.scenario.members:
             self._absent_at = now
-        if not running:
-            self._waiting.clear()
+        if not running_count:
+            self._unpaged_alerts.clear()
 
     @property
     def _retried_by(self) -> float:
@@ -141,224 +141,270 @@ class PageOracle:
 
     def _causes(self) -> Iterator[Cause]:
         truth = self._truth
-        for number, server in truth.servers.items():
+        for server_id, server in truth.servers.items():
             if server.state != "up" or server.views:
-                yield "server", number
+                yield "server", server_id
         for balancer in truth.balancers.values() if truth.overrides else ():
-            yield from (("override", one.value) for one in balancer.listed if one.override)
+            yield from (
+                ("override", entry.value) for entry in balancer.listed_entries if entry.override
+            )
         for provider, faults in truth.faults.items():
             for name, value in vars(faults).items():
                 values = value if isinstance(value, set) else {value} - {""}
-                yield from (("provider", provider, name, one) for one in values)
+                yield from (("provider", provider, name, item) for item in values)
 
-    def _causes_of(self, linked: _Linked) -> set[Cause]:
+    def _causes_of(self, linked_alert: _LinkedAlert) -> set[Cause]:
         """Return what is wrong with the servers or the providers that an alert is about."""
-        copies = self._alert_oracle.copies_of(linked.alert)
-        if _family(linked.root) == _PROVIDER:
+        copies = self._alert_oracle.copies_of(linked_alert.alert)
+        if _family(linked_alert.root_cause) == _PROVIDER:
             providers = {copy.provider for copy in copies}
-            return {one for one in self._causes() if one[0] == "provider" and one[1] in providers}
-        entries = [entry for copy in copies for entry in copy.balancer.listed]
-        possible = {("server", one.server) for one in entries}
-        possible |= {("override", one.value) for one in entries}
-        return possible.intersection(self._causes())
+            return {
+                cause
+                for cause in self._causes()
+                if cause[0] == "provider" and cause[1] in providers
+            }
+        entries = [entry for copy in copies for entry in copy.balancer.listed_entries]
+        possible_causes = {("server", entry.server) for entry in entries}
+        possible_causes |= {("override", entry.value) for entry in entries}
+        return possible_causes.intersection(self._causes())
 
     # ------------------------------------------------------------------------------------ judging
 
-    def judge(self, statuses: Sequence[Mapping[str, Any]], started: float) -> None:
+    def judge(self, statuses: Sequence[Mapping[str, Any]], started_at: float) -> None:
         """Check the messages against the statuses of the running members.
 
-        ``started`` is when dnslb was last started after no instance was running.
+        ``started_at`` is when dnslb was last started after no instance was running.
         """
-        now = self._judged = self._truth.now()
-        leader = max((one for one in statuses if one["role"] == "leader"), default=None, key=_term)
-        identity = leader and (leader["instance_id"], leader["term"], started)
+        now = self._checked_at = self._truth.now()
+        leader = max(
+            (status for status in statuses if status["role"] == "leader"), default=None, key=_term
+        )
+        identity = leader and (leader["instance_id"], leader["term"], started_at)
         if identity != self._leader:
             # The next leader raises its own alerts, and their time begins again.
-            self._leader, self._waiting = identity, {}
+            self._leader, self._unpaged_alerts = identity, {}
             self._leader_changes.append(now)
-        alerts = [one for status in statuses for one in _link(status["attention"])]
-        for one in alerts:
-            if one.alert["severity"] == "critical":
-                self._family_seen[_family(one.alert)] = self._family_seen[_family(one.root)] = now
-        for at, message in self._truth.notifications[self._read :]:
-            self._receive(at, message)
-        self._read = len(self._truth.notifications)
-        self._require_pages(_link(leader["attention"]) if leader else ())
+        alerts = [
+            linked_alert
+            for status in statuses
+            for linked_alert in _link_root_causes(status["attention"])
+        ]
+        for linked_alert in alerts:
+            if linked_alert.alert["severity"] == "critical":
+                self._family_seen[_family(linked_alert.alert)] = self._family_seen[
+                    _family(linked_alert.root_cause)
+                ] = now
+        for sent_at, message in self._truth.notifications[self._read_count :]:
+            self._receive(sent_at, message)
+        self._read_count = len(self._truth.notifications)
+        self._require_pages(_link_root_causes(leader["attention"]) if leader else ())
         self._require_resolutions(alerts)
 
-    def _receive(self, at: float, message: Mapping[str, Any]) -> None:
+    def _receive(self, sent_at: float, message: Mapping[str, Any]) -> None:
         if message["state"] == "resolved":
             if (page := self._pages.pop(message["id"], None)) is not None:
-                self._require_ended(page, at)
-                self._waiting = {
-                    k: one
-                    for k, one in self._waiting.items()
-                    if not (one.last < page.at and _covers(page, one))
+                self._require_ended(page, sent_at)
+                self._unpaged_alerts = {
+                    k: unpaged_alert
+                    for k, unpaged_alert in self._unpaged_alerts.items()
+                    if not (unpaged_alert.last_seen < page.sent_at and _covers(page, unpaged_alert))
                 }
             return
         if message["severity"] != "critical":
             return
         is_new = message["id"] not in self._pages
-        page = self._pages.get(message["id"]) or _Page(message["title"], at, at)
-        page.is_delayed |= at <= self._retried_by
-        problems = [one for one in message["problems"] if one["severity"] == "critical"]
-        page.named |= {_key(one) for one in problems if one["kind"] != "outage"}
+        page = self._pages.get(message["id"]) or _Page(message["title"], sent_at, sent_at)
+        page.is_delayed |= sent_at <= self._retried_by
+        problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
+        page.named_keys |= {_key(problem) for problem in problems if problem["kind"] != "outage"}
         names = _words(message["title"]) & {copy.key for copy in self._truth.copies.values()}
         if message["title"].startswith("outage "):
-            page.named |= {("all-down", name) for name in names}
+            page.named_keys |= {("all-down", name) for name in names}
         elif message["title"].startswith("failover blocked "):
-            page.named |= {("failover-blocked", name) for name in names}
+            page.named_keys |= {("failover-blocked", name) for name in names}
         page.families |= set(map(_family, problems))
         page.words |= _words(message["text"])
-        page.causes |= {one for one, seen in self._cause_seen.items() if seen > at - PAGE_S}
+        page.causes |= {
+            cause for cause, seen_at in self._cause_seen.items() if seen_at > sent_at - PAGE_S
+        }
         page.is_truncated |= message["more_problems"] > 0
-        page.is_truncated |= any(one["subject"] == "more" for one in problems)
+        page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
         if is_new:
             self._require_reason(page)
         self._pages[message["id"]] = page
 
-    def _may_end_unsent(self, sighting: _Sighting) -> bool:
+    def _may_end_unsent(self, sighting: _UnpagedAlert) -> bool:
         """Return whether an alert's incident may end before the receiver accepts its page."""
         return sighting.lasted_until + RESOLVE_S <= self._faulty_at + PAGE_S
 
     def _require_reason(self, page: _Page) -> None:
         is_delayed = page.is_delayed
-        since = (self._fault_began if is_delayed else page.at) - PAGE_S - POLL_S - self._slack_s
+        since = (
+            (self._fault_began if is_delayed else page.sent_at) - PAGE_S - POLL_S - self._slack_s
+        )
         # An isolated member's status cannot be seen.
-        seen = dict(self._family_seen)
-        seen["raft-no-leader"] = max(self._absent_at, seen.get("raft-no-leader", LONG_AGO))
+        last_seen = dict(self._family_seen)
+        last_seen["raft-no-leader"] = max(
+            self._absent_at, last_seen.get("raft-no-leader", LONG_AGO)
+        )
         # A delayed message from the next leader lists only the alerts that are still firing.
-        families = page.families or (seen.keys() if is_delayed else ())
-        if not any(seen.get(family, LONG_AGO) >= since for family in families):
+        families = page.families or (last_seen.keys() if is_delayed else ())
+        if not any(last_seen.get(family, LONG_AGO) >= since for family in families):
             raise Violation("false-alarm", f'the page "{page.title}" has no critical alert')
-        if page.named and all(map(self._has_open_page, page.named)):
+        if page.named_keys and all(map(self._has_open_page, page.named_keys)):
             raise Violation("false-alarm", f'"{page.title}" paged again while it was open')
 
     def _has_open_page(self, key: Key) -> bool:
         """Return whether a page names an alert that has fired ever since."""
-        began, _ = self._episodes.get(key, (NEVER, NEVER))
+        began_at, _ = self._episodes.get(key, (NEVER, NEVER))
         return any(
-            key in page.named
-            and began <= page.at
+            key in page.named_keys
+            and began_at <= page.sent_at
             # Otherwise the sender may have lost the lease before it could store the incident.
-            and not any(0 <= at - page.at <= PAGE_S for at in self._leader_changes)
+            and not any(
+                0 <= changed_at - page.sent_at <= PAGE_S for changed_at in self._leader_changes
+            )
             for page in self._pages.values()
         )
 
-    def _require_ended(self, page: _Page, at: float) -> None:
-        if at <= self._retried_by:  # The resolution may be older than the alert.
+    def _require_ended(self, page: _Page, resolved_at: float) -> None:
+        if resolved_at <= self._retried_by:  # The resolution may be older than the alert.
             return
-        for key in page.named.difference(*(other.named for other in self._pages.values())):
-            first, last = self._episodes.get(key, (LONG_AGO, LONG_AGO))
-            if first <= page.at and last > at - RESOLVE_S + self._slack_s:
-                text = f"{at - last:.0f} s after {key[0]} ({key[1]}) was firing"
+        for key in page.named_keys.difference(
+            *(other_page.named_keys for other_page in self._pages.values())
+        ):
+            first_seen, last_seen = self._episodes.get(key, (LONG_AGO, LONG_AGO))
+            if first_seen <= page.sent_at and last_seen > resolved_at - RESOLVE_S + self._slack_s:
+                text = f"{resolved_at - last_seen:.0f} s after {key[0]} ({key[1]}) was firing"
                 raise Violation("silent", f'the page "{page.title}" resolved {text}')
 
-    def _note_episode(self, one: _Linked) -> None:
-        now, key, since = self._truth.now(), _key(one.alert), one.alert["since"]
-        if one.root is one.alert:
+    def _note_episode(self, linked_alert: _LinkedAlert) -> None:
+        now, key, since = self._truth.now(), _key(linked_alert.alert), linked_alert.alert["since"]
+        if linked_alert.root_cause is linked_alert.alert:
             self._root_since[key] = since
-        elif one.root["kind"] != "outage":
+        elif linked_alert.root_cause["kind"] != "outage":
             return
         elif key[0] == "failover-blocked" and self._root_since.get(key, since) != since:
             # It ended, and now has another obstacle: "another cause follows later" in the manual.
             return
-        first, last = self._episodes.get(key, (now, now))
-        self._episodes[key] = (first if now - last < RESOLVE_S - 2 * POLL_S else now, now)
+        first_seen, last_seen = self._episodes.get(key, (now, now))
+        self._episodes[key] = (first_seen if now - last_seen < RESOLVE_S - 2 * POLL_S else now, now)
 
-    def _require_pages(self, alerts: Sequence[_Linked]) -> None:
-        now, present = self._truth.now(), set()
-        for one in alerts:
-            if one.alert["severity"] != "critical" or one.alert["kind"] == "outage":
+    def _require_pages(self, alerts: Sequence[_LinkedAlert]) -> None:
+        now, present_keys = self._truth.now(), set()
+        for item in alerts:
+            if item.alert["severity"] != "critical" or item.alert["kind"] == "outage":
                 continue
-            present.add(key := _key(one.alert))
-            self._note_episode(one)
-            if any(key in page.named or key in page.covered for page in self._pages.values()):
-                self._waiting.pop(key, None)
+            present_keys.add(key := _key(item.alert))
+            self._note_episode(item)
+            if any(
+                key in page.named_keys or key in page.covered_keys for page in self._pages.values()
+            ):
+                self._unpaged_alerts.pop(key, None)
                 continue
-            before = self._waiting.get(key)
-            is_same = before and (
-                before.linked.alert["since"] == one.alert["since"] or _has_lasted(before)
+            previous_sighting = self._unpaged_alerts.get(key)
+            is_same = previous_sighting and (
+                previous_sighting.linked_alert.alert["since"] == item.alert["since"]
+                or _has_lasted(previous_sighting)
             )
-            first = before.first if before and is_same else now
+            first_seen = previous_sighting.first_seen if previous_sighting and is_same else now
             # An alert can outlast its root, and still follows from it.
-            keys = one.keys | before.linked.keys if before and is_same else one.keys
-            recurred, lasted_until = first, now
-            if before and is_same:
-                recurred = before.recurred if now - before.last <= POLL_S else now
-                if recurred > first and now - recurred < HOLD_DOWN_S:
-                    lasted_until = before.lasted_until
-            self._waiting[key] = _Sighting(
-                one._replace(keys=keys), self._causes_of(one), first, now, recurred, lasted_until
+            keys = (
+                item.keys | previous_sighting.linked_alert.keys
+                if previous_sighting and is_same
+                else item.keys
             )
-        for key, one in list(self._waiting.items()):
-            if pages := [page for page in self._pages.values() if _covers(page, one)]:
-                pages[-1].covered.add(key)
-            due = max(one.first, self._faulty_at) + PAGE_S + self._slack_s
-            if self._may_end_unsent(one):
-                due = max(due, self._retried_by + self._slack_s)
-            if pages or not (key in present or _has_lasted(one)):
-                del self._waiting[key]
-            elif _has_lasted(one) and now > due:
-                alert, titles = one.linked.alert, [page.title for page in self._pages.values()]
+            recurred_at, lasted_until = first_seen, now
+            if previous_sighting and is_same:
+                recurred_at = (
+                    previous_sighting.recurred_at
+                    if now - previous_sighting.last_seen <= POLL_S
+                    else now
+                )
+                if recurred_at > first_seen and now - recurred_at < HOLD_DOWN_S:
+                    lasted_until = previous_sighting.lasted_until
+            self._unpaged_alerts[key] = _UnpagedAlert(
+                item._replace(keys=keys),
+                self._causes_of(item),
+                first_seen,
+                now,
+                recurred_at,
+                lasted_until,
+            )
+        for key, item in list(self._unpaged_alerts.items()):
+            if pages := [page for page in self._pages.values() if _covers(page, item)]:
+                pages[-1].covered_keys.add(key)
+            deadline = max(item.first_seen, self._faulty_at) + PAGE_S + self._slack_s
+            if self._may_end_unsent(item):
+                deadline = max(deadline, self._retried_by + self._slack_s)
+            if pages or not (key in present_keys or _has_lasted(item)):
+                del self._unpaged_alerts[key]
+            elif _has_lasted(item) and now > deadline:
+                alert, titles = (
+                    item.linked_alert.alert,
+                    [page.title for page in self._pages.values()],
+                )
                 text = f"{alert['kind']}: {alert['sentence']} (open pages: {titles or 'none'})"
-                raise Violation("silent", f"no page after {now - one.first:.0f} s for {text}")
+                raise Violation("silent", f"no page after {now - item.first_seen:.0f} s for {text}")
 
-    def _require_resolutions(self, alerts: Sequence[_Linked]) -> None:
+    def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, self.is_resolving = self._truth.now(), False
         for page in self._pages.values():
-            if any(_is_related(page, one) for one in alerts):
+            if any(_is_related(page, linked_alert) for linked_alert in alerts):
                 page.justified_at = now
                 continue
             self.is_resolving = True
             # A member resolves the pages about itself, so it must have been running for a while.
-            restarted = max(self._leader_changes[-1], self._absent_at)
-            due = max(page.justified_at + RESOLVE_S, restarted + START_S, self._retried_by)
-            if now > due + POLL_S + len(self._pages) + self._slack_s:
+            restarted_at = max(self._leader_changes[-1], self._absent_at)
+            deadline = max(page.justified_at + RESOLVE_S, restarted_at + START_S, self._retried_by)
+            if now > deadline + POLL_S + len(self._pages) + self._slack_s:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
                 raise Violation("false-alarm", f'the page "{page.title}" is still open {text}')
 
 
-def _link(attention: Sequence[Alert]) -> list[_Linked]:
+def _link_root_causes(attention: Sequence[Alert]) -> list[_LinkedAlert]:
     """Return the critical alerts and warnings of one member with their root causes."""
     by_severity = sorted(attention, key=lambda alert: alert["severity"] == "critical")
-    roots = {one["subject"]: one for one in by_severity if not one.get("part_of")}
-    urgent = [one for one in attention if one["severity"] != "info"]
-    pairs = [(one, roots.get(one.get("part_of"), one)) for one in urgent]
+    roots = {alert["subject"]: alert for alert in by_severity if not alert.get("part_of")}
+    urgent_alerts = [alert for alert in attention if alert["severity"] != "info"]
+    pairs = [(alert, roots.get(alert.get("part_of"), alert)) for alert in urgent_alerts]
     groups: dict[Key, set[Key]] = {}
     for alert, root in pairs:
         groups.setdefault(_key(root), {_key(root)}).add(_key(alert))
-    shared = {key: frozenset(keys) for key, keys in groups.items() if key[0] != "outage"}
+    keys_by_root = {key: frozenset(keys) for key, keys in groups.items() if key[0] != "outage"}
     return [
-        _Linked(alert, root, shared.get(_key(root)) or frozenset({_key(alert)}))
+        _LinkedAlert(alert, root, keys_by_root.get(_key(root)) or frozenset({_key(alert)}))
         for alert, root in pairs
     ]
 
 
-def _covers(page: _Page, sighting: _Sighting) -> bool:
+def _covers(page: _Page, sighting: _UnpagedAlert) -> bool:
     """Return whether a page names an alert, or has its cause."""
-    linked, family = sighting.linked, _family(sighting.linked.root)
-    if not (linked.keys.isdisjoint(page.named) and linked.keys.isdisjoint(page.covered)):
+    linked_alert, family = sighting.linked_alert, _family(sighting.linked_alert.root_cause)
+    if not (
+        linked_alert.keys.isdisjoint(page.named_keys)
+        and linked_alert.keys.isdisjoint(page.covered_keys)
+    ):
         return True
-    if page.is_delayed and sighting.last < page.at and family in page.families:
+    if page.is_delayed and sighting.last_seen < page.sent_at and family in page.families:
         return True
     may_omit = family in (_OUTAGE, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and sighting.causes <= page.causes
 
 
-def _is_related(page: _Page, linked: _Linked) -> bool:
+def _is_related(page: _Page, linked_alert: _LinkedAlert) -> bool:
     """Return whether an alert may be one of a page's own."""
-    about = linked.alert.get("about") or {}
-    names = {linked.alert["subject"], about.get("name"), *about.get("names", ())}
+    facts = linked_alert.alert.get("about") or {}
+    names = {linked_alert.alert["subject"], facts.get("name"), *facts.get("names", ())}
     return (
-        _family(linked.root) in page.families
-        or not linked.keys.isdisjoint(page.named | page.covered)
+        _family(linked_alert.root_cause) in page.families
+        or not linked_alert.keys.isdisjoint(page.named_keys | page.covered_keys)
         or not names.isdisjoint(page.words)
     )
 
 
-def _has_lasted(sighting: _Sighting) -> bool:
-    return sighting.last - sighting.first >= HOLD_DOWN_S
+def _has_lasted(sighting: _UnpagedAlert) -> bool:
+    return sighting.last_seen - sighting.first_seen >= HOLD_DOWN_S
 
 
 def _key(alert: Alert) -> Key:

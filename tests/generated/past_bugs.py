@@ -12,8 +12,8 @@ START = Step("start")
 DRAIN, AWAIT_DRAIN = Step("override", 2, WWW, "drain", 3), Step("await_drain")
 
 
-def fail(server: int, wait: float | None = None) -> Step:
-    return Step("fail", server, how="refused", wait=wait)
+def fail(server: int, wait_s: float | None = None) -> Step:
+    return Step("fail", server, how="refused", wait=wait_s)
 
 
 def www(*servers: int, **settings: object) -> tuple[Name]:
@@ -22,7 +22,7 @@ def www(*servers: int, **settings: object) -> tuple[Name]:
 
 PAST_BUGS = {
     "eleven names on one server are never checked": Scenario(
-        1, tuple(Name(f"n{number}", (1, 2), check="bare") for number in range(11)), (START, fail(2))
+        1, tuple(Name(f"n{i}", (1, 2), check="bare") for i in range(11)), (START, fail(2))
     ),
     "a new TTL stops the failover": Scenario(
         1, www(1, 2, existing="same", existing_ttl=3600, ttl=60), (Step("start", wait=8), fail(2))
@@ -93,7 +93,7 @@ PAST_BUGS = {
         members=3,
     ),
     "not-ready outlives the failover": Scenario(
-        1, www(1, 2), (START, Step("break", how="deny"), fail(2, wait=30), Step("repair"))
+        1, www(1, 2), (START, Step("break", how="deny"), fail(2, wait_s=30), Step("repair"))
     ),
     "an unmanaged record keeps a failed address without a critical alert": Scenario(
         1, www(1, 2, existing="other"), (START, fail(2))
@@ -121,13 +121,13 @@ PAST_BUGS = {
     "replacing the only IPv6 address counts as a source that shrinks": Scenario(
         1,
         www(1, 3, 4, source="service"),
-        (START, fail(1, wait=0), fail(3, wait=8), Step("replace", 4, WWW, "5")),
+        (START, fail(1, wait_s=0), fail(3, wait_s=8), Step("replace", 4, WWW, "5")),
         ipv6=(3, 4),
     ),
     "a handover during a provider outage restarts the limit of the guarantee": Scenario(
         30713,
         www(2, 3, standby=(1,), check="https", existing="same", ttl=30),
-        (START, Step("break", how="error", wait=0), fail(2, wait=15), Step("repair")),
+        (START, Step("break", how="error", wait=0), fail(2, wait_s=15), Step("repair")),
         "cloudflare",
         members=3,
         raft_profile="lan",
@@ -149,7 +149,7 @@ PAST_BUGS = {
             Step("refuse", 6, "n0.example.org", wait=0),
             Step("replace", 0, "n0.example.org", "6", 0),
             Step("wait", wait=5),
-            fail(1, wait=3),
+            fail(1, wait_s=3),
             Step("recover", 1),
             Step("glitch", how="error", wait=0),
             Step("fail", 2, how="timeout"),
@@ -159,7 +159,7 @@ PAST_BUGS = {
     "two deletions in a row empty a name with both address families": Scenario(
         1,
         www(1, 2),
-        (START, fail(2, wait=3.7), Step("recover", 2, wait=0), fail(1)),
+        (START, fail(2, wait_s=3.7), Step("recover", 2, wait=0), fail(1)),
         "exec",
         ipv6=(2,),
         call_s=1,
@@ -180,7 +180,7 @@ PAST_BUGS = {
         www(1, 2),
         (
             Step("start", wait=20),
-            fail(2, wait=3),
+            fail(2, wait_s=3),
             Step("stop", how="term", wait=0),
             Step("start", wait=30),
         ),
@@ -220,7 +220,7 @@ PAST_BUGS = {
     "the last resort of a drained site raises no alert": Scenario(
         1,
         www(1, 2),
-        (START, Step("override", 2, WWW, "drain", select="site"), fail(1, wait=50)),
+        (START, Step("override", 2, WWW, "drain", select="site"), fail(1, wait_s=50)),
         sites=2,
     ),
     "the URL that drained a CNAME target cannot clear it after the check changes": Scenario(
@@ -239,7 +239,7 @@ PAST_BUGS = {
         (*www(1, 2), Name("jobs", tuple(range(3, 14)))),
         (
             Step("start", wait=0.5),
-            *(fail(server, wait=2) for server in (3, 2, *range(4, 13))),
+            *(fail(server, wait_s=2) for server in (3, 2, *range(4, 13))),
         ),
         anchors=True,
     ),
@@ -301,7 +301,7 @@ PAST_BUGS = {
     "the guard holds the failback after a short failure": Scenario(
         1,
         tuple(Name(f"n{n}", (1 + n % 2,), standby=(2 - n % 2,)) for n in range(10)),
-        (Step("start", wait=10), fail(1, wait=5), Step("recover", 1)),
+        (Step("start", wait=10), fail(1, wait_s=5), Step("recover", 1)),
         guard=True,
     ),
     "a refused address keeps a recovered one out": Scenario(

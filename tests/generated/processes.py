@@ -34,7 +34,7 @@ from tests.generated.name_servers import (
     write_key_file,
 )
 from tests.generated.oracle import Violation
-from tests.generated.runner import OnWrite, Runner, exchange
+from tests.generated.runner import OnWrite, Runner, request_control_api
 from tests.generated.scenario import BARE_CHECKS, Provider, Scenario, internal_address
 
 _CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
@@ -67,7 +67,7 @@ def _ip(*commands: str) -> None:
     )
 
 
-def restricted(scenario: Scenario) -> Scenario:
+def restrict_scenario(scenario: Scenario) -> Scenario:
     """Return a similar scenario with only what this module provides."""
     names = tuple(
         replace(
@@ -147,8 +147,8 @@ class Processes:
             await self._read_zones()
 
     def _on_change(self, old: RRsets, new: RRsets) -> None:
-        for fqdn, before, after in changed_values(old, new):
-            self.on_write(fqdn, self._provider, before, after)
+        for fqdn, old_values, new_values in changed_values(old, new):
+            self.on_write(fqdn, self._provider, old_values, new_values)
 
     def served(self, fqdn: str, provider: Provider) -> tuple[set[str], set[str]]:
         values = values_at(self._zone_of[fqdn].rrsets, fqdn)
@@ -160,16 +160,18 @@ class Processes:
     # -------------------------------------------------------------------------------- web servers
 
     async def apply_truth(self) -> None:
-        listed = {server for one in self.truth.balancers.values() for server in one.entries}
-        wanted = {server for server in listed if self.truth.servers[server].state != "refused"}
-        for server in self._web_servers.keys() - wanted:
+        listed_servers = {server for lb in self.truth.balancers.values() for server in lb.entries}
+        listening_servers = {
+            server for server in listed_servers if self.truth.servers[server].state != "refused"
+        }
+        for server in self._web_servers.keys() - listening_servers:
             self._web_servers.pop(server).cancel()
             await trio.sleep(0.01)
-        for server in wanted - self._web_servers.keys():
+        for server in listening_servers - self._web_servers.keys():
             self._web_servers[server] = await self.nursery.start(self._serve_web, server)
-        bind = {"bind-server": "127.0.0.1", "bind-key-file": str(self.directory / "key")}
-        bind["verify-servers"] = "127.0.0.1"
-        config_files.write_all(self.truth, self.directory, {self._provider: bind})
+        bind_settings = {"bind-server": "127.0.0.1", "bind-key-file": str(self.directory / "key")}
+        bind_settings["verify-servers"] = "127.0.0.1"
+        config_files.write_all(self.truth, self.directory, {self._provider: bind_settings})
 
     async def serve_receiver(self, task_status: Any) -> None:
         async def respond(stream: trio.SocketStream) -> None:
@@ -190,10 +192,16 @@ class Processes:
                     await stream.send_all(b"HTTP/1.1 %d -\r\nContent-Length: 2\r\n\r\nok" % status)
 
         hosts = (self.truth.scenario.address(server), internal_address(server))
-        edits = sum(step.action in ("edit_check", "restore") for step in self.truth.scenario.steps)
-        places = [(port, host) for port in (80, *range(8001, 8001 + edits)) for host in hosts]
+        edit_count = sum(
+            step.action in ("edit_check", "restore") for step in self.truth.scenario.steps
+        )
+        bind_addresses = [
+            (port, host) for port in (80, *range(8001, 8001 + edit_count)) for host in hosts
+        ]
         listeners = [
-            one for port, host in places for one in await trio.open_tcp_listeners(port, host=host)
+            listener
+            for port, host in bind_addresses
+            for listener in await trio.open_tcp_listeners(port, host=host)
         ]
         with trio.CancelScope() as scope:
             task_status.started(scope)
@@ -212,22 +220,22 @@ class Processes:
                 await trio.sleep(0.1)
         raise Violation("crash", await trio.Path(self.directory / f"{member}.log").read_text())
 
-    async def stop(self, member: str, how: str) -> None:
+    async def stop(self, member: str, method: str) -> None:
         process = self._processes[member]
-        (process.terminate if how == "term" else process.kill)()
+        (process.terminate if method == "term" else process.kill)()
         await process.wait()
 
     async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
         async with await trio.open_unix_socket(self.directory / f"{member}.sock") as stream:
-            return await exchange(stream, path, body)
+            return await request_control_api(stream, path, body)
 
 
 def run(scenario: Scenario, log: Callable[[str], None] | None = None) -> None:
     """Run a scenario, after `enter_own_network`. Raises `Violation`."""
 
     async def main(directory: Path) -> Violation | None:
-        began = trio.current_time()
-        truth = GroundTruth(restricted(scenario), lambda: trio.current_time() - began)
+        started_at = trio.current_time()
+        truth = GroundTruth(restrict_scenario(scenario), lambda: trio.current_time() - started_at)
 
         def timed_log(line: str) -> None:
             if log is not None:

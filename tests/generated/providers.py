@@ -29,7 +29,7 @@ from tests.generated.network import Network, Service
 from tests.generated.runner import OnWrite
 from tests.generated.scenario import Provider, internal_address
 
-NAME_SERVERS = {f"ns{number}": f"10.53.0.{number}" for number in range(1, 6)}
+NAME_SERVERS = {f"ns{i}": f"10.53.0.{i}" for i in range(1, 6)}
 """Each provider has two, and the last one serves the undelegated subzone."""
 SUBZONE = "eu.example.org"
 
@@ -53,13 +53,15 @@ class SimulatedProvider:
         self._servers = [NAME_SERVERS[host] for host in hosts]
         self._zones = initial_zones(scenario, provider, hosts)
         self._zone_of = {name.fqdn: self._zones.get(name.zone) for name in scenario.names}
-        self._frozen: dict[str, RRsets] = {}
+        self._frozen_zones: dict[str, RRsets] = {}
         self._cloudflare: hosted.Cloudflare | None = None
         self.script = DnsScript(truth, provider, self._zones)
         for zone in self._zones.values():
             zone.on_change = self._on_change
             zone.is_private = provider.kind == "route53" and not scenario.verifies
-        secondary = NameServer(lambda zone: self._frozen.get(zone) or self.public_records(zone))
+        secondary = NameServer(
+            lambda zone: self._frozen_zones.get(zone) or self.public_records(zone)
+        )
         network.services[self._servers[0], 53] = Service(NameServer(self.public_records).respond)
         network.services[self._servers[1], 53] = Service(secondary.respond)
         self.settings: dict[str, object] = getattr(self, f"_serve_{provider.kind}")()
@@ -68,34 +70,36 @@ class SimulatedProvider:
             self.settings["verify-servers"] = "off"
 
     def _on_change(self, old: RRsets, new: RRsets) -> None:
-        for fqdn, before, after in changed_values(old, new):
-            self._on_write(fqdn, self._provider, before, after)
+        for fqdn, old_values, new_values in changed_values(old, new):
+            self._on_write(fqdn, self._provider, old_values, new_values)
 
     def public_records(self, zone: str) -> RRsets | None:
-        found = self._zones.get(zone)
-        return found.rrsets if found and not found.is_private else None
+        zone_data = self._zones.get(zone)
+        return zone_data.rrsets if zone_data and not zone_data.is_private else None
 
     def served(self, fqdn: str) -> tuple[set[str], set[str]]:
         zone = self._zone_of[fqdn]
-        values, frozen = values_at(zone.rrsets, fqdn), self._frozen.get(zone.name)
-        return values, values if frozen is None else values_at(frozen, fqdn)
+        values, frozen_rrsets = values_at(zone.rrsets, fqdn), self._frozen_zones.get(zone.name)
+        return values, values if frozen_rrsets is None else values_at(frozen_rrsets, fqdn)
 
     def ttls(self, fqdn: str) -> set[int]:
         return ttls_at(self._zone_of[fqdn].rrsets, fqdn)
 
     def apply_truth(self) -> None:
         zone = self._zones.get(self._truth.faults[self._provider].frozen_zone)
-        self._frozen = {zone.name: self._frozen.get(zone.name, zone.rrsets)} if zone else {}
+        self._frozen_zones = (
+            {zone.name: self._frozen_zones.get(zone.name, zone.rrsets)} if zone else {}
+        )
 
     def edit(self, fqdn: str, values: set[str]) -> None:
         """Replace a name's records as another tool would."""
         zone = self._zone_of[fqdn]
-        old, zone.on_change = zone.rrsets, lambda old, new: None
+        old_rrsets, zone.on_change = zone.rrsets, lambda old, new: None
         is_route53 = self._provider.kind == "route53"
-        zone.replace(with_values(old, fqdn, values), increments_serial=not is_route53)
+        zone.replace(with_values(old_rrsets, fqdn, values), increments_serial=not is_route53)
         zone.on_change = self._on_change
         if self._cloudflare is not None:
-            self._cloudflare.follow_edit(old, zone.rrsets)
+            self._cloudflare.follow_edit(old_rrsets, zone.rrsets)
         if self._provider.kind == "file":
             self._write_zone_file(zone)
 
@@ -122,7 +126,7 @@ class SimulatedProvider:
 
     async def reload(self, zone: str) -> SubprocessResult:
         await trio.sleep(0.02)
-        if self._truth.faults[self._provider].effect("", zone, writes=True):
+        if self._truth.faults[self._provider].effect("", zone, is_write=True):
             return SubprocessResult(1, "rndc: connect failed")
         self._zones[zone].load(self._zone_file(zone).read_text())
         return SubprocessResult(0, "")
@@ -130,7 +134,7 @@ class SimulatedProvider:
     # ---------------------------------------------------------------------------- the other types
 
     def _refuses(self, member: str) -> bool:
-        return self._truth.faults[self._provider].effect(member, "", writes=False) == "down"
+        return self._truth.faults[self._provider].effect(member, "", is_write=False) == "down"
 
     def _serve_bind(self) -> dict[str, object]:
         primary, key = Primary(self._truth, self._provider, self._zones), self._directory / "key"
@@ -178,18 +182,18 @@ class SimulatedProvider:
             return []
         name = "example.org" if leftover == "private-namesake" else SUBZONE
         zone = Zone(name, ["ns5"], is_private=leftover != "subzone")
-        for one in self._truth.scenario.names if zone.is_private else ():
-            if one.fqdn.endswith(f".{name}") and one.existing != "none":
-                zone.rrsets = with_values(zone.rrsets, one.fqdn, [internal_address(199)])
+        for scenario_name in self._truth.scenario.names if zone.is_private else ():
+            if scenario_name.fqdn.endswith(f".{name}") and scenario_name.existing != "none":
+                zone.rrsets = with_values(zone.rrsets, scenario_name.fqdn, [internal_address(199)])
         if not zone.is_private:
-            server = NameServer(lambda asked: zone.rrsets if asked == name else None)
+            server = NameServer(lambda queried_zone: zone.rrsets if queried_zone == name else None)
             self._network.services[NAME_SERVERS["ns5"], 53] = Service(server.respond)
         # No load balancer belongs to this provider, so the oracle objects to any change.
-        wrong = Provider(f"the {leftover}", "route53", (name,))
+        leftover_provider = Provider(f"the {leftover}", "route53", (name,))
 
         def report(old: RRsets, new: RRsets) -> None:
-            for fqdn, before, after in changed_values(old, new):
-                self._on_write(fqdn, wrong, before, after)
+            for fqdn, old_values, new_values in changed_values(old, new):
+                self._on_write(fqdn, leftover_provider, old_values, new_values)
 
         zone.on_change = report
         return [zone]

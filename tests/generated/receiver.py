@@ -13,14 +13,14 @@ URL = f"http://{ADDRESS[0]}:{ADDRESS[1]}/pages"
 
 def respond(truth: GroundTruth, buffer: bytearray) -> bytes | None:
     """Consume one request, and return the response; None if the request is incomplete."""
-    head, separator, rest = bytes(buffer).partition(b"\r\n\r\n")
-    length = re.search(rb"(?im)^content-length: (\d+)", head)
-    if not separator or len(rest) < int(length[1]):
+    head, separator, body_bytes = bytes(buffer).partition(b"\r\n\r\n")
+    length_match = re.search(rb"(?im)^content-length: (\d+)", head)
+    if not separator or len(body_bytes) < int(length_match[1]):
         return None
     assert head.startswith(b"POST /pages "), head
     buffer.clear()
     if truth.receiver_fault in ("", "no-response"):
-        truth.notifications.append((truth.now(), json.loads(rest)))
+        truth.notifications.append((truth.now(), json.loads(body_bytes)))
     if truth.receiver_fault in ("hang", "no-response"):
         return b""
     status = 503 if truth.receiver_fault else 200

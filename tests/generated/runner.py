@@ -10,12 +10,12 @@ import trio
 
 from tests.generated.alert_oracle import Alert, AlertOracle
 from tests.generated.drain_steps import DrainSteps
-from tests.generated.ground_truth import Copy, Faults, GroundTruth
+from tests.generated.ground_truth import GroundTruth, ProviderCopy, ProviderFaults
 from tests.generated.name_steps import NameSteps
 from tests.generated.obstacles import Obstacle
-from tests.generated.oracle import Oracle, Violation, listed
+from tests.generated.oracle import Oracle, Violation, format_values
 from tests.generated.page_oracle import PageOracle
-from tests.generated.scenario import FOREIGN, HOSTED, Provider, Step
+from tests.generated.scenario import FOREIGN_ADDRESS, HOSTED_PROVIDERS, Provider, Step
 
 SETTLE_S_MAX = 400
 ALERTS_EVERY_S = 5
@@ -23,10 +23,10 @@ OnWrite = Callable[[str, Provider, set[str], set[str]], None]
 """Receives a name that dnslb has changed, its provider, and its old and new values."""
 
 
-class Judge(Protocol):
+class RecordOracle(Protocol):
     """An oracle for the records. Both methods may raise `Violation`."""
 
-    def on_write(self, copy: Copy, before: set[str], after: set[str]) -> None: ...
+    def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None: ...
 
     def judge(self) -> None:
         """Look at the current records; this is called every second, and after each step."""
@@ -59,7 +59,7 @@ class Installation(Protocol):
         """Send a request to a member's control API, and return the status and the JSON body."""
 
 
-async def exchange(stream: trio.abc.Stream, path: str, body: object) -> tuple[int, Any]:
+async def request_control_api(stream: trio.abc.Stream, path: str, body: object) -> tuple[int, Any]:
     """Make one request to the control API: a POST, or a GET if ``body`` is None."""
     content = b"" if body is None else json.dumps(body).encode()
     head = (
@@ -85,31 +85,39 @@ class Runner:
         self.page_oracle = PageOracle(self.oracle, self.alert_oracle)
         self.drains = DrainSteps(self)
         self.names = NameSteps(self)
-        self.judges: list[Judge] = [self.names.oracle, self.oracle, self.drains.oracle]
-        self.running: list[str] = []
+        self.record_oracles: list[RecordOracle] = [
+            self.names.oracle,
+            self.oracle,
+            self.drains.oracle,
+        ]
+        self.running_members: list[str] = []
         self._alerts_due = 0.0
         self._term = 0
         self._may_hand_over = False
         self._awaits_election = False
         self._watch_closely_until = 0.0
-        self._critical: list[Alert] = []
+        self._critical_alerts: list[Alert] = []
         self._violation: Violation | None = None
         installation.on_write = self._on_write
 
-    def _on_write(self, fqdn: str, provider: Provider, before: set[str], after: set[str]) -> None:
+    def _on_write(
+        self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
+    ) -> None:
         copy = self.truth.copies.get((fqdn, provider))
-        change = f"{copy.key if copy else fqdn} {listed(before)} -> {listed(after)}"
+        change = f"{copy.key if copy else fqdn} {format_values(old_values)} -> {format_values(new_values)}"
         self.log(f"DNS: {change}")
         # The caller is a double, in one of dnslb's tasks, which must not see the exception.
         try:
-            if (fqdn, provider) in self.names.oracle.released:
-                self.names.oracle.on_released_write(fqdn, provider, before, after)
+            if (fqdn, provider) in self.names.oracle.released_names:
+                self.names.oracle.on_released_write(fqdn, provider, old_values, new_values)
                 return
             if copy is None:
-                where = f" at {provider.name}" if provider.name else ""
-                raise Violation("foreign", f"{change}, which is not a load balancer{where}")
-            for judge in self.judges:
-                judge.on_write(copy, before, after)
+                provider_suffix = f" at {provider.name}" if provider.name else ""
+                raise Violation(
+                    "foreign", f"{change}, which is not a load balancer{provider_suffix}"
+                )
+            for oracle in self.record_oracles:
+                oracle.on_write(copy, old_values, new_values)
         except Violation as violation:
             self._violation = self._violation or violation
 
@@ -137,18 +145,20 @@ class Runner:
         deadline = self.truth.now() + SETTLE_S_MAX
         while True:
             self._alerts_due = 0
-            await self._judge()
+            await self._check_oracles()
             try:
-                if self._critical:
+                if self._critical_alerts:
                     raise Violation(
-                        "false-alarm", f"{self._critical[0]['sentence']} (still firing)"
+                        "false-alarm", f"{self._critical_alerts[0]['sentence']} (still firing)"
                     )
                 for key, copy in self.truth.copies.items():
                     self.oracle.judge_ttl(copy, self.installation.ttls(*key))
             except Violation:
                 if self.truth.now() > deadline:
                     raise
-                if self._critical and all(map(self.alert_oracle.awaits_read, self._critical)):
+                if self._critical_alerts and all(
+                    map(self.alert_oracle.awaits_read, self._critical_alerts)
+                ):
                     await self.command("sync")
                 await self._perform(Step("approve", wait=3))
             else:
@@ -160,13 +170,13 @@ class Runner:
         await (getattr(self, f"_{step.action}", None) or getattr(steps, step.action))(step)
         self.truth.update_views()
         await self.installation.apply_truth()
-        self._judge_records()
-        until = self.truth.now() + (SETTLE_S_MAX if step.wait is None else step.wait)
-        while (left_s := until - self.truth.now()) > 0.001:
+        self._check_records()
+        deadline = self.truth.now() + (SETTLE_S_MAX if step.wait is None else step.wait)
+        while (remaining_s := deadline - self.truth.now()) > 0.001:
             if step.wait is None and self._is_settled and step.action == "approve":
                 return
-            await trio.sleep(min(left_s, 1))
-            await self._judge()
+            await trio.sleep(min(remaining_s, 1))
+            await self._check_oracles()
             if step.wait is None and self._is_settled:
                 return
 
@@ -176,39 +186,44 @@ class Runner:
             self.oracle.is_settled and self.alert_oracle.is_settled and self.page_oracle.is_settled
         )
 
-    def _judge_records(self) -> None:
-        for judge in self.judges:
-            judge.judge()
+    def _check_records(self) -> None:
+        for oracle in self.record_oracles:
+            oracle.judge()
         self.alert_oracle.update()
-        self.page_oracle.update(running=len(self.running))
+        self.page_oracle.update(running_count=len(self.running_members))
 
-    async def _judge(self) -> None:
+    async def _check_oracles(self) -> None:
         if self._violation is not None:
             raise self._violation
-        self._judge_records()
-        now, is_suspect = self.truth.now(), self.oracle.late or self.alert_oracle.overdue
+        self._check_records()
+        now, is_suspect = (
+            self.truth.now(),
+            self.oracle.late_violations or self.alert_oracle.overdue_problems,
+        )
         is_due = now >= self._alerts_due or now < self._watch_closely_until or self._awaits_election
-        if not (self.running and (is_due or is_suspect or self.page_oracle.has_news)):
+        if not (
+            self.running_members and (is_due or is_suspect or self.page_oracle.has_unchecked_events)
+        ):
             return
         self._alerts_due = now + ALERTS_EVERY_S
         statuses = await self._statuses()
         term = max(status["term"] or 0 for status in statuses)
         if term != self._term and self._may_hand_over:
             self.oracle.on_handover()
-            self._judge_records()
+            self._check_records()
         self._term = term
         self._note_election(statuses)
-        if self.oracle.late:
-            for _, copy, withdrawn in await self._held_changes():
-                self.oracle.on_held(copy, withdrawn)
-            self._judge_records()
-        if self.oracle.late:
-            raise self.oracle.late[0]
-        alerts = [one for status in statuses for one in status["attention"]]
-        self._critical = [one for one in alerts if one["severity"] == "critical"]
-        self.alert_oracle.judge(alerts)
-        self.page_oracle.judge(statuses, self.oracle.expected.started)
-        self.drains.oracle.judge_alerts(alerts)
+        if self.oracle.late_violations:
+            for _, copy, withdrawn_values in await self._held_changes():
+                self.oracle.on_held(copy, withdrawn_values)
+            self._check_records()
+        if self.oracle.late_violations:
+            raise self.oracle.late_violations[0]
+        alerts = [alert for status in statuses for alert in status["attention"]]
+        self._critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
+        self.alert_oracle.check_alerts(alerts)
+        self.page_oracle.judge(statuses, self.oracle.expected.started_at)
+        self.drains.oracle.check_alerts(alerts)
 
     def _note_election(self, statuses: list[Any]) -> None:
         """Excuse the outdated member for lacking names if it has won the election after a crash."""
@@ -220,11 +235,14 @@ class Runner:
         self._awaits_election &= not leaders
 
     async def _statuses(self) -> list[Any]:
-        return [(await self.installation.request(one, "status"))[1] for one in self.running]
+        return [
+            (await self.installation.request(member, "status"))[1]
+            for member in self.running_members
+        ]
 
     async def _leader(self) -> str | None:
         if len(self.installation.members) == 1:
-            return next(iter(self.running), None)
+            return next(iter(self.running_members), None)
         return next(
             (s["instance_id"] for s in await self._statuses() if s["role"] == "leader"), None
         )
@@ -238,25 +256,27 @@ class Runner:
     async def tick(self) -> None:
         """Let a second pass, and judge it."""
         await trio.sleep(1)
-        await self._judge()
+        await self._check_oracles()
 
     async def settle(self) -> None:
         await self._perform(Step("wait"))
 
     async def command(
-        self, kind: str, *subjects: str, excuses: tuple[str, ...] = (), **options: object
+        self, kind: str, *subjects: str, allowed_errors: tuple[str, ...] = (), **options: object
     ) -> bool:
-        """Return whether a command succeeded. A refusal must contain one of ``excuses``."""
+        """Return whether a command succeeded. A refusal must contain one of ``allowed_errors``."""
         body = {"kind": kind, "subjects": subjects, "reason": "generated", **options}
-        status, reply = await self.installation.request(self.running[-1], "commands", body)
+        status, reply = await self.installation.request(self.running_members[-1], "commands", body)
         self.log(f"{kind} {' '.join(subjects)} {options or ''}: {status} {reply}")
-        if status != 200 and not (status == 409 and any(one in str(reply) for one in excuses)):
+        if status != 200 and not (
+            status == 409 and any(text in str(reply) for text in allowed_errors)
+        ):
             raise Violation("command", f"{kind} {' '.join(subjects)} returned {status}: {reply}")
         return status == 200
 
     async def reload(self) -> None:
         await self.installation.apply_truth()
-        for member in (one for one in self.running if one != self.truth.outdated_member):
+        for member in (name for name in self.running_members if name != self.truth.outdated_member):
             status, reply = await self.installation.request(member, "reload", {})
             if status != 200:
                 raise Violation("command", f"the reload returned {status}: {reply}")
@@ -277,18 +297,18 @@ class Runner:
         self.truth.set_state(step.server, "up")
 
     async def _grow(self, step: Step) -> None:
-        known = {*self.truth.balancers, *self.names.undeclared}
-        later = [one for one in self.truth.scenario.names if one.fqdn not in known]
+        known_fqdns = {*self.truth.balancers, *self.names.undeclared_lbs}
+        new_names = [name for name in self.truth.scenario.names if name.fqdn not in known_fqdns]
         await self.drains.before_listing_changes(
-            *(s for one in later for s in (*one.servers, *one.standby))
+            *(s for name in new_names for s in (*name.servers, *name.standby))
         )
-        for name in later:
+        for name in new_names:
             self.truth.add(name)
             if name.is_discovered:
                 self.names.note_declared(name.fqdn)
             else:
                 self._note_file_change(name.fqdn)
-        if not later or not all(one.is_discovered for one in later):
+        if not new_names or not all(name.is_discovered for name in new_names):
             await self.reload()
 
     def _note_file_change(self, fqdn: str) -> None:
@@ -299,28 +319,34 @@ class Runner:
         """Remove ``step.server`` (if not 0) from a name, and add ``step.how``, if given."""
         if (balancer := self.truth.balancers.get(step.target)) is None:
             return
-        old, new = balancer.entries.get(step.server), int(step.how or 0)
-        await self.drains.before_listing_changes(step.server, new)
-        adds = new and new not in balancer.entries and len(balancer.entries) < 100
-        others = [one for one in balancer.listed if one is not old and not one.priority]
+        old_entry, new_server = balancer.entries.get(step.server), int(step.how or 0)
+        await self.drains.before_listing_changes(step.server, new_server)
+        should_add = (
+            new_server and new_server not in balancer.entries and len(balancer.entries) < 100
+        )
+        other_entries = [
+            entry
+            for entry in balancer.listed_entries
+            if entry is not old_entry and not entry.priority
+        ]
         if (
-            old is not None
-            and old.is_listed
-            and (adds or len(others) >= balancer.name.min_published)
+            old_entry is not None
+            and old_entry.is_listed
+            and (should_add or len(other_entries) >= balancer.name.min_published)
         ):
-            self.truth.set_listed(balancer, old.server, None)
-        if adds:
-            self.truth.set_listed(balancer, new, 0)
+            self.truth.set_listed(balancer, old_entry.server, None)
+        if should_add:
+            self.truth.set_listed(balancer, new_server, 0)
         if balancer.name.source in ("static", "table", "cname"):
             self._note_file_change(step.target)
             await self.reload()
 
     async def _hold_back(self, step: Step) -> None:
         """Leave a follower's file unchanged until the step ``roll_out``."""
-        if len(self.running) > 2 and not self.truth.outdated_member:
+        if len(self.running_members) > 2 and not self.truth.outdated_member:
             await self.wait_until_ready()
             leader = await self._leader()
-            followers = [member for member in self.running if member != leader]
+            followers = [member for member in self.running_members if member != leader]
             self.truth.outdated_member = followers[step.server % 2] if leader else ""
 
     async def _roll_out(self, step: Step) -> None:
@@ -349,46 +375,46 @@ class Runner:
     async def _agents_recover(self, step: Step) -> None:
         truth = self.truth
         truth.blind_spots, truth.offline_agents = set(), set()
-        if stopped := truth.stopped_agents.difference(self.installation.members):
-            truth.stopped_agents -= stopped
+        if stopped_agents := truth.stopped_agents.difference(self.installation.members):
+            truth.stopped_agents -= stopped_agents
             self.oracle.expected.on_agents_reconnect()
 
     # ----------------------------------------------------------------------------- held changes
 
     async def _approve(self, step: Step) -> None:
-        if not self.running:
+        if not self.running_members:
             return
-        held = await self._held_changes()
-        ids = list(dict.fromkeys(id_ for id_, _, _ in held))
+        held_changes = await self._held_changes()
+        ids = list(dict.fromkeys(id_ for id_, _, _ in held_changes))
         # A deletion follows its approval at once.
-        self.names.oracle.on_approving({copy for _, copy, _ in held})
-        for first in range(0, len(ids), 100):
-            batch = ids[first : first + 100]
-            if await self.command("approve", *batch, excuses=("no held change has the id",)):
-                for id_, copy, withdrawn in held:
+        self.names.oracle.on_approving({copy for _, copy, _ in held_changes})
+        for offset in range(0, len(ids), 100):
+            batch = ids[offset : offset + 100]
+            if await self.command("approve", *batch, allowed_errors=("no held change has the id",)):
+                for id_, copy, withdrawn_values in held_changes:
                     if id_ in batch:
-                        self.oracle.on_approved(copy, withdrawn)
+                        self.oracle.on_approved(copy, withdrawn_values)
             elif {id_ for id_, _, _ in await self._held_changes()}.issuperset(batch):
                 raise Violation("command", f"approve was refused, although {batch} are held")
 
-    async def _held_changes(self) -> list[tuple[str, Copy, set[str]]]:
+    async def _held_changes(self) -> list[tuple[str, ProviderCopy, set[str]]]:
         """Return the ID, the name and the withdrawn addresses of each held change."""
-        _, changes = await self.installation.request(self.running[-1], "changes")
+        _, changes = await self.installation.request(self.running_members[-1], "changes")
         copies = {copy.key: copy for copy in self.truth.all_copies}
         return [
-            (one["id"], copies[one["name"]], {*one["before"]} - {*one["after"]})
-            for one in changes
-            if one["state"] == "held"
+            (change["id"], copies[change["name"]], {*change["before"]} - {*change["after"]})
+            for change in changes
+            if change["state"] == "held"
         ]
 
     # ---------------------------------------------------------------------------------- members
 
     async def _start(self, step: Step) -> None:
-        was_running = bool(self.running)
+        was_running = bool(self.running_members)
         for member in self.installation.members:
-            if member not in self.running:
+            if member not in self.running_members:
                 await self.installation.start(member)
-                self.running.append(member)
+                self.running_members.append(member)
                 self.truth.stopped_agents.discard(member)
                 self.oracle.expected.on_agents_reconnect()
         if not was_running:
@@ -401,13 +427,13 @@ class Runner:
         if is_cluster:
             await self.wait_until_ready()
         leader = await self._leader()
-        if leader is None or len(self.running) < len(self.installation.members):
+        if leader is None or len(self.running_members) < len(self.installation.members):
             return
-        followers = [member for member in self.running if member != leader]
-        member = step.target if step.target in self.running else leader
+        followers = [member for member in self.running_members if member != leader]
+        member = step.target if step.target in self.running_members else leader
         if followers and step.target == "follower":
             member = followers[0]
-        self.running.remove(member)
+        self.running_members.remove(member)
         self.oracle.expected.on_agents_reconnect()
         if not is_cluster:
             self.oracle.on_stop()
@@ -418,7 +444,9 @@ class Runner:
             if step.how != "term":
                 if member == leader or step.how == "isolate":
                     self.oracle.obstacles.note_for_all(Obstacle.NO_LEADER)
-                self.oracle.needs_handover = {k for k, v in self.truth.faults.items() if v.cut}
+                self.oracle.needs_handover = {
+                    k for k, v in self.truth.faults.items() if v.link_fault
+                }
                 # An election may choose the outdated member, which then hands over.
                 self._may_hand_over |= bool(self.truth.outdated_member)
                 self._awaits_election = member == leader and bool(self.truth.outdated_member)
@@ -428,17 +456,17 @@ class Runner:
     async def _transfer(self, step: Step) -> None:
         """Transfer leadership: to the outdated member if that is the target, or else to any."""
         is_ready = step.how == "at-once" or await self.wait_until_ready()
-        if len(self.running) > 1 and is_ready:
+        if len(self.running_members) > 1 and is_ready:
             self.oracle.on_leader_change()
-            outdated = self.truth.outdated_member
-            is_named = step.target == "outdated" and outdated in self.running
+            outdated_member = self.truth.outdated_member
+            is_named = step.target == "outdated" and outdated_member in self.running_members
             body = {"command": "leadership_transfer", "arguments": []}
             if is_named:
-                arguments = [outdated, f"127.0.0.{outdated[1]}:7000"]
+                arguments = [outdated_member, f"127.0.0.{outdated_member[1]}:7000"]
                 body = {"command": "leadership_transfer_to_server", "arguments": arguments}
-            status, reply = await self.installation.request(self.running[0], "raft", body)
+            status, reply = await self.installation.request(self.running_members[0], "raft", body)
             self.log(f"transfer: {status} {reply}")
-            if is_named and status != 200 and await self._leader() != outdated:
+            if is_named and status != 200 and await self._leader() != outdated_member:
                 raise Violation("command", f"the transfer returned {status}: {reply}")
             self.oracle.is_leader_outdated = is_named
             self._watch_closely_until = self.truth.now() + 8
@@ -449,26 +477,26 @@ class Runner:
         providers = self.truth.scenario.providers
         return providers[step.provider % len(providers)]
 
-    def _faults(self, step: Step) -> Faults:
+    def _faults(self, step: Step) -> ProviderFaults:
         return self.truth.faults[self._provider(step)]
 
     async def _break(self, step: Step) -> None:
-        how = "reload" if self._provider(step).kind == "file" else step.how
+        outage = "reload" if self._provider(step).kind == "file" else step.how
         # A server that is down or hangs does so for all of its zones.
-        zone = "" if how in ("down", "hang") else step.target
-        self._faults(step).outage, self._faults(step).outage_zone = how, zone
+        zone = "" if outage in ("down", "hang") else step.target
+        self._faults(step).outage, self._faults(step).outage_zone = outage, zone
         self._may_hand_over = True
 
     async def _glitch(self, step: Step) -> None:
         if self._provider(step).kind != "file":
-            self._faults(step).glitch = step.how
+            self._faults(step).next_write_fault = step.how
 
     async def _refuse(self, step: Step) -> None:
         """Have the provider refuse an address or a name. A script can do either."""
         kind = self._provider(step).kind
         if kind == "bind" or (kind == "exec" and step.how == "name"):
             self._faults(step).refused_names.add(step.target)
-        elif kind in (*HOSTED, "exec"):
+        elif kind in (*HOSTED_PROVIDERS, "exec"):
             self._faults(step).refused_values.add(self.truth.scenario.address(step.server))
 
     async def _freeze(self, step: Step) -> None:
@@ -476,36 +504,40 @@ class Runner:
 
     async def _cut(self, step: Step) -> None:
         """Cut the leader off from a provider."""
-        if self._provider(step).kind == "file" or len(self.running) < 3:
+        if self._provider(step).kind == "file" or len(self.running_members) < 3:
             return
         await self.wait_until_ready()
         if (leader := await self._leader()) is not None:
-            self._faults(step).cut, self._faults(step).cut_member = step.how, leader
+            self._faults(step).link_fault, self._faults(step).link_fault_member = step.how, leader
             self.oracle.needs_handover.add(self._provider(step))
             self._may_hand_over = True
 
     async def _repair(self, step: Step) -> None:
-        self._judge_records()
+        self._check_records()
         self.truth.faults.clear()
 
     async def _edit(self, step: Step) -> None:
         """Edit a managed record: add a server's address or a foreign one, or remove one or all."""
         copy = self.truth.copies.get((step.target, self._provider(step)))
         entry = copy and copy.balancer.entries.get(step.server)
-        if entry is None or not self.running or self.oracle.history(copy).ownership != "managed":
+        if (
+            entry is None
+            or not self.running_members
+            or self.oracle.history(copy).ownership != "managed"
+        ):
             return
-        before = self.oracle.served(copy)[0]
-        after = {
-            "restore": before | {entry.value},
-            "foreign": before | {FOREIGN},
-            "remove": before - {entry.value},
+        old_values = self.oracle.served_values(copy)[0]
+        new_values = {
+            "restore": old_values | {entry.value},
+            "foreign": old_values | {FOREIGN_ADDRESS},
+            "remove": old_values - {entry.value},
             "delete": set(),
         }[step.how]
-        if copy.name.source == "cname" and len(after) > 1:
-            after = {entry.value}
-        self.log(f"EDIT: {copy.key} {listed(before)} -> {listed(after)}")
-        self.installation.edit(step.target, copy.provider, after)
-        self.oracle.on_edit(copy, before, after)
+        if copy.name.source == "cname" and len(new_values) > 1:
+            new_values = {entry.value}
+        self.log(f"EDIT: {copy.key} {format_values(old_values)} -> {format_values(new_values)}")
+        self.installation.edit(step.target, copy.provider, new_values)
+        self.oracle.on_edit(copy, old_values, new_values)
 
     async def _sync(self, step: Step) -> None:
         if await self.wait_until_ready() and await self.command("sync"):

@@ -12,20 +12,20 @@ from typing import Any, NamedTuple
 
 HOSTS_ZONE = "hosts.test"
 """The zone of the host names that endpoints, SRV records and NS records refer to."""
-FALLBACK = "203.0.113.99"
-FOREIGN = "203.0.113.7"
+FALLBACK_ADDRESS = "203.0.113.99"
+FOREIGN_ADDRESS = "203.0.113.7"
 """An address that no load balancer lists."""
-RIVAL = "203.0.113.222"
+RIVAL_ADDRESS = "203.0.113.222"
 """A healthy address that only refused declarations have."""
-ANCHOR = 250
+ANCHOR_SERVER = 250
 """The number of the server that is the anchor."""
 BARE_CHECKS = ("bare", "bare-path", "bare-options")
 HTTP_CHECKS = (*BARE_CHECKS, "http", "https")
-WITH_SITES = ("static", "table", "cname", "file", "nodes", "targets")
+SOURCES_WITH_SITES = ("static", "table", "cname", "file", "nodes", "targets")
 """The sources that can give each endpoint a site."""
-DECLARED = ("ingress", "route", "targets", "mixed")
+NAME_SOURCES = ("ingress", "route", "targets", "mixed")
 """The sources of discovered names. A mixed name's servers are spread over the other three."""
-HOSTED = ("cloudflare", "route53")
+HOSTED_PROVIDERS = ("cloudflare", "route53")
 
 
 class Provider(NamedTuple):
@@ -35,18 +35,18 @@ class Provider(NamedTuple):
     zones: tuple[str, ...]
 
 
-class _Terse:
+class _CompactRepr:
     def __repr__(self) -> str:
-        given = [
+        non_defaults = [
             f"{field.name}={getattr(self, field.name)!r}"
             for field in fields(self)
             if getattr(self, field.name) != field.default
         ]
-        return f"{type(self).__name__}({', '.join(given)})"
+        return f"{type(self).__name__}({', '.join(non_defaults)})"
 
 
 @dataclass(frozen=True, repr=False)
-class Name(_Terse):
+class Name(_CompactRepr):
     """A load balancer. Servers are numbered from 1."""
 
     label: str
@@ -55,7 +55,7 @@ class Name(_Terse):
     """Further servers, with priority 1."""
     zone: str = "example.org"
     source: str = "static"
-    """static, table, cname, file, host, srv, nodes, service, or one of `DECLARED`."""
+    """static, table, cname, file, host, srv, nodes, service, or one of `NAME_SOURCES`."""
     check: str = "tcp"
     """A URL scheme, or one of `BARE_CHECKS`."""
     empty_source: bool = False
@@ -77,7 +77,7 @@ class Name(_Terse):
 
     @property
     def is_discovered(self) -> bool:
-        return self.source in DECLARED
+        return self.source in NAME_SOURCES
 
     @property
     def domain(self) -> str:
@@ -86,7 +86,7 @@ class Name(_Terse):
 
 
 @dataclass(frozen=True, repr=False)
-class Step(_Terse):
+class Step(_CompactRepr):
     """One event for `Runner`, `DrainSteps` or `NameSteps`. One that does not apply is skipped."""
 
     action: str
@@ -103,7 +103,7 @@ class Step(_Terse):
 
 
 @dataclass(frozen=True, repr=False)
-class Scenario(_Terse):
+class Scenario(_CompactRepr):
     """An installation and its steps. ``seed`` decides task order, jitter and nonces."""
 
     seed: int
@@ -150,7 +150,7 @@ class Scenario(_Terse):
     def tables(self) -> dict[str, list[Name]]:
         """The discovered names, by their domain."""
         tables: dict[str, list[Name]] = {}
-        for name in (one for one in self.names if one.is_discovered):
+        for name in (candidate for candidate in self.names if candidate.is_discovered):
             tables.setdefault(name.domain, []).append(name)
         return tables
 
@@ -160,20 +160,24 @@ class Scenario(_Terse):
 
     @property
     def member_ids(self) -> list[str]:
-        return [f"m{number + 1}" for number in range(self.members)]
+        return [f"m{i + 1}" for i in range(self.members)]
 
     @cached_property
     def agent_ids(self) -> list[str]:
         """The names of all agents, the members first."""
-        return [*self.member_ids, *(f"a{number + 1}" for number in range(self.agents))]
+        return [*self.member_ids, *(f"a{i + 1}" for i in range(self.agents))]
 
     @cached_property
     def providers(self) -> tuple[Provider, ...]:
         zones = tuple(self.zones)
         if not self.second:
             return (Provider("", self.provider, zones),)
-        first, second = (zones,) * 2 if self.shared or not zones[1:] else (zones[::2], zones[1::2])
-        return Provider("one", self.provider, first), Provider("two", self.second, second)
+        first_zones, second_zones = (
+            (zones,) * 2 if self.shared or not zones[1:] else (zones[::2], zones[1::2])
+        )
+        return Provider("one", self.provider, first_zones), Provider(
+            "two", self.second, second_zones
+        )
 
     def is_verified(self, provider: Provider) -> bool:
         return self.verifies or provider.kind == "file"
@@ -183,7 +187,9 @@ class Scenario(_Terse):
 
     def site(self, name: Name, server: int) -> str:
         """Return the site of a name's endpoint; "" if it has none."""
-        has_site = self.sites and name.source in WITH_SITES and name.check not in BARE_CHECKS
+        has_site = (
+            self.sites and name.source in SOURCES_WITH_SITES and name.check not in BARE_CHECKS
+        )
         return f"site{server % self.sites}" if has_site else ""
 
     def value(self, name: Name, server: int) -> str:
@@ -210,11 +216,13 @@ def record_type(value: str) -> str:
 
 def parse(text: str) -> Scenario:
     """Return the scenario whose `repr` is ``text``."""
-    classes = {one.__name__: one for one in (Scenario, Name, Step)}
+    classes = {cls.__name__: cls for cls in (Scenario, Name, Step)}
 
     def build(node: ast.expr) -> Any:
         if isinstance(node, ast.Call):
-            return classes[node.func.id](**{one.arg: build(one.value) for one in node.keywords})
+            return classes[node.func.id](
+                **{keyword.arg: build(keyword.value) for keyword in node.keywords}
+            )
         if isinstance(node, ast.Tuple):
             return tuple(map(build, node.elts))
         return ast.literal_eval(node)

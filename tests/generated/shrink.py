@@ -8,16 +8,20 @@ from dataclasses import MISSING, fields, replace
 from tests.generated.scenario import Name, Scenario
 
 
-def shrink(scenario: Scenario, fails: Callable[[Scenario], bool], runs_max: int = 120) -> Scenario:
-    """Try simpler scenarios, at most ``runs_max``, and return the simplest that still ``fails``."""
-    tried = {scenario}
+def shrink(
+    scenario: Scenario, still_fails: Callable[[Scenario], bool], runs_max: int = 120
+) -> Scenario:
+    """Try simpler scenarios, at most ``runs_max``, and return the simplest that still ``still_fails``."""
+    tried_scenarios = {scenario}
     for simplify in (_fewer_names, _fewer_steps, _default_settings, _fewer_servers) * 2:
         position = 0
-        while len(tried) <= runs_max and (candidates := list(simplify(scenario))[position:]):
+        while len(tried_scenarios) <= runs_max and (
+            candidates := list(simplify(scenario))[position:]
+        ):
             candidate = candidates[0]
-            is_new = candidate not in tried
-            tried.add(candidate)
-            if is_new and fails(candidate):
+            is_new = candidate not in tried_scenarios
+            tried_scenarios.add(candidate)
+            if is_new and still_fails(candidate):
                 scenario = candidate
                 position = 0 if simplify is _fewer_names else position
             else:
@@ -28,10 +32,10 @@ def shrink(scenario: Scenario, fails: Callable[[Scenario], bool], runs_max: int 
 def _fewer_names(scenario: Scenario) -> Iterator[Scenario]:
     names, size = scenario.names, len(scenario.names)
     while (size := size // 2) and size * 16 > len(names):
-        for first in range(0, len(names), size):
-            rest = names[:first] + names[first + size :]
-            if any(not name.later for name in rest):
-                yield replace(scenario, names=rest)
+        for offset in range(0, len(names), size):
+            remaining_names = names[:offset] + names[offset + size :]
+            if any(not name.later for name in remaining_names):
+                yield replace(scenario, names=remaining_names)
 
 
 def _fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
@@ -42,25 +46,28 @@ def _fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
 
 def _fewer_servers(scenario: Scenario) -> Iterator[Scenario]:
     """Keep only a few servers of each name, and those that a step mentions."""
-    used = {step.server for step in scenario.steps}
+    used_servers = {step.server for step in scenario.steps}
     for count in (1, 2, 3):
         names = tuple(
-            replace(name, servers=tuple(sorted({*name.servers[:count], *used & {*name.servers}})))
+            replace(
+                name,
+                servers=tuple(sorted({*name.servers[:count], *used_servers & {*name.servers}})),
+            )
             for name in scenario.names
         )
         yield replace(scenario, names=names)
 
 
 def _default_settings(scenario: Scenario) -> Iterator[Scenario]:
-    for one in fields(Scenario):
+    for field in fields(Scenario):
         if (
-            one.default is not MISSING
-            and one.name != "steps"
-            and getattr(scenario, one.name) != one.default
+            field.default is not MISSING
+            and field.name != "steps"
+            and getattr(scenario, field.name) != field.default
         ):
-            yield replace(scenario, **{one.name: one.default})
-    for one in fields(Name):
-        if one.default is not MISSING and one.name not in ("zone", "later"):
-            names = tuple(replace(name, **{one.name: one.default}) for name in scenario.names)
+            yield replace(scenario, **{field.name: field.default})
+    for field in fields(Name):
+        if field.default is not MISSING and field.name not in ("zone", "later"):
+            names = tuple(replace(name, **{field.name: field.default}) for name in scenario.names)
             if names != scenario.names:
                 yield replace(scenario, names=names)

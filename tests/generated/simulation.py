@@ -37,7 +37,7 @@ from tests.generated.name_servers import NameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, Network, Service
 from tests.generated.oracle import Violation
 from tests.generated.providers import NAME_SERVERS, SimulatedProvider
-from tests.generated.runner import OnWrite, Runner, exchange
+from tests.generated.runner import OnWrite, Runner, request_control_api
 from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, record_type
 
 WALL_AT_START = 1_780_000_000.0
@@ -68,8 +68,10 @@ class Simulation(trio.abc.HostnameResolver):
         self._processes: dict[str, _Process] = {}
         self._agents = StandaloneAgents(truth, directory, WALL_AT_START)
         self._providers = {
-            one: SimulatedProvider(truth, one, self.network, directory, self._report_write)
-            for one in self.scenario.providers
+            provider: SimulatedProvider(
+                truth, provider, self.network, directory, self._report_write
+            )
+            for provider in self.scenario.providers
         }
         resolver = NameServer(self._resolvable_records, is_resolver=True)
         self.network.services[RESOLVER, 53] = Service(resolver.respond)
@@ -95,8 +97,8 @@ class Simulation(trio.abc.HostnameResolver):
     def _resolvable_records(self, zone: str) -> RRsets | None:
         if zone == HOSTS_ZONE:
             return self._hosts.rrsets
-        found = (one.public_records(zone) for one in self._providers.values())
-        return next(filter(None, found), None)
+        candidates = (provider.public_records(zone) for provider in self._providers.values())
+        return next(filter(None, candidates), None)
 
     async def getaddrinfo(self, host: bytes, port: Any, family=0, kind=0, proto=0, flags=0) -> list:
         await trio.lowlevel.checkpoint()
@@ -123,7 +125,7 @@ class Simulation(trio.abc.HostnameResolver):
                     service = config_files.service_name(balancer)
                     port = config_files.check_port(entry)
                     records.append((service, "SRV", f"{entry.priority} 0 {port} {host}."))
-        rrsets = {key: one for key, one in self._hosts.rrsets.items() if key[0] == HOSTS_ZONE}
+        rrsets = {key: rrset for key, rrset in self._hosts.rrsets.items() if key[0] == HOSTS_ZONE}
         for name, rtype, value in records:
             rrsets[name, rtype] = (5, rrsets.get((name, rtype), (0, frozenset()))[1] | {value})
         return rrsets
@@ -150,17 +152,17 @@ class Simulation(trio.abc.HostnameResolver):
         self._hosts.replace(self._host_records())
         self.kubernetes.apply_truth()
         self._agents.apply_truth(self.nursery)
-        settings = {provider: one.settings for provider, one in self._providers.items()}
+        settings = {provider: simulator.settings for provider, simulator in self._providers.items()}
         config_files.write_all(self.truth, self.directory, settings)
 
     def instance(self, member: str) -> Instance:
         return self._processes[member].instance
 
     async def start(self, member: str) -> None:
-        if member in self.network.isolated:
+        if member in self.network.isolated_members:
             self.network.rejoin(member)
             return
-        self.network.killed.discard(member)
+        self.network.killed_members.discard(member)
         self._processes[member] = process = _Process()
         await self.nursery.start(self._run_member, member, process)
 
@@ -174,7 +176,7 @@ class Simulation(trio.abc.HostnameResolver):
         reloader = Reloader(load, SystemdNotifier.from_environment())
         instance = Instance(load(at_start=True), clock=clock, reload=reloader.perform)
         process.instance = instance
-        assert not instance.config.faults, instance.config.faults
+        assert not instance.config.lb_errors, instance.config.lb_errors
 
         async def announce_ready() -> None:
             await instance.ready.wait()
@@ -207,7 +209,7 @@ class Simulation(trio.abc.HostnameResolver):
     async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
         with self.network.socket() as sock:
             await sock.connect((member, 0))
-            return await exchange(trio.SocketStream(sock), path, body)
+            return await request_control_api(trio.SocketStream(sock), path, body)
 
     async def open_tcp(self, port: int, host: str) -> list[trio.SocketListener]:
         return [self.network.listen((host, port), socket.AF_INET)]
@@ -217,7 +219,7 @@ class Simulation(trio.abc.HostnameResolver):
 
 
 @contextmanager
-def replaced_edges(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
+def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     """Replace everything through which dnslb touches real time, threads, processes or sockets."""
     source = random.Random(simulation.scenario.seed)
     checks = partial(io_doubles.Checks, simulation.truth)
@@ -270,7 +272,7 @@ class _LogHandler(logging.Handler):
         if self._log is not None:
             self._log(f"{MEMBER.get()} {record.levelname}: {self.format(record)}")
         if record.levelno >= logging.WARNING and record.getMessage().startswith("alert firing"):
-            self._truth.alert_logged = self._truth.now()
+            self._truth.alert_logged_at = self._truth.now()
         if record.exc_info:
             self.internal_error = self.internal_error or self.format(record)
 
@@ -305,7 +307,7 @@ def run(scenario: Scenario, log: Log | None = None) -> None:
         dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None
     ) as name:
         simulation = Simulation(truth, Path(name))
-        with replaced_edges(simulation, clock):
+        with patched_io(simulation, clock):
             violation = trio.run(main, simulation, clock=clock)
     if handler.internal_error:
         raise Violation("crash", handler.internal_error)

@@ -19,10 +19,10 @@ from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import parse
 from tests.programs import require_program
 
-HERE = Path(__file__).parent
+TEST_DIR = Path(__file__).parent
 DEFAULT_SEEDS, LONG_SEEDS = range(1, 41), range(41, 121)
 SEEDS_PER_TEST = 20
-ORACLE = (
+ORACLE_MODULES = (
     "oracle",
     "alert_oracle",
     "page_oracle",
@@ -35,22 +35,22 @@ ORACLE = (
 
 
 def parts(seeds: range) -> list[str]:
-    chunks = (seeds[at : at + SEEDS_PER_TEST] for at in range(0, len(seeds), SEEDS_PER_TEST))
+    chunks = (seeds[i : i + SEEDS_PER_TEST] for i in range(0, len(seeds), SEEDS_PER_TEST))
     return [f"{chunk[0]}-{chunk[-1]}" for chunk in chunks]
 
 
 def selected_seeds() -> list[object]:
-    if chosen := os.environ.get("DNSLB_SEEDS"):
-        first, _, last = chosen.partition("-")
-        return parts(range(int(first), int(last or first) + 1))
-    long = (pytest.param(part, marks=pytest.mark.long) for part in parts(LONG_SEEDS))
-    return [*parts(DEFAULT_SEEDS), *long]
+    if seed_range := os.environ.get("DNSLB_SEEDS"):
+        first_seed, _, last_seed = seed_range.partition("-")
+        return parts(range(int(first_seed), int(last_seed or first_seed) + 1))
+    long_params = (pytest.param(part, marks=pytest.mark.long) for part in parts(LONG_SEEDS))
+    return [*parts(DEFAULT_SEEDS), *long_params]
 
 
 def require_pass(*arguments: str, module: str = "tests.generated") -> None:
     command = [sys.executable, "-m", module, *arguments]
     result = subprocess.run(
-        command, cwd=HERE.parent.parent, capture_output=True, text=True, check=False
+        command, cwd=TEST_DIR.parent.parent, capture_output=True, text=True, check=False
     )
     if result.returncode != 0:
         pytest.fail(result.stdout + result.stderr, pytrace=False)
@@ -94,24 +94,24 @@ def test_printed_scenario_parses_to_the_same_scenario():
 
 def table_rows(heading: str) -> list[str]:
     """Return the first column of the table in safety.md that has this heading."""
-    safety = (HERE.parent.parent / "docs/internals/safety.md").read_text()
-    table = safety.partition(f"| {heading} |")[2].partition("\n\n")[0]
+    safety_doc = (TEST_DIR.parent.parent / "docs/internals/safety.md").read_text()
+    table = safety_doc.partition(f"| {heading} |")[2].partition("\n\n")[0]
     return [line.split("|")[1].strip() for line in table.splitlines()[1:]]
 
 
 def test_every_exemption_of_a_drain_cites_an_exception_to_its_guarantee():
-    lines = re.findall(r"Exceptions?: (.+?)\.", (HERE / "drain_oracle.py").read_text())
-    cited, rows = re.findall(r'"(.+?)"', " ".join(lines)), table_rows("exception")
-    assert cited
-    assert not [text for text in cited if not any(row.startswith(text) for row in rows)]
+    lines = re.findall(r"Exceptions?: (.+?)\.", (TEST_DIR / "drain_oracle.py").read_text())
+    citations, rows = re.findall(r'"(.+?)"', " ".join(lines)), table_rows("exception")
+    assert citations
+    assert not [text for text in citations if not any(row.startswith(text) for row in rows)]
 
 
 def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
     rows = table_rows("obstacle")
-    sources = "".join((HERE / f"{module}.py").read_text() for module in ORACLE)
-    cited = [*re.findall(r'Row: "(.+?)"', sources), *(obstacle.row for obstacle in Obstacle)]
-    assert len(cited) > len(Obstacle)
-    assert not [text for text in cited if not any(row.startswith(text) for row in rows)]
+    sources = "".join((TEST_DIR / f"{module}.py").read_text() for module in ORACLE_MODULES)
+    citations = [*re.findall(r'Row: "(.+?)"', sources), *(obstacle.row for obstacle in Obstacle)]
+    assert len(citations) > len(Obstacle)
+    assert not [text for text in citations if not any(row.startswith(text) for row in rows)]
 
 
 @pytest.mark.parametrize(
@@ -124,11 +124,13 @@ def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
         "drain_steps",
         "name_steps",
         "overrides",
-        *ORACLE,
+        *ORACLE_MODULES,
     ],
 )
 def test_oracle_and_generator_share_no_code_with_the_product(module: str):
-    nodes = list(ast.walk(ast.parse((HERE / f"{module}.py").read_text())))
-    imported = [node.module for node in nodes if isinstance(node, ast.ImportFrom)]
-    imported += [one.name for node in nodes if isinstance(node, ast.Import) for one in node.names]
-    assert not [name for name in imported if name.startswith("dnslb")]
+    nodes = list(ast.walk(ast.parse((TEST_DIR / f"{module}.py").read_text())))
+    imported_modules = [node.module for node in nodes if isinstance(node, ast.ImportFrom)]
+    imported_modules += [
+        alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names
+    ]
+    assert not [name for name in imported_modules if name.startswith("dnslb")]

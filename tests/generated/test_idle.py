@@ -18,8 +18,8 @@ def rates_per_second(members: int) -> list[dict[str, float]]:
     """Return the rates of each member, the busiest first."""
     command = [sys.executable, "-m", "tests.generated.idle", str(members)]
     environment = {"PATH": os.environ["PATH"], "PYTHONHASHSEED": "0"}
-    done = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=True)
-    return sorted(json.loads(done.stdout), key=itemgetter("task_steps"), reverse=True)
+    result = subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.PIPE, check=True)
+    return sorted(json.loads(result.stdout), key=itemgetter("task_steps"), reverse=True)
 
 
 def test_idle_instance_wakes_up_rarely() -> None:

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from tests.generated.ground_truth import Copy
-from tests.generated.scenario import HOSTED, Provider, Scenario
+from tests.generated.ground_truth import ProviderCopy
+from tests.generated.scenario import HOSTED_PROVIDERS, Provider, Scenario
 
 WRITE_S = 4
 """The time for one change, with one retry. Row: "the interval between two writes to a zone"."""
@@ -25,7 +25,7 @@ class Backlog(NamedTuple):
     names: int = 0
 
     @classmethod
-    def of(cls, copies: Collection[Copy]) -> Backlog:
+    def of(cls, copies: Collection[ProviderCopy]) -> Backlog:
         return cls(len({copy.name.zone for copy in copies}), len(copies))
 
 
@@ -41,7 +41,7 @@ def write_times(scenario: Scenario, provider: Provider, backlog: Backlog) -> Wri
     Row: "other work at the provider". Row: "a provider call hangs, or waits for the rate limit".
     """
     zones, names = max(1, backlog.zones), backlog.names
-    if provider.kind in HOSTED:
+    if provider.kind in HOSTED_PROVIDERS:
         return WriteTimes(UNFENCED_S + 2 * zones, WRITE_S + 2 + zones + names / 20)
     if provider.kind == "exec":
         # A write reads three times, and sets each address type of each name. Another may be in

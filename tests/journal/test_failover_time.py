@@ -15,7 +15,7 @@ def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:
 
 
 @pytest.mark.parametrize(
-    ("monitors", "ended", "silent", "is_held"),
+    ("monitors", "ended_s", "silent_s", "is_held"),
     [
         ([monitor()], (0.1, 10.1), (2.1, 12.1), True),
         ([monitor("tcp://192.0.2.1:80", fall=1)], (0, 10), (2, 12), False),
@@ -24,12 +24,12 @@ def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:
     ],
 )
 def test_failure_detection_time_is_estimated_from_check_settings(
-    monitors, ended, silent, is_held
+    monitors, ended_s, silent_s, is_held
 ) -> None:
-    found = estimate_detection_time(monitors)
-    assert found.ended == pytest.approx(ended)
-    assert found.silent == pytest.approx(silent)
-    assert found.is_held == is_held
+    estimate = estimate_detection_time(monitors)
+    assert estimate.on_exit == pytest.approx(ended_s)
+    assert estimate.on_timeout == pytest.approx(silent_s)
+    assert estimate.uses_idle_connection == is_held
 
 
 def change(decided_to_applied_s: float | None, published_s: float | None = None) -> ChangeView:

@@ -35,7 +35,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Failure, RRsetKey, ServerLag, VerificationReport
-from dnslb.model.election.cluster import MemberAnswers
+from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.model.views.status import LogEntry
 from dnslb.model.votes.availability import AvailabilityStats
@@ -43,15 +43,19 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 from tests.journal.recorded import record
 
 NAME = "www.example.org"
-LIVING = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+HEALTHY_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 
-def started(directory, before: ControllerSim | None = None) -> ControllerSim:
-    """A daemon with three endpoints in DNS; ``before``: it is started again ten minutes later."""
-    sim = ControllerSim(settings(balancer(NAME, *LIVING)))
-    if before is not None:
-        sim.now, sim.state, sim.records = before.now.later(600), before.state, before.records
-    record(sim, directory, f"run {before is not None}").start()
+def start_sim(directory, previous_sim: ControllerSim | None = None) -> ControllerSim:
+    """A daemon with three endpoints in DNS; ``previous_sim``: it is started again ten minutes later."""
+    sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
+    if previous_sim is not None:
+        sim.now, sim.state, sim.records = (
+            previous_sim.now.later(600),
+            previous_sim.state,
+            previous_sim.records,
+        )
+    record(sim, directory, f"run {previous_sim is not None}").start()
     sim.vote_all("up")
     sim.wait(30)
     return sim
@@ -60,54 +64,61 @@ def started(directory, before: ControllerSim | None = None) -> ControllerSim:
 def availability(
     directory: Path, sim: ControllerSim, since_wall: float = 0.0
 ) -> list[AvailabilityStats]:
-    past = JournalArchive(directory)
-    changes = [change_message(one) for one in past.changes(since_wall)]
-    return [*compute_availability([past.timelines(since_wall)], changes, sim.now.wall)]
+    archive = JournalArchive(directory)
+    changes = [change_message(change) for change in archive.changes(since_wall)]
+    return [*compute_availability([archive.timelines(since_wall)], changes, sim.now.wall)]
 
 
-def answers(directory: Path, member: str, *others: str, silent: str = "") -> HistoryQueries:
-    """Return the history queries of ``member``, which can reach ``others`` but not ``silent``."""
+def queries_of(
+    directory: Path, member: str, *peers: str, unreachable_peer: str = ""
+) -> HistoryQueries:
+    """Return the history queries of ``member``, which can reach ``peers`` but not ``unreachable_peer``."""
 
-    async def ask(path, parameters) -> MemberAnswers:
-        told = {
-            one: await answers(directory, one).serve_peer_query(path, parameters) for one in others
+    async def query_peers(path, parameters) -> MemberResponses:
+        responses = {
+            peer: await queries_of(directory, peer).serve_peer_query(path, parameters)
+            for peer in peers
         }
-        return MemberAnswers(told, {silent: "it does not answer"} if silent else {})
+        return MemberResponses(
+            responses, {unreachable_peer: "it does not answer"} if unreachable_peer else {}
+        )
 
-    return HistoryQueries(JournalArchive(directory / member), ask)
+    return HistoryQueries(JournalArchive(directory / member), query_peers)
 
 
-def why_at(past: JournalArchive, wall: float):
-    status, now = past.status_at(wall)
+def why_at(archive: JournalArchive, at_wall: float):
+    status, now = archive.status_at(at_wall)
     return why_message(status, status.loadbalancers[NAME], now)
 
 
 def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.vote("a1", {"192.0.2.2": "down"})
     sim.vote("a2", {"192.0.2.2": "down"})
     sim.wait(7)
-    within = sim.now.wall
+    outage_wall = sim.now.wall
     sim.wait(5)
     sim.vote_all("up")
     sim.wait(60)
-    started(tmp_path, before=sim)
+    start_sim(tmp_path, previous_sim=sim)
 
-    past = JournalArchive(tmp_path)
-    why = why_at(past, within)
-    assert why["published"] == ["192.0.2.1", "192.0.2.3"]
-    (dead,) = [one for one in why["endpoints"] if one["address"] == "192.0.2.2"]
-    assert dead["state"] == "down"
-    assert {name: vote["vote"] for name, vote in dead["votes"].items()} == {
+    archive = JournalArchive(tmp_path)
+    explanation = why_at(archive, outage_wall)
+    assert explanation["published"] == ["192.0.2.1", "192.0.2.3"]
+    (failed_endpoint,) = [
+        endpoint for endpoint in explanation["endpoints"] if endpoint["address"] == "192.0.2.2"
+    ]
+    assert failed_endpoint["state"] == "down"
+    assert {name: vote["vote"] for name, vote in failed_endpoint["votes"].items()} == {
         "a1": "down",
         "a2": "down",
         "a3": "up",
     }
-    assert dead["votes"]["a1"]["message"] == "connection refused"
-    assert dead["votes"]["a1"]["age_seconds"] == 7.0
-    assert why["term"] == 0
-    assert why["plan_id"] == sim.applied[1].id
-    assert why_at(past, within - 10)["published"] == [*LIVING]
+    assert failed_endpoint["votes"]["a1"]["message"] == "connection refused"
+    assert failed_endpoint["votes"]["a1"]["age_seconds"] == 7.0
+    assert explanation["term"] == 0
+    assert explanation["plan_id"] == sim.applied[1].id
+    assert why_at(archive, outage_wall - 10)["published"] == [*HEALTHY_ADDRESSES]
 
 
 def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
@@ -116,72 +127,74 @@ def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
     lag = ServerLag(
         "ns2", silent=False, sentence="", names=(str(key),), count=1, since_wall=0.0, overdue=True
     )
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
     sim.feed(
         ZoneResultBatch(
             (
                 PublicationChecked(
-                    VerificationReport("example.org", lagging=(lag,), answered=((key, LIVING),))
+                    VerificationReport(
+                        "example.org", lagging=(lag,), answered=((key, HEALTHY_ADDRESSES),)
+                    )
                 ),
             )
         )
     )
     sim.wait(5)
-    sim.controller.begin(sim.now.wall)
+    sim.controller.rotate(sim.now.wall)
     sim.wait(5)
-    within = sim.now.wall - 1
+    lag_wall = sim.now.wall - 1
     sim.feed(PublicationChecked(VerificationReport("example.org")))
     sim.wait(5)
 
-    past = JournalArchive(tmp_path)
-    why = why_at(past, within)
-    assert why["published"] == ["192.0.2.1", "192.0.2.3"]
-    assert why["answered"] == [*LIVING]
-    assert "answered" not in why_at(past, within - 15)
-    assert "answered" not in why_at(past, sim.now.wall)
+    archive = JournalArchive(tmp_path)
+    explanation = why_at(archive, lag_wall)
+    assert explanation["published"] == ["192.0.2.1", "192.0.2.3"]
+    assert explanation["answered"] == [*HEALTHY_ADDRESSES]
+    assert "answered" not in why_at(archive, lag_wall - 15)
+    assert "answered" not in why_at(archive, sim.now.wall)
 
 
 def test_drain_author_is_kept_in_history(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.command("drain", "192.0.2.1", by="kim", reason="disk")
-    drained = sim.now.wall
+    drained_wall = sim.now.wall
     sim.wait(5)
     sim.command("clear", "192.0.2.1")
     sim.wait(5)
-    (one, *_) = why_at(JournalArchive(tmp_path), drained)["endpoints"]
-    assert one["override"]["by"] == "kim"
-    assert not one["published"]
+    (endpoint, *_) = why_at(JournalArchive(tmp_path), drained_wall)["endpoints"]
+    assert endpoint["override"]["by"] == "kim"
+    assert not endpoint["published"]
 
 
 def test_time_not_covered_by_journal_is_rejected(tmp_path) -> None:
-    sim = started(tmp_path)
-    begun, ended = sim.now.wall - 30, sim.now.wall
-    started(tmp_path, before=sim)
-    past = JournalArchive(tmp_path)
+    sim = start_sim(tmp_path)
+    start_wall, end_wall = sim.now.wall - 30, sim.now.wall
+    start_sim(tmp_path, previous_sim=sim)
+    archive = JournalArchive(tmp_path)
     with pytest.raises(HistoryUnavailable, match="does not go back"):
-        past.status_at(begun - 10)
+        archive.status_at(start_wall - 10)
     with pytest.raises(HistoryUnavailable, match="dnslb last wrote to it at"):
-        past.status_at(ended + 300)
+        archive.status_at(end_wall + 300)
 
 
 def test_events_and_changes_outlive_a_restart(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(5)
-    started(tmp_path, before=sim)
-    past = JournalArchive(tmp_path)
-    said = [entry.message for entry in past.events(0)]
-    assert sum("a1 is reporting" in message for message in said) == 2
-    assert not list(past.events(sim.now.wall + 10_000))
-    back, gone, first = past.changes(0)
-    assert (set(first.before), set(first.after)) == (set(), {*LIVING})
-    assert {*gone.before} - {*gone.after} == {"192.0.2.2"}
-    assert [one.state for one in (back, gone, first)] == ["applied"] * 3
+    start_sim(tmp_path, previous_sim=sim)
+    archive = JournalArchive(tmp_path)
+    messages = [entry.message for entry in archive.events(0)]
+    assert sum("a1 is reporting" in message for message in messages) == 2
+    assert not list(archive.events(sim.now.wall + 10_000))
+    failback, withdrawal, first_change = archive.changes(0)
+    assert (set(first_change.before), set(first_change.after)) == (set(), {*HEALTHY_ADDRESSES})
+    assert {*withdrawal.before} - {*withdrawal.after} == {"192.0.2.2"}
+    assert [change.state for change in (failback, withdrawal, first_change)] == ["applied"] * 3
 
 
 def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
-    leader = started(tmp_path / "m1")
+    leader = start_sim(tmp_path / "m1")
     leader.vote_all({"192.0.2.2": "down"})
     leader.wait(5)
     leader.vote_all("up")
@@ -190,77 +203,93 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     follower = ControllerSim(member, now=leader.now)
     record(follower, tmp_path / "m2").start(lease=False)
     follower.vote_all("up")
-    follower.controller.note(LogEntry(1.0, "election", "m1 leads now", {"leader": "m1"}))
+    follower.controller.record_entry(LogEntry(1.0, "election", "m1 leads now", {"leader": "m1"}))
     states = [follower.state]
     for commit in leader.commits:
         states.append(reduce(StoredState.apply, commit.changes, states[-1]))
         follower.feed(StateLoaded(states[-1], 0.0))
     assert [text for kind, text in follower.log if kind == "elsewhere"] == [
-        f"{NAME} A: {what}: applied by the leader"
-        for what in (f"adds {', '.join(LIVING)}", "withdraws 192.0.2.2", "adds 192.0.2.2")
+        f"{NAME} A: {description}: applied by the leader"
+        for description in (
+            f"adds {', '.join(HEALTHY_ADDRESSES)}",
+            "withdraws 192.0.2.2",
+            "adds 192.0.2.2",
+        )
     ]
 
-    alone = trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).changes, 0.0).value
-    both = trio.run(answers(tmp_path, "m2", "m1").changes, 0.0).value
-    assert [one["after"] for one in alone] == [one["after"] for one in both]
-    assert {one["reason"].partition(": ")[2] for one in alone} == {
+    local_changes = trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).changes, 0.0).value
+    all_changes = trio.run(queries_of(tmp_path, "m2", "m1").changes, 0.0).value
+    assert [change["after"] for change in local_changes] == [
+        change["after"] for change in all_changes
+    ]
+    assert {change["reason"].partition(": ")[2] for change in local_changes} == {
         "applied by m1; see that member's journal for the reason"
     }
-    assert both[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
+    assert all_changes[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
 
     # It starts again with what it had stored, and hears the rest once more.
-    again = ControllerSim(member, now=follower.now.later(5), state=states[-4])
-    record(again, tmp_path / "m2", "again").start(lease=False)
-    again.feed(StateLoaded(states[-3], 0.0))
-    again.controller.note(LogEntry(2.0, "election", "m1 leads now", {"leader": "m1"}))
-    again.feed(StateLoaded(states[-1], 0.0))
-    assert trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).changes, 0.0).value == alone
+    restarted_sim = ControllerSim(member, now=follower.now.later(5), state=states[-4])
+    record(restarted_sim, tmp_path / "m2", "again").start(lease=False)
+    restarted_sim.feed(StateLoaded(states[-3], 0.0))
+    restarted_sim.controller.record_entry(
+        LogEntry(2.0, "election", "m1 leads now", {"leader": "m1"})
+    )
+    restarted_sim.feed(StateLoaded(states[-1], 0.0))
+    assert (
+        trio.run(HistoryQueries(JournalArchive(tmp_path / "m2")).changes, 0.0).value
+        == local_changes
+    )
 
 
 def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.slow = True
     sim.vote_all({"192.0.2.2": "down"})
     assert JournalArchive(tmp_path).changes(0)[0].state == "applying"
     sim.finish_writes()
     (path,) = list_journal_files(tmp_path)
     lines = path.read_bytes().splitlines(keepends=True)
-    last = max(i for i, line in enumerate(lines) if b'"state":"applying"' in line)
-    path.write_bytes(b"".join(lines[: last + 1]))
+    last_index = max(i for i, line in enumerate(lines) if b'"state":"applying"' in line)
+    path.write_bytes(b"".join(lines[: last_index + 1]))
     sim.slow = False
-    started(tmp_path, before=sim)
-    assert [one.state for one in JournalArchive(tmp_path).changes(0)][:2] == ["applied", "applied"]
+    start_sim(tmp_path, previous_sim=sim)
+    assert [change.state for change in JournalArchive(tmp_path).changes(0)][:2] == [
+        "applied",
+        "applied",
+    ]
 
 
-@pytest.mark.parametrize("landed", [True, False])
+@pytest.mark.parametrize("was_applied", [True, False])
 @pytest.mark.parametrize("is_killed", [True, False])
 def test_unconfirmed_write_is_resolved_from_later_zone_contents(
-    tmp_path, landed, is_killed
+    tmp_path, was_applied, is_killed
 ) -> None:
     """dnslb ends, or another instance leads, before it has read the zone again."""
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.fail_write.append(Failure("temporary", "the server is busy"))
-    sim.lose_answers(landed)
+    sim.lose_answers(was_applied)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(0.5)
     sent_wall = sim.now.wall
     sim.refuse_reads("nobody answers")
     sim.wait(5)
     if is_killed:
-        started(tmp_path, before=sim)
+        start_sim(tmp_path, previous_sim=sim)
     else:
         sim.feed(LeaseChanged(None))
-        stood = OwnedRRset("example.org", 60, sim.dns(NAME))
-        checkpoint = replace(sim.state.checkpoint, owned={RRsetKey(NAME, "A"): stood})
+        actual_rrset = OwnedRRset("example.org", 60, sim.dns(NAME))
+        checkpoint = replace(sim.state.checkpoint, owned={RRsetKey(NAME, "A"): actual_rrset})
         sim.feed(StateLoaded(replace(sim.state, checkpoint=checkpoint), 0.0))
-    (gone,) = [one for one in JournalArchive(tmp_path).changes(0) if len(one.after) == 2]
-    assert gone.state == ("applied" if landed else "superseded")
-    if landed:
-        assert gone.created_wall < gone.applied_wall <= sent_wall
+    (withdrawal,) = [
+        change for change in JournalArchive(tmp_path).changes(0) if len(change.after) == 2
+    ]
+    assert withdrawal.state == ("applied" if was_applied else "superseded")
+    if was_applied:
+        assert withdrawal.created_wall < withdrawal.applied_wall <= sent_wall
 
 
 def test_a_change_that_is_no_longer_wanted_is_not_pending(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.command("pause")
     sim.vote_all({"192.0.2.2": "down"})
     assert JournalArchive(tmp_path).changes(0)[0].state == "pending"
@@ -271,81 +300,83 @@ def test_a_change_that_is_no_longer_wanted_is_not_pending(tmp_path) -> None:
 
 
 def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     for _ in range(2):
         sim.vote_all({"192.0.2.2": "down"})
         sim.wait(50)
         sim.vote_all("up")
         sim.wait(50)
-    sim = started(tmp_path, before=sim)
-    of = {row.endpoint: row for row in availability(tmp_path, sim)}
-    dead, living, whole = (of[key] for key in ("tcp://192.0.2.2:80", "tcp://192.0.2.1:80", ""))
-    assert (dead.outages, dead.down_s, dead.longest_s) == (2, 100.0, 50.0)
-    assert dead.up_s == living.up_s - 100
-    assert living.up_s == 30 + 200 + 30
-    assert len(dead.withdrawals_s) == 2
-    assert whole.share == living.share == 1
-    later = {row.endpoint: row for row in availability(tmp_path, sim, sim.now.wall - 10)}
-    assert later["tcp://192.0.2.2:80"].up_s == pytest.approx(10)
-    assert later["tcp://192.0.2.2:80"].outages == 0
+    sim = start_sim(tmp_path, previous_sim=sim)
+    by_endpoint = {row.endpoint: row for row in availability(tmp_path, sim)}
+    failed_row, healthy_row, name_row = (
+        by_endpoint[key] for key in ("tcp://192.0.2.2:80", "tcp://192.0.2.1:80", "")
+    )
+    assert (failed_row.outages, failed_row.down_s, failed_row.longest_s) == (2, 100.0, 50.0)
+    assert failed_row.up_s == healthy_row.up_s - 100
+    assert healthy_row.up_s == 30 + 200 + 30
+    assert len(failed_row.withdrawals_s) == 2
+    assert name_row.uptime_ratio == healthy_row.uptime_ratio == 1
+    recent_rows = {row.endpoint: row for row in availability(tmp_path, sim, sim.now.wall - 10)}
+    assert recent_rows["tcp://192.0.2.2:80"].up_s == pytest.approx(10)
+    assert recent_rows["tcp://192.0.2.2:80"].outages == 0
 
 
 def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(50)
-    before = sim.now
-    sim = ControllerSim(settings(balancer(NAME, *LIVING)))
-    sim.now = before.later(3600)
+    stop_time = sim.now
+    sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
+    sim.now = stop_time.later(3600)
     record(sim, tmp_path, "second").start()
-    for word, seconds in (("down", 30), ("unknown", 20), ("down", 50)):
-        sim.vote_all({"192.0.2.2": word})
+    for vote, seconds in (("down", 30), ("unknown", 20), ("down", 50)):
+        sim.vote_all({"192.0.2.2": vote})
         sim.wait(seconds)
     rows = availability(tmp_path, sim)
-    dead = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
-    assert dead.outages == 1
-    assert dead.longest_s == dead.down_s == pytest.approx(130, abs=5)
+    failed_row = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
+    assert failed_row.outages == 1
+    assert failed_row.longest_s == failed_row.down_s == pytest.approx(130, abs=5)
 
 
 def test_an_outage_no_longer_counts_when_the_endpoint_leaves_the_configuration(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(50)
     sim.feed(SettingsChanged(settings(balancer(NAME, "192.0.2.1", "192.0.2.3"))))
     sim.wait(500)
     rows = availability(tmp_path, sim)
-    dead = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
-    assert dead.down_s == pytest.approx(50, abs=5)
+    failed_row = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
+    assert failed_row.down_s == pytest.approx(50, abs=5)
 
 
 def test_unreadable_journal_error_names_the_directory(tmp_path) -> None:
     directory = tmp_path / "journal"
     directory.write_text("a file")
-    past = HistoryQueries(JournalArchive(directory))
-    for ask in (past.changes, partial(past.why, NAME), partial(past.availability, 0.0)):
+    queries = HistoryQueries(JournalArchive(directory))
+    for query in (queries.changes, partial(queries.why, NAME), partial(queries.availability, 0.0)):
         with pytest.raises(HistoryUnavailable, match=f"cannot be read.*{directory}"):
-            trio.run(ask, 1.0)
+            trio.run(query, 1.0)
 
 
 def test_corrupt_file_loses_only_part_of_history(tmp_path) -> None:
-    sim = started(tmp_path)
-    sim.controller.begin(sim.now.wall)  # compresses the first file
+    sim = start_sim(tmp_path)
+    sim.controller.rotate(sim.now.wall)  # compresses the first file
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(5)
-    first, second = list_journal_files(tmp_path)
-    whole = first.read_bytes()
-    first.write_bytes(whole[: len(whole) // 2])
-    lines = second.read_bytes().splitlines(keepends=True)
+    first_file, second_file = list_journal_files(tmp_path)
+    content = first_file.read_bytes()
+    first_file.write_bytes(content[: len(content) // 2])
+    lines = second_file.read_bytes().splitlines(keepends=True)
     lines.insert(-2, b'{"is":"lb","na\n')
-    second.write_bytes(b"".join(lines) + b'{"is":"wo')
-    past = JournalArchive(tmp_path)
+    second_file.write_bytes(b"".join(lines) + b'{"is":"wo')
+    archive = JournalArchive(tmp_path)
     with pytest.raises(HistoryUnavailable, match="the journal is corrupt after"):
-        why_at(past, sim.now.wall)
-    assert why_at(past, sim.now.wall - 5)["published"]
-    assert len(past.changes(0)) >= 1
-    second.write_bytes(b"x" * 100 + b"\n")
+        why_at(archive, sim.now.wall)
+    assert why_at(archive, sim.now.wall - 5)["published"]
+    assert len(archive.changes(0)) >= 1
+    second_file.write_bytes(b"x" * 100 + b"\n")
     with pytest.raises(HistoryUnavailable):
-        why_at(past, sim.now.wall)
+        why_at(archive, sim.now.wall)
 
 
 def test_a_journal_of_a_later_release_is_left_alone(tmp_path) -> None:
@@ -356,17 +387,17 @@ def test_a_journal_of_a_later_release_is_left_alone(tmp_path) -> None:
 
 def test_old_files_are_pruned_by_size_and_age(tmp_path) -> None:
     files = JournalFileWriter(tmp_path, bytes_max=3000, age_s_max=1e9)
-    for turn in range(6):
+    for seed in range(6):
         files.rotate(0.0)
-        files.put(random.Random(turn).randbytes(1000))
+        files.put(random.Random(seed).randbytes(1000))
         files.flush()
-    kept = list_journal_files(tmp_path)
-    assert [path.name[:8] for path in kept] == ["00000004", "00000005", "00000006"]
-    assert gzip.decompress(kept[0].read_bytes())
-    newest = kept[-1].stat().st_mtime
-    for path in kept[:-1]:
-        os.utime(path, (newest - 100, newest - 100))
-    JournalFileWriter(tmp_path, 1 << 30, age_s_max=1.0).rotate(newest + 100)
+    kept_files = list_journal_files(tmp_path)
+    assert [path.name[:8] for path in kept_files] == ["00000004", "00000005", "00000006"]
+    assert gzip.decompress(kept_files[0].read_bytes())
+    newest_mtime = kept_files[-1].stat().st_mtime
+    for path in kept_files[:-1]:
+        os.utime(path, (newest_mtime - 100, newest_mtime - 100))
+    JournalFileWriter(tmp_path, 1 << 30, age_s_max=1.0).rotate(newest_mtime + 100)
     assert [path.name[:8] for path in list_journal_files(tmp_path)] == ["00000006", "00000007"]
 
 
@@ -377,28 +408,37 @@ def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypa
     files.put(b"line\n")
     files.flush()
     files.sync()
-    (first,) = list_journal_files(tmp_path)
-    synced, sync = [], os.fsync
+    (first_file,) = list_journal_files(tmp_path)
+    sync_calls, real_fsync = [], os.fsync
 
     def fsync(descriptor: int) -> None:
-        sync(descriptor)
+        real_fsync(descriptor)
         path = Path(f"/proc/self/fd/{descriptor}").resolve()
-        synced.append((path.name, first.exists(), first.with_name(f"{first.name}.gz").exists()))
+        sync_calls.append(
+            (path.name, first_file.exists(), first_file.with_name(f"{first_file.name}.gz").exists())
+        )
 
     monkeypatch.setattr(os, "fsync", fsync)
     files.rotate(0.0)
-    assert synced[-2:] == [(f"{first.name}.part", True, False), (tmp_path.name, True, True)]
-    first.write_bytes(b"line\n")  # it ended before this one was deleted
+    assert sync_calls[-2:] == [
+        (f"{first_file.name}.part", True, False),
+        (tmp_path.name, True, True),
+    ]
+    first_file.write_bytes(b"line\n")  # it ended before this one was deleted
     files.rotate(0.0)
-    assert [*tmp_path.glob(f"{first.name}*")] == [first.with_name(f"{first.name}.gz")]
+    assert [*tmp_path.glob(f"{first_file.name}*")] == [
+        first_file.with_name(f"{first_file.name}.gz")
+    ]
 
 
 def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     secret = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "Bearer hidden")),))
     monitor = Monitor.from_url("http://192.0.2.1:80", http=secret)
     pattern = Endpoint(replace(monitor, host=ANY_ADDRESS), ANY_ADDRESS)
-    followed = LoadBalancer("a.example.org", (), sources=(EndpointSource("b.example", (pattern,)),))
-    sim = ControllerSim(settings(balancer(NAME, Endpoint(monitor, "192.0.2.1")), followed))
+    discovery_lb = LoadBalancer(
+        "a.example.org", (), sources=(EndpointSource("b.example", (pattern,)),)
+    )
+    sim = ControllerSim(settings(balancer(NAME, Endpoint(monitor, "192.0.2.1")), discovery_lb))
     record(sim, tmp_path).start()
     sim.feed(EndpointsDiscovered({"b.example": (Target("192.0.2.2"),)}))
     sim.vote_all("up")
@@ -407,21 +447,21 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     text = file.read_text()
     assert "hidden" not in text
     assert "env:TOKEN" in text
-    (shown,) = why_at(JournalArchive(tmp_path), sim.now.wall)["endpoints"]
-    assert shown["votes"]["a1"]["vote"] == "up"
+    (endpoint,) = why_at(JournalArchive(tmp_path), sim.now.wall)["endpoints"]
+    assert endpoint["votes"]["a1"]["vote"] == "up"
 
 
 def test_wall_clock_jump_does_not_count_toward_availability(tmp_path) -> None:
-    sim = started(tmp_path)
+    sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(20)
     sim.now = sim.now._replace(wall=sim.now.wall + 3600)
-    sim.controller.begin(sim.now.wall, jumped_s=3600)
+    sim.controller.rotate(sim.now.wall, jumped_s=3600)
     sim.wait(20)
     sim.vote_all("up")
-    of = {row.endpoint: row for row in availability(tmp_path, sim)}
-    assert of["tcp://192.0.2.2:80"].down_s == pytest.approx(40)
-    assert of["tcp://192.0.2.1:80"].up_s == pytest.approx(70)
+    by_endpoint = {row.endpoint: row for row in availability(tmp_path, sim)}
+    assert by_endpoint["tcp://192.0.2.2:80"].down_s == pytest.approx(40)
+    assert by_endpoint["tcp://192.0.2.1:80"].up_s == pytest.approx(70)
 
 
 def test_a_journal_of_the_first_format_is_read_whole() -> None:
@@ -429,40 +469,40 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
     directory = Path(__file__).parent / "stored" / "format-1"
     (file,) = list_journal_files(directory)
     assert len(list(read_lines(file))) == len(file.read_bytes().splitlines())
-    past = JournalArchive(directory)
-    why = why_at(past, 1_700_000_040)
-    assert why["published"] == ["192.0.2.1", "192.0.2.3"]
-    assert why["endpoints"][1]["votes"]["a1"]["message"] == "connection refused"
-    assert why["endpoints"][2]["override"]["by"] == "kim"
-    assert len(past.changes(0)) == 4
-    assert len(list(past.events(0))) > 10
-    timelines = past.timelines(0, ended=True)
+    archive = JournalArchive(directory)
+    explanation = why_at(archive, 1_700_000_040)
+    assert explanation["published"] == ["192.0.2.1", "192.0.2.3"]
+    assert explanation["endpoints"][1]["votes"]["a1"]["message"] == "connection refused"
+    assert explanation["endpoints"][2]["override"]["by"] == "kim"
+    assert len(archive.changes(0)) == 4
+    assert len(list(archive.events(0))) > 10
+    timelines = archive.timelines(0, ended=True)
     assert [*compute_availability([timelines], [], 2e9)][2].outages == 1
 
 
 def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None:
     """Without the state file, no DNS change could be written."""
-    free = [100]
+    free_bytes = [100]
 
     def statvfs(path) -> SimpleNamespace:
-        used = sum(file.stat().st_size for file in tmp_path.iterdir())
-        return SimpleNamespace(f_frsize=1, f_blocks=100_000, f_bavail=free[0] - used)
+        used_bytes = sum(file.stat().st_size for file in tmp_path.iterdir())
+        return SimpleNamespace(f_frsize=1, f_blocks=100_000, f_bavail=free_bytes[0] - used_bytes)
 
     monkeypatch.setattr(files_module.os, "statvfs", statvfs)
     files = JournalFileWriter(tmp_path, bytes_max=1 << 30, age_s_max=1e9)
-    free[0] = 100_000
-    for turn in range(12):
+    free_bytes[0] = 100_000
+    for seed in range(12):
         files.rotate(0.0)
-        files.put(random.Random(turn).randbytes(5_000))
+        files.put(random.Random(seed).randbytes(5_000))
         files.flush()
     assert (
         sum(file.stat().st_size for file in list_journal_files(tmp_path)) <= 31_000
     )  # a quarter, and one
-    free[0] = 22_000
+    free_bytes[0] = 22_000
     files.put(b"more\n")
     files.flush()
     assert len(list_journal_files(tmp_path)) == 2  # a tenth is free again
-    free[0] = 5_000
+    free_bytes[0] = 5_000
     files.put(b"more\n")
     with pytest.raises(OSError, match="the disk is almost full"):
         files.flush()

@@ -19,73 +19,75 @@ from dnslb.model.current_time import Now
 from dnslb.model.views.status import LogEntry
 from dnslb.net.clock import Clock
 from tests.decide.controller_sim import balancer, settings
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.alert_recorder import AlertRecorder
 
 
-async def wait_for(what) -> None:
-    with trio.fail_after(PATIENCE_S):
-        while not what():  # noqa: ASYNC110 - files change without an event
+async def wait_for(condition) -> None:
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        while not condition():  # noqa: ASYNC110 - files change without an event
             await trio.sleep(0.01)
 
 
-def made(directory, board) -> JournalRecorder:
+def make_recorder(directory, alerts) -> JournalRecorder:
     return JournalRecorder(
-        directory, 1 << 20, 1e9, instance="t1", version="1", clock=Clock(), alerts=board
+        directory, 1 << 20, 1e9, instance="t1", version="1", clock=Clock(), alerts=alerts
     )
 
 
-def messages(past: JournalArchive) -> list[str]:
-    return [entry.message for entry in past.events(0)]
+def messages(archive: JournalArchive) -> list[str]:
+    return [entry.message for entry in archive.events(0)]
 
 
 async def test_queued_records_are_flushed_on_shutdown(tmp_path) -> None:
-    one = made(tmp_path / "journal", AlertRecorder())
+    journal = make_recorder(tmp_path / "journal", AlertRecorder())
     with trio.CancelScope() as scope:
-        async with trio.open_nursery() as working:
-            working.start_soon(one.run)
-            one.record_log_entry(LogEntry(1.0, "notice", "0", {}))
-            await wait_for(lambda: messages(one.past))
-            for number in range(1, 500):
-                one.record_log_entry(LogEntry(1.0, "notice", str(number), {}))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(journal.run)
+            journal.record_log_entry(LogEntry(1.0, "notice", "0", {}))
+            await wait_for(lambda: messages(journal.past))
+            for i in range(1, 500):
+                journal.record_log_entry(LogEntry(1.0, "notice", str(i), {}))
             scope.cancel()
-    assert messages(one.past) == [str(number) for number in range(500)]
+    assert messages(journal.past) == [str(i) for i in range(500)]
 
 
 async def test_unwritable_directory_raises_alert_and_is_retried(
     tmp_path, nursery, monkeypatch
 ) -> None:
     monkeypatch.setattr(recorder, "RETRY_S", 0.01)
-    board, place = AlertRecorder(), tmp_path / "journal"
-    place.write_text("a file is in the way")
-    one = made(place, board)
+    alerts, directory = AlertRecorder(), tmp_path / "journal"
+    directory.write_text("a file is in the way")
+    journal = make_recorder(directory, alerts)
     clock = Clock()
-    one.record(SettingsChanged(settings(balancer("www.example.org", "192.0.2.1"))), clock.now(), [])
-    nursery.start_soon(one.run)
-    await wait_for(lambda: board.rows)
-    ((severity, sentence),) = board.rows.values()
+    journal.record(
+        SettingsChanged(settings(balancer("www.example.org", "192.0.2.1"))), clock.now(), []
+    )
+    nursery.start_soon(journal.run)
+    await wait_for(lambda: alerts.alerts)
+    ((severity, sentence),) = alerts.alerts.values()
     assert severity == "warning"
     with pytest.raises(HistoryUnavailable, match="writes have been failing since"):
-        one.past.status_at(clock.now().wall + 1)
+        journal.past.status_at(clock.now().wall + 1)
     assert "File exists" in sentence or "Not a directory" in sentence
     assert "Errno" not in sentence
-    place.unlink()
-    await wait_for(lambda: not board.rows)
-    one.record_log_entry(LogEntry(1.0, "notice", "back", {}))
-    await wait_for(lambda: messages(one.past) == ["back"])
+    directory.unlink()
+    await wait_for(lambda: not alerts.alerts)
+    journal.record_log_entry(LogEntry(1.0, "notice", "back", {}))
+    await wait_for(lambda: messages(journal.past) == ["back"])
     # The events from the meantime still count.
-    status, _ = one.past.status_at(clock.now().wall)
+    status, _ = journal.past.status_at(clock.now().wall)
     assert len(status.monitors) == 1
 
 
 async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkeypatch) -> None:
-    monkeypatch.setattr(recorder, "WAITING_MAX", 100)
-    one = made(tmp_path / "journal", AlertRecorder())
-    for number in range(250):  # nothing is written yet
-        one.record_log_entry(LogEntry(1.0, "notice", str(number), {}))
-    nursery.start_soon(one.run)
-    await wait_for(lambda: "249" in messages(one.past))
-    assert messages(one.past) == [str(number) for number in range(200, 250)]
+    monkeypatch.setattr(recorder, "QUEUE_LENGTH_MAX", 100)
+    journal = make_recorder(tmp_path / "journal", AlertRecorder())
+    for i in range(250):  # nothing is written yet
+        journal.record_log_entry(LogEntry(1.0, "notice", str(i), {}))
+    nursery.start_soon(journal.run)
+    await wait_for(lambda: "249" in messages(journal.past))
+    assert messages(journal.past) == [str(i) for i in range(200, 250)]
 
 
 class AdjustedClock(Clock):
@@ -100,34 +102,34 @@ class AdjustedClock(Clock):
 async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> None:
     """Queries use the new time, and the jump must not count as uptime or downtime."""
     clock = AdjustedClock()
-    one = JournalRecorder(
+    journal = JournalRecorder(
         tmp_path, 1 << 20, 1e9, instance="t1", version="1", clock=clock, alerts=AlertRecorder()
     )
-    nursery.start_soon(one.run)
-    one.record_log_entry(LogEntry(1.0, "notice", "before", {}))
-    await wait_for(lambda: messages(one.past))
+    nursery.start_soon(journal.run)
+    journal.record_log_entry(LogEntry(1.0, "notice", "before", {}))
+    await wait_for(lambda: messages(journal.past))
     clock.ahead_s = jump_s
     await wait_for(lambda: len(all_files(tmp_path)) == 2)
-    (first, second) = (file.began for file in all_files(tmp_path))
-    assert first.jumped_s == 0
-    assert second.jumped_s == pytest.approx(jump_s, abs=1)
-    one.past.status_at(clock.now().wall)
+    (first_header, second_header) = (file.header for file in all_files(tmp_path))
+    assert first_header.jumped_s == 0
+    assert second_header.jumped_s == pytest.approx(jump_s, abs=1)
+    journal.past.status_at(clock.now().wall)
 
 
 async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nursery) -> None:
-    before = JournalFileWriter(tmp_path, 1 << 20, 1e9)
+    old_writer = JournalFileWriter(tmp_path, 1 << 20, 1e9)
     for _ in range(2):
-        before.rotate(0.0)
-        before.put(b"line\n")
-        before.flush()
+        old_writer.rotate(0.0)
+        old_writer.put(b"line\n")
+        old_writer.flush()
     clock = AdjustedClock()
     clock.ahead_s = 1e9
-    one = JournalRecorder(
+    journal = JournalRecorder(
         tmp_path, 1 << 20, 1.0, instance="t1", version="1", clock=clock, alerts=AlertRecorder()
     )
-    nursery.start_soon(one.run)
-    one.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
-    await wait_for(lambda: messages(one.past))
+    nursery.start_soon(journal.run)
+    journal.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
+    await wait_for(lambda: messages(journal.past))
     for jump_s, count in ((-1e9, 4), (1e9, 5)):
         clock.ahead_s += jump_s
         # The last line may be written just after the clock was set.
@@ -139,13 +141,13 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
 @pytest.mark.parametrize(("bytes_max", "expected"), [(1 << 20, "123"), (0, "1")])
 def test_query_survives_compression_and_expiry_of_listed_files(tmp_path, bytes_max, expected):
     writer = JournalFileWriter(tmp_path, 1 << 20, 1e9)
-    for number in (1, 2, 3):
+    for i in (1, 2, 3):
         writer.rotate(0.0)
-        header = HeaderLine(format=1, run="run", instance="one", version="1", wall=number)
-        entry = LogEntryLine(wall=number, kind="notice", message=str(number))
+        header = HeaderLine(format=1, run="run", instance="one", version="1", wall=i)
+        entry = LogEntryLine(wall=i, kind="notice", message=str(i))
         writer.put(to_bytes(header) + b"\n" + to_bytes(entry) + b"\n")
         writer.flush()
     query = JournalArchive(tmp_path).events(0)
-    first = next(query)
+    first_entry = next(query)
     JournalFileWriter(tmp_path, bytes_max, 1e9).rotate(0.0)
-    assert "".join(entry.message for entry in (first, *query)) == expected
+    assert "".join(entry.message for entry in (first_entry, *query)) == expected

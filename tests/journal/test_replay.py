@@ -14,7 +14,7 @@ from dnslb.errors import DnslbError
 from dnslb.journal.files import list_journal_files
 from dnslb.journal.replay import SkippedFile, replay
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import live_through, record, replayed, restarted
+from tests.journal.recorded import record, recorded_and_replayed, restart_sim, run_random_votes
 
 
 def sim() -> ControllerSim:
@@ -29,28 +29,28 @@ def sim() -> ControllerSim:
 
 def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     """The replay runs in another process, in which sets have another iteration order."""
-    one = record(sim(), tmp_path).start()
-    one.vote_all("up")
-    live_through(one, 300, 1)
-    one.controller.begin(one.now.wall)  # a later file repeats what is known, and decides nothing
-    live_through(one, 300, 2)
-    assert len(one.applied) > 20
-    assert any("was lost" in text for kind, text in one.log if kind == "applied")
+    run = record(sim(), tmp_path).start()
+    run.vote_all("up")
+    run_random_votes(run, 300, 1)
+    run.controller.rotate(run.now.wall)  # a later file repeats what is known, and decides nothing
+    run_random_votes(run, 300, 2)
+    assert len(run.applied) > 20
+    assert any("was lost" in text for kind, text in run.log if kind == "applied")
     environment = {**os.environ, "PYTHONHASHSEED": "1"}
     program = [sys.executable, "-m", "tests.journal.test_replay", str(tmp_path)]
-    done = subprocess.run(program, env=environment, check=True, capture_output=True, text=True)
-    decided, again = map(int, done.stdout.split())
-    assert decided == again > 300
+    result = subprocess.run(program, env=environment, check=True, capture_output=True, text=True)
+    recorded_count, replayed_count = map(int, result.stdout.split())
+    assert recorded_count == replayed_count > 300
 
 
 def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, capsys) -> None:
     """In production, old files are pruned and processes run for months."""
-    one = record(sim(), tmp_path, "1").start()
-    for number in range(4):
-        one.vote_all({"192.0.2.0": "down"} if number % 2 else "up")
-        one.wait(60)
-        one.controller.is_lost = number == 1
-        one.controller.begin(one.now.wall)
+    recorded_sim = record(sim(), tmp_path, "1").start()
+    for i in range(4):
+        recorded_sim.vote_all({"192.0.2.0": "down"} if i % 2 else "up")
+        recorded_sim.wait(60)
+        recorded_sim.controller.is_lost = i == 1
+        recorded_sim.controller.rotate(recorded_sim.now.wall)
     list_journal_files(tmp_path)[0].unlink()
     assert [type(part) for part in replay(tmp_path)] == [SkippedFile] * 4
     with pytest.raises(DnslbError, match="includes a daemon startup"):
@@ -58,23 +58,25 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
     assert command.run(["--journal", str(tmp_path)]) == 0
     assert capsys.readouterr().out.count("  both  ") == 2
 
-    again = restarted(one, tmp_path, "2", 5)
-    again.vote_all("up")
+    restarted_sim = restart_sim(recorded_sim, tmp_path, "2", 5)
+    restarted_sim.vote_all("up")
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 0
-    shown = capsys.readouterr()
-    assert "each matches the journal, byte for byte" in shown.out
-    assert shown.err.count("dnslb: skipped ") == 4
+    captured = capsys.readouterr()
+    assert "each matches the journal, byte for byte" in captured.out
+    assert captured.err.count("dnslb: skipped ") == 4
 
-    newest = list_journal_files(tmp_path)[-1]
-    with pytest.raises(DnslbError, match=f"cannot be read.*{newest}"):
-        command.run(["--journal", str(newest)])
-    newest.write_text(newest.read_text().replace("5 of 5 addresses", "all five addresses"))
+    newest_file = list_journal_files(tmp_path)[-1]
+    with pytest.raises(DnslbError, match=f"cannot be read.*{newest_file}"):
+        command.run(["--journal", str(newest_file)])
+    newest_file.write_text(
+        newest_file.read_text().replace("5 of 5 addresses", "all five addresses")
+    )
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 0
     assert "apart from wording" in capsys.readouterr().out
-    newest.write_text(newest.read_text().replace('"living":5', '"living":4'))
+    newest_file.write_text(newest_file.read_text().replace('"living":5', '"living":4'))
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 2
 
 
 if __name__ == "__main__":
-    decided, again = replayed(Path(sys.argv[1]))
-    print(len(decided), len(again) if decided == again else -1)
+    recorded_lines, replayed_lines = recorded_and_replayed(Path(sys.argv[1]))
+    print(len(recorded_lines), len(replayed_lines) if recorded_lines == replayed_lines else -1)

@@ -34,23 +34,23 @@ def values(value: object, path: str = "") -> set[tuple[str, object]]:
     if not isinstance(value, dict | list):
         return {(path, value)}
     items = value.items() if isinstance(value, dict) else enumerate(value)
-    return {found for key, inner in items for found in values(inner, f"{path}/{key}")}
+    return {leaf for key, child in items for leaf in values(child, f"{path}/{key}")}
 
 
 @pytest.mark.parametrize("directory", JOURNALS, ids=lambda path: path.name)
 def test_every_line_is_readable_and_no_stored_setting_is_lost(directory) -> None:
     lines = [
-        from_bytes(one)
+        from_bytes(raw_line)
         for path in directory.glob("*.jsonl")
-        for one in path.read_bytes().splitlines()
+        for raw_line in path.read_bytes().splitlines()
     ]
-    (line,) = (one for one in lines if isinstance(one, SettingsLine))
-    stored = values(json.loads(bytes(line.settings)))
-    read = values(
+    (line,) = (entry for entry in lines if isinstance(entry, SettingsLine))
+    stored_values = values(json.loads(bytes(line.settings)))
+    decoded_values = values(
         json.loads(msgspec.json.encode(msgspec.json.decode(line.settings, type=Settings)))
     )
-    assert stored
-    assert stored - read == set()
+    assert stored_values
+    assert stored_values - decoded_values == set()
 
 
 def test_every_release_with_a_journal_has_a_stored_one() -> None:

@@ -1,7 +1,7 @@
 """Each field of a check, an endpoint or a policy reaches every place that must know it.
 
 After adding a field, give it a value in `EXAMPLES`. The tests then name each place that loses it.
-Pass it on there, or list it in `EXEMPT` with the reason.
+Pass it on there, or list it in `EXEMPTIONS` with the reason.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.tidy import ROOT
 
 HOST = "192.0.2.1"
-HTTP = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
+HTTP_MONITOR = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
 COMMAND = Monitor("exec", HOST, 80, "/bin/true")
-TCP = Monitor("tcp", HOST, 6379)
+TCP_MONITOR = Monitor("tcp", HOST, 6379)
 BASES = {
-    "Monitor.role": replace(TCP, service="redis"),
-    "Monitor.password": replace(TCP, service="redis"),
-    "Monitor.user": replace(TCP, service="redis", password=SourcedValue("", "secret")),
+    "Monitor.role": replace(TCP_MONITOR, service="redis"),
+    "Monitor.password": replace(TCP_MONITOR, service="redis"),
+    "Monitor.user": replace(TCP_MONITOR, service="redis", password=SourcedValue("", "secret")),
     "Monitor.dead_codes": COMMAND,
-    **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP),
+    **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP_MONITOR),
 }
 """The monitor to change for each field that HTTP checks do not have."""
 
@@ -71,7 +71,7 @@ EXAMPLES: dict[str, object] = {
     "HttpOptions.body": "ready",
     "HttpOptions.ca": SourcedValue("", "PEM"),
     "HttpOptions.server_name": "backend.example.org",
-    "Endpoint.monitor": replace(HTTP, port=8080),
+    "Endpoint.monitor": replace(HTTP_MONITOR, port=8080),
     "Endpoint.address": "192.0.2.2",
     "Endpoint.priority": 1,
     "Endpoint.site": "fra",
@@ -92,7 +92,7 @@ EXAMPLES: dict[str, object] = {
 }
 """For each field, a valid value other than the one in `example_pair`."""
 
-EXEMPT: dict[str, dict[str, str]] = {
+EXEMPTIONS: dict[str, dict[str, str]] = {
     "id": {
         "Monitor.service": "0.3.0 reads redis:// as tcp://, and its members must keep their vote",
         "Monitor.greeting_s": "it is set by default, and older members must keep their vote",
@@ -144,7 +144,7 @@ FIELDS = [
 ]
 
 
-class Pair(NamedTuple):
+class BalancerPair(NamedTuple):
     """Two load balancers with one endpoint each, which differ only in the named field."""
 
     field: str
@@ -152,42 +152,46 @@ class Pair(NamedTuple):
     after: LoadBalancer
 
 
-def example_pair(field: str) -> Pair:
+def example_pair(field: str) -> BalancerPair:
     owner, name = field.split(".")
     change: dict[str, Any] = {name: EXAMPLES[field]}
-    monitor = BASES.get(field, HTTP)
+    monitor = BASES.get(field, HTTP_MONITOR)
     endpoint = Endpoint(monitor, HOST)
-    before = LoadBalancer("www.example.org", (endpoint,))
+    base_lb = LoadBalancer("www.example.org", (endpoint,))
     if owner == "Policy":
-        return Pair(field, before, replace(before, policy=replace(before.policy, **change)))
+        return BalancerPair(
+            field, base_lb, replace(base_lb, policy=replace(base_lb.policy, **change))
+        )
     if owner == "HttpOptions":
         change = {"http": replace(monitor.http, **change)}
     if owner != "Endpoint":
         change = {"monitor": replace(monitor, **change)}
-    return Pair(field, before, replace(before, endpoints=(replace(endpoint, **change),)))
+    return BalancerPair(field, base_lb, replace(base_lb, endpoints=(replace(endpoint, **change),)))
 
 
-def reaches_id(pair: Pair) -> bool:
-    before, after = pair.before.endpoints[0], pair.after.endpoints[0]
+def reaches_id(pair: BalancerPair) -> bool:
+    old_endpoint, new_endpoint = pair.before.endpoints[0], pair.after.endpoints[0]
     if pair.field.startswith("Endpoint."):
-        return before.id != after.id
-    return before.monitor.id != after.monitor.id
+        return old_endpoint.id != new_endpoint.id
+    return old_endpoint.monitor.id != new_endpoint.monitor.id
 
 
-def reaches_fingerprint(pair: Pair) -> bool:
+def reaches_fingerprint(pair: BalancerPair) -> bool:
     return pair.before.fingerprint() != pair.after.fingerprint()
 
 
 def received_by_agent(lb: LoadBalancer) -> MonitorList:
-    return read_monitors(WireMonitors(MonitorList.of([lb])).rich_body, rich=True).monitors
+    return read_monitors(WireMonitors(MonitorList.of([lb])).rich_body, is_rich=True).monitors
 
 
-def reaches_wire_form(pair: Pair) -> bool:
-    before, after = received_by_agent(pair.before), received_by_agent(pair.after)
-    return before != after and after.monitors == (pair.after.endpoints[0].monitor,)
+def reaches_wire_form(pair: BalancerPair) -> bool:
+    old_monitors, new_monitors = received_by_agent(pair.before), received_by_agent(pair.after)
+    return old_monitors != new_monitors and new_monitors.monitors == (
+        pair.after.endpoints[0].monitor,
+    )
 
 
-def reaches_reference(pair: Pair) -> bool:
+def reaches_reference(pair: BalancerPair) -> bool:
     owner, name = pair.field.split(".")
     reference = (ROOT / "docs/reference/configuration.md").read_text()
     if owner == "Endpoint":
@@ -196,16 +200,19 @@ def reaches_reference(pair: Pair) -> bool:
     return any(f"\n| `{key}` |" in reference for key in keys)
 
 
-def survives_discovery(pair: Pair) -> bool:
-    (listed,) = pair.after.endpoints
-    pattern = replace(listed, monitor=replace(listed.monitor, host=ANY_ADDRESS))
+def survives_discovery(pair: BalancerPair) -> bool:
+    (static_endpoint,) = pair.after.endpoints
+    pattern = replace(static_endpoint, monitor=replace(static_endpoint.monitor, host=ANY_ADDRESS))
     source = EndpointSource("web.example.org", (pattern,))
     lb = replace(pair.after, endpoints=(), sources=(source,))
-    (discovered,) = with_discovered_endpoints((lb,), {source.place: (Target(HOST),)})
-    return (discovered.endpoints, discovered.policy) == (pair.after.endpoints, pair.after.policy)
+    (discovered_lb,) = with_discovered_endpoints((lb,), {source.place: (Target(HOST),)})
+    return (discovered_lb.endpoints, discovered_lb.policy) == (
+        pair.after.endpoints,
+        pair.after.policy,
+    )
 
 
-PLACES: dict[str, Callable[[Pair], bool]] = {
+CONSUMERS: dict[str, Callable[[BalancerPair], bool]] = {
     "id": reaches_id,
     "fingerprint": reaches_fingerprint,
     "wire form": reaches_wire_form,
@@ -219,14 +226,20 @@ def test_every_field_has_an_example_that_changes_it() -> None:
     assert [pair.field for pair in map(example_pair, FIELDS) if pair.before == pair.after] == []
 
 
-@pytest.mark.parametrize("place", PLACES)
-def test_every_field_reaches_each_consumer_or_is_exempt(place: str) -> None:
-    lost = {field for field in EXAMPLES if not PLACES[place](example_pair(field))}
-    exempt = {field for field in FIELDS if {field, field.split(".")[0]} & EXEMPT[place].keys()}
-    assert not lost - exempt, f"missing from the {place}: {sorted(lost - exempt)}"
-    assert not exempt - lost, f"exempt, but in the {place}: {sorted(exempt - lost)}"
+@pytest.mark.parametrize("consumer", CONSUMERS)
+def test_every_field_reaches_each_consumer_or_is_exempt(consumer: str) -> None:
+    lost_fields = {field for field in EXAMPLES if not CONSUMERS[consumer](example_pair(field))}
+    exempt_fields = {
+        field for field in FIELDS if {field, field.split(".")[0]} & EXEMPTIONS[consumer].keys()
+    }
+    assert not lost_fields - exempt_fields, (
+        f"missing from the {consumer}: {sorted(lost_fields - exempt_fields)}"
+    )
+    assert not exempt_fields - lost_fields, (
+        f"exempt, but in the {consumer}: {sorted(exempt_fields - lost_fields)}"
+    )
 
 
 def test_exemptions_name_existing_fields() -> None:
-    known = {*FIELDS, *(field.split(".")[0] for field in FIELDS)}
-    assert {name for names in EXEMPT.values() for name in names} <= known
+    known_names = {*FIELDS, *(field.split(".")[0] for field in FIELDS)}
+    assert {name for names in EXEMPTIONS.values() for name in names} <= known_names

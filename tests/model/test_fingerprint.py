@@ -14,32 +14,32 @@ import pytest
 
 from dnslb.config.tables.table_keys import ENDPOINT_KEYS, GUARD_KEYS, KEYS
 from dnslb.model.fingerprint import fingerprint
-from tests.model.release_digests.compute import HERE, compute
+from tests.model.release_digests.compute import DIGESTS_DIR, compute
 from tests.tidy import ROOT
 
 
-def golden(release: str) -> object:
-    return json.loads((HERE / f"{release}.json").read_text())
+def golden_digests(release: str) -> object:
+    return json.loads((DIGESTS_DIR / f"{release}.json").read_text())
 
 
 @pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0", "0.4.0"])
 def test_digests_equal_those_of_the_release(release: str) -> None:
-    assert compute(release) == golden(release)
+    assert compute(release) == golden_digests(release)
 
 
 def test_renaming_classes_and_fields_changes_no_digest() -> None:
     command = [sys.executable, "-m", "tests.model.release_digests.renamed", "0.4.0"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout) == golden("0.4.0")
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout) == golden_digests("0.4.0")
 
 
 def test_golden_configurations_use_every_released_setting() -> None:
     # A new key goes here until a release has recorded its digests. These need a private key or a
     # Cloudflare account.
-    unreleased = {"client-crt", "client-key", "proxied"}
-    words = {word for path in HERE.glob("*.toml") for word in path.read_text().split()}
-    assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased
+    unreleased_keys = {"client-crt", "client-key", "proxied"}
+    words = {word for path in DIGESTS_DIR.glob("*.toml") for word in path.read_text().split()}
+    assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased_keys
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from cryptography.x509.oid import NameOID
 
 from dnslb.net.tls import TlsFiles
 
-PAST = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
+PAST_DATE = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ class Authority:
         files.key.chmod(0o600)
         return files
 
-    def revoke(self, *revoked: TlsFiles) -> Path:
+    def revoke(self, *revoked_files: TlsFiles) -> Path:
         """A list of revoked certificates."""
         issuer = x509.load_pem_x509_certificate(self.ca.cert_pem.bytes())
         now = datetime.datetime.now(datetime.UTC)
@@ -84,7 +84,7 @@ class Authority:
             .last_update(now - datetime.timedelta(days=1))
             .next_update(now + datetime.timedelta(days=1))
         )
-        for files in revoked:
+        for files in revoked_files:
             assert files.cert is not None
             certificate = x509.load_pem_x509_certificate(files.cert.read_bytes())
             builder = builder.add_revoked_certificate(

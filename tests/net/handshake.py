@@ -17,10 +17,10 @@ async def run_handshake(
     server: ssl.SSLContext, client: ssl.SSLContext, host: str = HOST
 ) -> tuple[PeerIdentity, str, str]:
     """Return the client identity that the server saw, and each side's error ('' for none)."""
-    ours, theirs = trio.testing.memory_stream_pair()
-    client_stream = trio.SSLStream(ours, client, server_hostname=host)
-    server_stream = trio.SSLStream(theirs, server, server_side=True)
-    peer, sentences = PeerIdentity(), {"server": "", "client": ""}
+    client_end, server_end = trio.testing.memory_stream_pair()
+    client_stream = trio.SSLStream(client_end, client, server_hostname=host)
+    server_stream = trio.SSLStream(server_end, server, server_side=True)
+    peer, errors = PeerIdentity(), {"server": "", "client": ""}
 
     async def serve() -> None:
         nonlocal peer
@@ -29,20 +29,20 @@ async def run_handshake(
             peer = read_peer(server_stream)
             await server_stream.send_all(b"answer")
         except trio.BrokenResourceError as error:
-            sentences["server"] = describe_handshake_error(error)
+            errors["server"] = describe_handshake_error(error)
         await trio.aclose_forcefully(server_stream)
 
-    async def ask() -> None:
+    async def run_client() -> None:
         try:
             await client_stream.do_handshake()
-            answer = await client_stream.receive_some()
-            if answer != b"answer":
-                sentences["client"] = describe_early_disconnect()
+            response = await client_stream.receive_some()
+            if response != b"answer":
+                errors["client"] = describe_early_disconnect()
         except trio.BrokenResourceError as error:
-            sentences["client"] = describe_handshake_error(error)
+            errors["client"] = describe_handshake_error(error)
         await trio.aclose_forcefully(client_stream)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(serve)
-        nursery.start_soon(ask)
-    return peer, sentences["server"], sentences["client"]
+        nursery.start_soon(run_client)
+    return peer, errors["server"], errors["client"]

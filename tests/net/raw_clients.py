@@ -22,7 +22,7 @@ MemoryStream: TypeAlias = (
 GET = b"GET /fine HTTP/1.1\r\nHost: x\r\n\r\n"
 GET_CLOSE = b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
-SMALL = HttpLimits(
+SMALL_LIMITS = HttpLimits(
     header_bytes_max=2048,
     body_bytes_max=10_000,
     bodies_bytes_max=50_000,
@@ -39,8 +39,8 @@ SMALL = HttpLimits(
     grace_s=7,
 )
 # Real time must not decide anything, however slow the machine.
-PATIENT = replace(
-    SMALL,
+LONG_TIMEOUT_LIMITS = replace(
+    SMALL_LIMITS,
     handshake_s=3600,
     header_s=3600,
     body_s=3600,
@@ -56,11 +56,11 @@ HOST = "dns-a.example.org"
 class HttpServerHarness:
     """A server with a handler for each kind of behaviour, and a record of its callbacks."""
 
-    limits: HttpLimits = SMALL
+    limits: HttpLimits = SMALL_LIMITS
     errors: list[Exception] = field(default_factory=list)
     refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     requests: list[ServerRequest] = field(default_factory=list)
-    cleaned: list[str] = field(default_factory=list)
+    cleanups: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.server = HttpServer(
@@ -95,7 +95,7 @@ class HttpServerHarness:
             case "/events":
                 return Response.events(self._events(request), heartbeat_s=5)
             case "/three":
-                return Response(200, self._three(), "text/plain")
+                return Response(200, self._three_chunks(), "text/plain")
             case "/raises-in-stream":
                 return Response(200, self._raise_late(), "text/plain")
         raise HttpError(404, "Not found.")
@@ -105,7 +105,7 @@ class HttpServerHarness:
             while True:
                 yield b"x" * 65536
         finally:
-            self.cleaned.append("flood")
+            self.cleanups.append("flood")
 
     async def _events(self, request: ServerRequest) -> AsyncIterator[bytes]:
         try:
@@ -113,9 +113,9 @@ class HttpServerHarness:
             await request.closing.wait()
             yield b"data: bye\n\n"
         finally:
-            self.cleaned.append("events")
+            self.cleanups.append("events")
 
-    async def _three(self) -> AsyncIterator[bytes]:
+    async def _three_chunks(self) -> AsyncIterator[bytes]:
         for item in (b"one ", b"", b"two ", b"three"):
             yield item
 
@@ -131,24 +131,24 @@ def connect(
     received: bytes = b"",
 ) -> MemoryStream:
     """A new client's end of a memory stream whose other end the server serves."""
-    ours, theirs = trio.testing.memory_stream_pair()
+    client_end, server_end = trio.testing.memory_stream_pair()
 
     async def serve() -> None:
-        await httpd.server.serve_stream(theirs, received=received, peer=peer)
+        await httpd.server.serve_stream(server_end, received=received, peer=peer)
 
     nursery.start_soon(serve)
-    return ours
+    return client_end
 
 
 async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
     """Read until the server closes the connection."""
-    found = bytearray()
+    buffer = bytearray()
     async for data in stream:
-        found += data
-    return bytes(found)
+        buffer += data
+    return bytes(buffer)
 
 
-async def ask(
+async def send_request(
     httpd: HttpServerHarness, nursery: trio.Nursery, data: bytes, peer: PeerIdentity | None = None
 ) -> bytes:
     """Send ``data`` on a new connection, and return everything received until the server
@@ -166,7 +166,7 @@ class GoodClient:
         self.stream = stream
         self.h11 = h11.Connection(h11.CLIENT)
 
-    async def ask(self, path: str = "/fine", body: bytes = b"") -> tuple[int, bytes]:
+    async def request(self, path: str = "/fine", body: bytes = b"") -> tuple[int, bytes]:
         """Send a request, and return the response's status and body."""
         if self.h11.our_state is h11.DONE:
             self.h11.start_next_cycle()
@@ -179,21 +179,21 @@ class GoodClient:
                 await self.stream.send_all(data)
         status, content = 0, bytearray()
         while True:
-            answer = self.h11.next_event()
-            if answer is h11.NEED_DATA:
+            response_event = self.h11.next_event()
+            if response_event is h11.NEED_DATA:
                 self.h11.receive_data(bytes(await self.stream.receive_some()))
-            elif isinstance(answer, h11.Response):
-                status = answer.status_code
-            elif isinstance(answer, h11.Data):
-                content += answer.data
-            elif isinstance(answer, h11.EndOfMessage):
+            elif isinstance(response_event, h11.Response):
+                status = response_event.status_code
+            elif isinstance(response_event, h11.Data):
+                content += response_event.data
+            elif isinstance(response_event, h11.EndOfMessage):
                 return status, bytes(content)
             else:
-                raise AssertionError(f"unexpected {answer!r}")
+                raise AssertionError(f"unexpected {response_event!r}")
 
 
-async def assert_prompt(client: GoodClient) -> None:
+async def assert_responds_promptly(client: GoodClient) -> None:
     """Assert that another client's request is served without any delay on the mock clock."""
     began_at = trio.current_time()
-    assert await client.ask("/fine") == (200, b"fine\n")
+    assert await client.request("/fine") == (200, b"fine\n")
     assert trio.current_time() == began_at

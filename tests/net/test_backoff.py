@@ -27,7 +27,7 @@ def test_never_leaves_its_bounds(attempt: int, rng: float) -> None:
 
 
 @pytest.mark.parametrize(
-    "bad",
+    "invalid_bounds",
     [
         {"first_s": 0},
         {"first_s": 5, "max_s": 4},
@@ -36,9 +36,9 @@ def test_never_leaves_its_bounds(attempt: int, rng: float) -> None:
         {"jitter": 1.1},
     ],
 )
-def test_invalid_bounds_are_rejected(bad: dict[str, float]) -> None:
+def test_invalid_bounds_are_rejected(invalid_bounds: dict[str, float]) -> None:
     with pytest.raises(ValueError, match="must be"):
-        Backoff(**bad)
+        Backoff(**invalid_bounds)
 
 
 @pytest.mark.parametrize(("attempt", "rng"), [(0, 0.5), (1, -0.1), (1, 1.5)])

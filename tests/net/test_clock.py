@@ -12,20 +12,24 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock, FakeClock, StallDetector, boot_s, mono_s, next_tick, wall_jump_s
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 async def test_monotonic_time_follows_trio_clock(autojump_clock: MockClock) -> None:
     clock = Clock()
-    began = clock.now()
+    start = clock.now()
     await trio.sleep(1000)
-    assert clock.now().mono == began.mono + 1000 == mono_s()
+    assert clock.now().mono == start.mono + 1000 == mono_s()
 
 
 async def test_boot_and_wall_time_come_from_system_clocks() -> None:
-    before, now, after = (boot_s(), time.time()), Clock().now(), (boot_s(), time.time())
-    assert before[0] <= now.boot <= after[0]
-    assert before[1] <= now.wall <= after[1]
+    lower_bounds, now, upper_bounds = (
+        (boot_s(), time.time()),
+        Clock().now(),
+        (boot_s(), time.time()),
+    )
+    assert lower_bounds[0] <= now.boot <= upper_bounds[0]
+    assert lower_bounds[1] <= now.wall <= upper_bounds[1]
 
 
 def test_boot_time_includes_system_suspend(
@@ -38,8 +42,8 @@ def test_boot_time_includes_system_suspend(
 
 def test_boot_time_falls_back_to_monotonic_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(time, "CLOCK_BOOTTIME", raising=False)
-    before = time.monotonic()
-    assert before <= boot_s() <= time.monotonic()
+    start_mono = time.monotonic()
+    assert start_mono <= boot_s() <= time.monotonic()
 
 
 async def test_fake_clock_simulates_sleep_wall_jump_and_suspend(autojump_clock: MockClock) -> None:
@@ -55,12 +59,12 @@ async def test_fake_clock_simulates_sleep_wall_jump_and_suspend(autojump_clock: 
 
 async def test_wall_clock_jump_is_distinguished_from_suspend(autojump_clock: MockClock) -> None:
     clock = FakeClock()
-    before = clock.now()
+    start = clock.now()
     await trio.sleep(10)
     clock.suspend(3600)
-    assert wall_jump_s(before, clock.now()) == 0
+    assert wall_jump_s(start, clock.now()) == 0
     clock.jump_wall(-30)
-    assert wall_jump_s(before, clock.now()) == -30
+    assert wall_jump_s(start, clock.now()) == -30
 
 
 async def test_periodic_tasks_share_their_ticks(autojump_clock: MockClock) -> None:
@@ -75,10 +79,10 @@ async def test_periodic_tasks_share_their_ticks(autojump_clock: MockClock) -> No
     async with trio.open_nursery() as nursery:
         for key in ticks:
             nursery.start_soon(repeat, *key)
-    early, late, slow = ticks.values()
-    assert early == late
-    assert slow == early[4::5]
-    assert all(1 < b - a < 1.005 for a, b in pairwise(early))
+    early_ticks, late_ticks, slow_ticks = ticks.values()
+    assert early_ticks == late_ticks
+    assert slow_ticks == early_ticks[4::5]
+    assert all(1 < b - a < 1.005 for a, b in pairwise(early_ticks))
 
 
 async def test_next_tick_is_always_in_the_future(autojump_clock: MockClock) -> None:
@@ -87,51 +91,54 @@ async def test_next_tick_is_always_in_the_future(autojump_clock: MockClock) -> N
     assert mono_s() == pytest.approx(100, rel=0.005)
 
 
-async def watched(*waits: tuple[float, float, float]) -> list[float]:
+async def reported_stalls(*waits: tuple[float, float, float]) -> list[float]:
     """Return the stalls that are reported for one wait of the event loop.
 
     The wait starts at one instant of the machine's clock, has a timeout, and ends at another
     instant.
     """
     stalls: list[float] = []
-    reading = 0.0
-    watch = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_s=lambda: reading)
+    now_s = 0.0
+    detector = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_s=lambda: now_s)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(watch.run)
+        nursery.start_soon(detector.run)
         await wait_all_tasks_blocked()
-        trio.lowlevel.remove_instrument(watch)
-        watch.before_io_wait(math.inf)
-        for begins, timeout_s, ends in waits:
-            reading = begins
-            watch.before_io_wait(timeout_s)
-            reading = ends
-            watch.after_io_wait(timeout_s)
+        trio.lowlevel.remove_instrument(detector)
+        detector.before_io_wait(math.inf)
+        for start_s, timeout_s, end_s in waits:
+            now_s = start_s
+            detector.before_io_wait(timeout_s)
+            now_s = end_s
+            detector.after_io_wait(timeout_s)
             await wait_all_tasks_blocked()
-        trio.lowlevel.add_instrument(watch)
+        trio.lowlevel.add_instrument(detector)
         nursery.cancel_scope.cancel()
     return stalls
 
 
 async def test_each_event_loop_stall_is_reported_once(autojump_clock: MockClock) -> None:
-    assert await watched((0.0, 0.025, 0.025), (0.085, 0.01, 0.155), (0.2, math.inf, 99.0)) == []
+    assert (
+        await reported_stalls((0.0, 0.025, 0.025), (0.085, 0.01, 0.155), (0.2, math.inf, 99.0))
+        == []
+    )
     # A task that took too long; a wait that ended late.
-    assert await watched((0.0, 1.0, 0.5), (0.75, 0.0, 0.75)) == [pytest.approx(0.25)]
-    assert await watched((0.0, 1.0, 0.5), (0.5, 0.2, 0.9)) == [pytest.approx(0.2)]
+    assert await reported_stalls((0.0, 1.0, 0.5), (0.75, 0.0, 0.75)) == [pytest.approx(0.25)]
+    assert await reported_stalls((0.0, 1.0, 0.5), (0.5, 0.2, 0.9)) == [pytest.approx(0.2)]
     # Each is reported once.
-    late = (0.0, 0.1, 0.3), (0.3, 0.1, 0.4), (0.6, 0.1, 0.7)
-    assert await watched(*late) == [pytest.approx(0.2), pytest.approx(0.2)]
+    late_waits = (0.0, 0.1, 0.3), (0.3, 0.1, 0.4), (0.6, 0.1, 0.7)
+    assert await reported_stalls(*late_waits) == [pytest.approx(0.2), pytest.approx(0.2)]
 
 
 async def test_blocked_event_loop_is_reported_as_stall() -> None:
     stalls: list[float] = []
 
-    def stalled(late_s: float) -> None:
+    def on_stall(late_s: float) -> None:
         stalls.append(late_s)
         nursery.cancel_scope.cancel()
 
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(StallDetector(stalled, limit_s=0.02, period_s=0.01).run)
+            nursery.start_soon(StallDetector(on_stall, limit_s=0.02, period_s=0.01).run)
             await wait_all_tasks_blocked()
             time.sleep(0.05)  # noqa: ASYNC251 - this very thing
     assert stalls[0] > 0.045
@@ -142,52 +149,52 @@ def test_stall_watch_rejects_zero_limit() -> None:
         StallDetector(print, limit_s=0)
 
 
-class Noting(trio.abc.Instrument):
+class LoopRecorder(trio.abc.Instrument):
     """The longest wait of the event loop, and how often a task of `StallDetector` had a turn."""
 
     def __init__(self) -> None:
         self.longest_s = 0.0
-        self.turns = 0
+        self.task_steps = 0
 
     def before_io_wait(self, timeout: float) -> None:
         self.longest_s = max(self.longest_s, timeout)
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        self.turns += "StallDetector" in task.name
+        self.task_steps += "StallDetector" in task.name
 
 
 async def test_stall_watch_wakes_idle_event_loop_periodically() -> None:
-    noting = Noting()
+    recorder = LoopRecorder()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(StallDetector(print, period_s=0.01).run)
         await wait_all_tasks_blocked()
-        trio.lowlevel.add_instrument(noting)
+        trio.lowlevel.add_instrument(recorder)
         await trio.sleep(0.1)
-        trio.lowlevel.remove_instrument(noting)
+        trio.lowlevel.remove_instrument(recorder)
         nursery.cancel_scope.cancel()
-    assert 0 < noting.longest_s <= 0.01
+    assert 0 < recorder.longest_s <= 0.01
 
 
 async def test_stall_watch_task_is_not_scheduled_while_loop_is_active(
     autojump_clock: MockClock,
 ) -> None:
-    noting = Noting()
+    recorder = LoopRecorder()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(StallDetector(print, limit_s=60, period_s=0.05).run)
         await wait_all_tasks_blocked()
-        trio.lowlevel.add_instrument(noting)
+        trio.lowlevel.add_instrument(recorder)
         for _ in range(100):
             await trio.sleep(0.04)
-        trio.lowlevel.remove_instrument(noting)
+        trio.lowlevel.remove_instrument(recorder)
         nursery.cancel_scope.cancel()
-    assert noting.turns == 0
+    assert recorder.task_steps == 0
 
 
 async def test_stall_watch_does_not_block_mock_clock_autojump(autojump_clock: MockClock) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(StallDetector(print).run)
-        began = trio.current_time()
+        started_at = trio.current_time()
         with trio.move_on_after(100):
             await trio.sleep(60)
-        assert trio.current_time() - began == pytest.approx(60)
+        assert trio.current_time() - started_at == pytest.approx(60)
         nursery.cancel_scope.cancel()

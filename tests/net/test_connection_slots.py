@@ -8,52 +8,52 @@ import trio.testing
 from dnslb.net.listeners import ConnectionSlots
 
 
-class Guests:
+class IdleClients:
     """Clients that stay connected until they are evicted."""
 
-    def __init__(self, nursery: trio.Nursery, places: ConnectionSlots) -> None:
+    def __init__(self, nursery: trio.Nursery, slots: ConnectionSlots) -> None:
         self._nursery = nursery
-        self._places = places
-        self.gone: list[str] = []
+        self._slots = slots
+        self.evicted_names: list[str] = []
 
-    async def come(self, *accounts: str) -> None:
-        for number, account in enumerate(accounts):
-            self._nursery.start_soon(self._stay, account, f"{account}{number}")
+    async def connect(self, *accounts: str) -> None:
+        for i, account in enumerate(accounts):
+            self._nursery.start_soon(self._hold_slot, account, f"{account}{i}")
             await trio.testing.wait_all_tasks_blocked()
 
-    async def _stay(self, account: str, name: str) -> None:
-        with self._places.occupy(account):
+    async def _hold_slot(self, account: str, name: str) -> None:
+        with self._slots.occupy(account):
             await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.SUCCEEDED)
-        self.gone.append(name)
+        self.evicted_names.append(name)
 
 
 async def test_connection_flood_evicts_only_its_own_sender() -> None:
     async with trio.open_nursery() as nursery:
-        places = ConnectionSlots(10, 3)
-        guests = Guests(nursery, places)
-        await guests.come("m", "x", "x", "x", "x", "x")
-        assert guests.gone == ["x1", "x2"]
-        assert len(places) == 4
-        places.clear()
+        slots = ConnectionSlots(10, 3)
+        clients = IdleClients(nursery, slots)
+        await clients.connect("m", "x", "x", "x", "x", "x")
+        assert clients.evicted_names == ["x1", "x2"]
+        assert len(slots) == 4
+        slots.clear()
 
 
 async def test_full_pool_evicts_oldest_slot_of_peer_with_most_slots() -> None:
     async with trio.open_nursery() as nursery:
-        places = ConnectionSlots(4, 3)
-        guests = Guests(nursery, places)
-        await guests.come("m", "x", "x", "y", "z")
-        assert guests.gone == ["x1"]
-        await guests.come("z")
-        assert guests.gone == ["x1", "z4"]
-        places.clear()
+        slots = ConnectionSlots(4, 3)
+        clients = IdleClients(nursery, slots)
+        await clients.connect("m", "x", "x", "y", "z")
+        assert clients.evicted_names == ["x1"]
+        await clients.connect("z")
+        assert clients.evicted_names == ["x1", "z4"]
+        slots.clear()
         await trio.testing.wait_all_tasks_blocked()
-        assert len(places) == 0
+        assert len(slots) == 0
 
 
 async def test_slot_is_released_on_exit() -> None:
-    places = ConnectionSlots(1, 1)
+    slots = ConnectionSlots(1, 1)
     for _ in range(3):
-        with places.occupy("m") as scope:
+        with slots.occupy("m") as scope:
             await trio.lowlevel.checkpoint()
         assert not scope.cancel_called
-    assert len(places) == 0
+    assert len(slots) == 0

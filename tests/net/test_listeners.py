@@ -56,9 +56,9 @@ def test_address_without_valid_port_is_rejected(text: str) -> None:
 
 
 async def test_empty_host_listens_on_all_addresses() -> None:
-    opened = await open_tcp(0, "")
-    assert "0.0.0.0" in {listener.socket.getsockname()[0] for listener in opened}
-    for listener in opened:
+    tcp_listeners = await open_tcp(0, "")
+    assert "0.0.0.0" in {listener.socket.getsockname()[0] for listener in tcp_listeners}
+    for listener in tcp_listeners:
         await listener.aclose()
 
 
@@ -68,11 +68,11 @@ async def test_loopback_is_the_default() -> None:
         assert listener.socket.getsockname()[0] == "127.0.0.1"
         assert listener.socket.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR)
         client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
-        async with client, await listener.accept() as accepted:
+        async with client, await listener.accept() as server_stream:
             address = client.socket.getsockname()
-            assert read_peer(accepted).address == address
-            assert str(read_peer(accepted)) == f"127.0.0.1:{address[1]}"
-            assert read_peer(accepted).limit_key == "127.0.0.1"
+            assert read_peer(server_stream).address == address
+            assert str(read_peer(server_stream)) == f"127.0.0.1:{address[1]}"
+            assert read_peer(server_stream).limit_key == "127.0.0.1"
 
 
 async def test_port_in_use_error_names_the_address() -> None:
@@ -95,9 +95,9 @@ async def test_port_in_use_error_names_the_address() -> None:
 )
 async def test_non_local_or_unresolvable_address_is_rejected(host: str, sentence: str) -> None:
     trio.socket.set_custom_hostname_resolver(_Resolver())
-    with pytest.raises(ListenError, match=sentence) as caught:
+    with pytest.raises(ListenError, match=sentence) as exc_info:
         await open_tcp(0, host)
-    assert not caught.value.in_use
+    assert not exc_info.value.in_use
 
 
 class _Resolver(trio.abc.HostnameResolver):
@@ -140,14 +140,14 @@ async def test_an_address_that_this_machine_lacks_is_left_out() -> None:
 
 
 async def test_bind_failure_on_one_address_closes_the_other_listener() -> None:
-    (taken,) = await open_tcp(0, "127.0.0.2")
-    port = bound_port(taken)
+    (blocker,) = await open_tcp(0, "127.0.0.2")
+    port = bound_port(blocker)
     trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
     with pytest.raises(ListenError, match=f"both.example:{port}"):
         await open_tcp(port, "both.example")
-    (again,) = await open_tcp(port, "127.0.0.1")
-    await again.aclose()
-    await taken.aclose()
+    (new_listener,) = await open_tcp(port, "127.0.0.1")
+    await new_listener.aclose()
+    await blocker.aclose()
 
 
 def test_unrecognized_listen_error_uses_system_message() -> None:
@@ -168,12 +168,12 @@ async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
     listener = await open_unix(path)
     assert (mode(path.parent), mode(path)) == (0o700, 0o600)
     client = await trio.open_unix_socket(str(path))
-    async with client, await listener.accept() as accepted:
-        credentials = read_peer(accepted).credentials
+    async with client, await listener.accept() as server_stream:
+        credentials = read_peer(server_stream).credentials
         assert credentials is not None
         assert (credentials.pid, credentials.uid) == (os.getpid(), os.getuid())
-        assert str(read_peer(accepted)) == f"process {os.getpid()} of user {os.getuid()}"
-        assert read_peer(accepted).limit_key == os.getuid()
+        assert str(read_peer(server_stream)) == f"process {os.getpid()} of user {os.getuid()}"
+        assert read_peer(server_stream).limit_key == os.getuid()
     await listener.aclose()
     await listener.aclose()
     assert list(path.parent.iterdir()) == []
@@ -183,12 +183,12 @@ async def test_unix_socket_is_private_from_creation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     modes = []
-    really_chmod = Path.chmod
+    real_chmod = Path.chmod
 
-    def chmod(path: Path, new: int) -> None:
+    def chmod(path: Path, new_mode: int) -> None:
         if path.name == "a.sock":
             modes.append(mode(path))
-        really_chmod(path, new)
+        real_chmod(path, new_mode)
 
     monkeypatch.setattr(Path, "chmod", chmod)
     listener = await open_unix(tmp_path / "a.sock", group=os.getgid())
@@ -196,14 +196,14 @@ async def test_unix_socket_is_private_from_creation(
     await listener.aclose()
 
 
-@pytest.mark.parametrize("named", [True, False])
+@pytest.mark.parametrize("by_name", [True, False])
 async def test_group_option_grants_access_to_socket_and_directory(
-    tmp_path: Path, named: bool
+    tmp_path: Path, by_name: bool
 ) -> None:
     import grp
 
     gid = os.getgid()
-    group: str | int = grp.getgrgid(gid).gr_name if named else gid
+    group: str | int = grp.getgrgid(gid).gr_name if by_name else gid
     path = tmp_path / "dnslb" / "a.sock"
     listener = await open_unix(path, group=group)
     assert (mode(path.parent), mode(path)) == (0o750, 0o660)
@@ -237,38 +237,38 @@ async def test_unknown_group_is_rejected(tmp_path: Path) -> None:
 
 async def test_socket_in_use_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    first = await open_unix(path)
-    with pytest.raises(ListenError, match="another process is using it") as caught:
+    listener = await open_unix(path)
+    with pytest.raises(ListenError, match="another process is using it") as exc_info:
         await open_unix(path)
-    assert caught.value.in_use
+    assert exc_info.value.in_use
     await (await trio.open_unix_socket(str(path))).aclose()
-    await first.aclose()
+    await listener.aclose()
 
 
 async def test_socket_with_full_backlog_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    first = await open_unix(path, backlog=1)
-    waiting = []
+    listener = await open_unix(path, backlog=1)
+    queued_clients = []
     while True:
         client = socket.socket(socket.AF_UNIX)
         client.setblocking(False)
-        waiting.append(client)
+        queued_clients.append(client)
         try:
             client.connect(str(path))
         except BlockingIOError:
             break
     with pytest.raises(ListenError, match="another process is using it"):
         await open_unix(path)
-    for client in waiting:
+    for client in queued_clients:
         client.close()
-    await first.aclose()
+    await listener.aclose()
 
 
 async def test_stale_socket_is_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    with socket.socket(socket.AF_UNIX) as dead:
-        dead.bind(str(path))
-        dead.listen()
+    with socket.socket(socket.AF_UNIX) as stale_socket:
+        stale_socket.bind(str(path))
+        stale_socket.listen()
     listener = await open_unix(path)
     await (await trio.open_unix_socket(str(path))).aclose()
     await listener.aclose()
@@ -277,8 +277,8 @@ async def test_stale_socket_is_replaced(tmp_path: Path) -> None:
 
 async def test_only_one_concurrent_listener_replaces_stale_socket(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
-    with socket.socket(socket.AF_UNIX) as dead:
-        dead.bind(str(path))
+    with socket.socket(socket.AF_UNIX) as stale_socket:
+        stale_socket.bind(str(path))
     winners, losers = [], []
 
     async def start() -> None:
@@ -298,8 +298,8 @@ async def test_only_one_concurrent_listener_replaces_stale_socket(tmp_path: Path
 async def test_waits_for_directory_lock_held_by_another_process(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
-    other = os.open(tmp_path, os.O_RDONLY)
-    fcntl.flock(other, fcntl.LOCK_EX)
+    lock_fd = os.open(tmp_path, os.O_RDONLY)
+    fcntl.flock(lock_fd, fcntl.LOCK_EX)
     try:
         with pytest.raises(ListenError, match="holds a lock"):
             await open_unix(tmp_path / "a.sock")
@@ -312,9 +312,9 @@ async def test_waits_for_directory_lock_held_by_another_process(
                 await listener.aclose()
 
             await wait_all_tasks_blocked()
-            fcntl.flock(other, fcntl.LOCK_UN)
+            fcntl.flock(lock_fd, fcntl.LOCK_UN)
     finally:
-        os.close(other)
+        os.close(lock_fd)
 
 
 async def test_regular_file_at_socket_path_is_not_replaced(tmp_path: Path) -> None:

@@ -30,6 +30,8 @@ def test_local_users_have_separate_accounts() -> None:
 
 def test_certificate_determines_owner_regardless_of_source_address() -> None:
     alice = CertificateNames("alice")
-    one, two = (PeerIdentity((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2"))
-    assert one.owner == two.owner != one.limit_key
+    first_peer, second_peer = (
+        PeerIdentity((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2")
+    )
+    assert first_peer.owner == second_peer.owner != first_peer.limit_key
     assert PeerIdentity(("192.0.2.1", 9)).owner == "192.0.2.1"

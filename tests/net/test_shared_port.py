@@ -18,13 +18,13 @@ from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
 from dnslb.net.shared_port import PortLimits, SharedPort
 from dnslb.net.tls import TlsFiles, client_context, describe_handshake_error, server_context
-from tests.net.certificates import PAST, Authority
+from tests.net.certificates import PAST_DATE, Authority
 from tests.net.handshake import HOST
 from tests.net.raw_clients import GET_CLOSE, HttpServerHarness, MemoryStream, read_all
 
-FEW = PortLimits(handshake_s=5, first_byte_s=7, undecided_max=4, undecided_per_peer_max=2)
-ONE = PeerIdentity(address=("192.0.2.1", 1))
-TWO = PeerIdentity(address=("192.0.2.2", 1))
+SMALL_LIMITS = PortLimits(handshake_s=5, first_byte_s=7, undecided_max=4, undecided_per_peer_max=2)
+PEER_1 = PeerIdentity(address=("192.0.2.1", 1))
+PEER_2 = PeerIdentity(address=("192.0.2.2", 1))
 FRAME = b"\x00\x00\x00\x05hello"
 
 
@@ -32,38 +32,38 @@ FRAME = b"\x00\x00\x00\x05hello"
 class Port:
     """A shared port with the HTTP server of the tests, and an echo for the other protocol."""
 
-    limits: PortLimits = FEW
+    limits: PortLimits = SMALL_LIMITS
     tls: ssl.SSLContext | None = None
     httpd: HttpServerHarness = field(default_factory=HttpServerHarness)
     refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
-    others: list[tuple[bytes, PeerIdentity]] = field(default_factory=list)
+    non_http_connections: list[tuple[bytes, PeerIdentity]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         context = self.tls
-        self.shared = SharedPort(
-            http=self.httpd.server.serve_stream,
-            others=self.echo,
+        self.shared_port = SharedPort(
+            serve_http=self.httpd.server.serve_stream,
+            serve_other=self.echo,
             tls=None if context is None else lambda: context,
             limits=self.limits,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
 
     async def echo(self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
-        self.others.append((received, peer))
+        self.non_http_connections.append((received, peer))
         data = received + bytes(await stream.receive_some())
         if data == b"\x00raise":
             raise ValueError("boom")
         await stream.send_all(data)
         await stream.aclose()
 
-    def connect(self, nursery: trio.Nursery, peer: PeerIdentity = ONE) -> MemoryStream:
-        ours, theirs = trio.testing.memory_stream_pair()
+    def connect(self, nursery: trio.Nursery, peer: PeerIdentity = PEER_1) -> MemoryStream:
+        client_end, server_end = trio.testing.memory_stream_pair()
 
         async def serve() -> None:
-            await self.shared.serve_stream(theirs, peer=peer)
+            await self.shared_port.serve_stream(server_end, peer=peer)
 
         nursery.start_soon(serve)
-        return ours
+        return client_end
 
     @property
     def kinds(self) -> list[RejectionReason]:
@@ -76,34 +76,34 @@ async def test_first_byte_selects_protocol_and_is_passed_on(autojump_clock: Mock
         stream = port.connect(nursery)
         await stream.send_all(GET_CLOSE)
         assert (await read_all(stream)).startswith(b"HTTP/1.1 200 ")
-        stream = port.connect(nursery, TWO)
+        stream = port.connect(nursery, PEER_2)
         await stream.send_all(FRAME)
         assert await read_all(stream) == FRAME
-    assert port.others == [(b"\0", TWO)]
-    assert [request.peer for request in port.httpd.requests] == [ONE]
+    assert port.non_http_connections == [(b"\0", PEER_2)]
+    assert [request.peer for request in port.httpd.requests] == [PEER_1]
     assert port.refusals == []
-    assert port.shared.undecided == 0
+    assert port.shared_port.undecided_count == 0
 
 
 async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
-        http, frames = port.connect(nursery), port.connect(nursery)
-        await http.send_all(GET_CLOSE[:1])
-        await frames.send_all(FRAME[:1])
-        await trio.sleep(FEW.first_byte_s - 1)
-        assert port.shared.undecided == 0
+        http_stream, frame_stream = port.connect(nursery), port.connect(nursery)
+        await http_stream.send_all(GET_CLOSE[:1])
+        await frame_stream.send_all(FRAME[:1])
+        await trio.sleep(SMALL_LIMITS.first_byte_s - 1)
+        assert port.shared_port.undecided_count == 0
         # From here on each is under the limits of its own server.
         await trio.sleep(2)
-        await http.send_all(GET_CLOSE[1:])
-        await frames.send_all(FRAME[1:])
-        assert (await read_all(http)).startswith(b"HTTP/1.1 200 ")
-        assert await read_all(frames) == FRAME
+        await http_stream.send_all(GET_CLOSE[1:])
+        await frame_stream.send_all(FRAME[1:])
+        assert (await read_all(http_stream)).startswith(b"HTTP/1.1 200 ")
+        assert await read_all(frame_stream) == FRAME
     assert port.refusals == []
 
 
 @pytest.mark.parametrize(
-    ("sent", "sentence"),
+    ("payload", "sentence"),
     [
         (b"\x16\x03\x01\x02\x00", "the client uses TLS on a plaintext port"),
         (b"get / HTTP/1.1\r\n", "the client uses an unknown protocol"),
@@ -113,14 +113,14 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
     ],
 )
 async def test_unknown_first_byte_closes_connection(
-    sent: bytes, sentence: str, autojump_clock: MockClock
+    payload: bytes, sentence: str, autojump_clock: MockClock
 ) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
-        await stream.send_all(sent)
+        await stream.send_all(payload)
         assert await read_all(stream) == b""
-    assert port.refusals == [(RejectionReason.UNSUPPORTED, ONE, sentence)]
+    assert port.refusals == [(RejectionReason.UNSUPPORTED, PEER_1, sentence)]
     assert trio.current_time() == 0
 
 
@@ -128,9 +128,9 @@ async def test_connection_without_data_times_out(autojump_clock: MockClock) -> N
     port = Port()
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
-    assert trio.current_time() == FEW.first_byte_s
+    assert trio.current_time() == SMALL_LIMITS.first_byte_s
     assert port.refusals == [
-        (RejectionReason.HEADER_TIMEOUT, ONE, "the client connected but sent no data")
+        (RejectionReason.HEADER_TIMEOUT, PEER_1, "the client connected but sent no data")
     ]
 
 
@@ -145,40 +145,40 @@ async def test_connect_and_close_is_not_reported_as_refusal(autojump_clock: Mock
 async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
-        first = [port.connect(nursery, TWO)]
+        other_streams = [port.connect(nursery, PEER_2)]
         await trio.testing.wait_all_tasks_blocked()
-        silent = []
+        idle_streams = []
         for _ in range(10):
-            silent.append(port.connect(nursery, ONE))
+            idle_streams.append(port.connect(nursery, PEER_1))
             await trio.testing.wait_all_tasks_blocked()
         # The flood from one address cost that address its own oldest connections.
         assert port.kinds == [RejectionReason.EVICTED] * 8
-        assert {peer for _, peer, _ in port.refusals} == {ONE}
-        assert [await read_all(stream) for stream in silent[:8]] == [b""] * 8
-        for number in range(3, 9):
-            first.append(port.connect(nursery, PeerIdentity(address=(f"192.0.2.{number}", 1))))
+        assert {peer for _, peer, _ in port.refusals} == {PEER_1}
+        assert [await read_all(stream) for stream in idle_streams[:8]] == [b""] * 8
+        for i in range(3, 9):
+            other_streams.append(port.connect(nursery, PeerIdentity(address=(f"192.0.2.{i}", 1))))
             await trio.testing.wait_all_tasks_blocked()
-            assert port.shared.undecided <= FEW.undecided_max
+            assert port.shared_port.undecided_count <= SMALL_LIMITS.undecided_max
         # The last to come is always looked at.
-        await first[-1].send_all(FRAME)
-        assert await read_all(first[-1]) == FRAME
-    assert port.shared.undecided == 0
+        await other_streams[-1].send_all(FRAME)
+        assert await read_all(other_streams[-1]) == FRAME
+    assert port.shared_port.undecided_count == 0
 
 
 async def test_dispatched_connections_release_their_slots(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
-        decided = []
+        dispatched_streams = []
         for _ in range(5):
-            decided.append(port.connect(nursery))
-            await decided[-1].send_all(FRAME[:1])
+            dispatched_streams.append(port.connect(nursery))
+            await dispatched_streams[-1].send_all(FRAME[:1])
             await trio.testing.wait_all_tasks_blocked()
-        silent = [port.connect(nursery) for _ in range(9)]
+        idle_streams = [port.connect(nursery) for _ in range(9)]
         await trio.testing.wait_all_tasks_blocked()
-        for stream in decided:
+        for stream in dispatched_streams:
             await stream.send_all(FRAME[1:])
             assert await read_all(stream) == FRAME
-        for stream in silent:
+        for stream in idle_streams:
             await stream.aclose()
 
 
@@ -189,18 +189,20 @@ async def test_a_fault_of_the_other_protocol_is_not_swallowed(autojump_clock: Mo
             await port.connect(nursery).send_all(b"\x00raise")
 
 
-@pytest.mark.parametrize("first", [b"", b"\0G", b"\0\x16"])
-def test_other_protocol_first_byte_must_differ_from_http(first: bytes) -> None:
+@pytest.mark.parametrize("first_byte", [b"", b"\0G", b"\0\x16"])
+def test_other_protocol_first_byte_must_differ_from_http(first_byte: bytes) -> None:
     httpd = HttpServerHarness()
     with pytest.raises(ValueError, match="others_first"):
         SharedPort(
-            http=httpd.server.serve_stream, others=httpd.server.serve_stream, others_first=first
+            serve_http=httpd.server.serve_stream,
+            serve_other=httpd.server.serve_stream,
+            other_first_bytes=first_byte,
         )
 
 
 # -------------------------------------------------------------------------------- real sockets
 
-PATIENT = PortLimits(handshake_s=3600, first_byte_s=3600)
+LONG_TIMEOUT_LIMITS = PortLimits(handshake_s=3600, first_byte_s=3600)
 
 
 @pytest.fixture(scope="module")
@@ -217,32 +219,34 @@ def context(authority: Authority) -> ssl.SSLContext:
 async def serving(port: Port) -> AsyncIterator[int]:
     listeners = await open_tcp(0)
     async with trio.open_nursery() as nursery:
-        await nursery.start(port.shared.serve, listeners)
+        await nursery.start(port.shared_port.serve, listeners)
         yield bound_port(listeners[0])
-        port.shared.shutdown()
+        port.shared_port.shutdown()
         port.httpd.server.shutdown()
-    assert port.shared.undecided == 0
+    assert port.shared_port.undecided_count == 0
     assert all(listener.socket.fileno() == -1 for listener in listeners)
 
 
-async def tls_stream(number: int, context: ssl.SSLContext) -> trio.SSLStream[trio.SocketStream]:
-    stream = await trio.open_tcp_stream("127.0.0.1", number)
+async def tls_stream(
+    port_number: int, context: ssl.SSLContext
+) -> trio.SSLStream[trio.SocketStream]:
+    stream = await trio.open_tcp_stream("127.0.0.1", port_number)
     return trio.SSLStream(stream, context, server_hostname=HOST)
 
 
 async def test_protocol_is_selected_after_tls_handshake(
     authority: Authority, context: ssl.SSLContext
 ) -> None:
-    port = Port(PATIENT, context)
+    port = Port(LONG_TIMEOUT_LIMITS, context)
     client = client_context(authority.issue("fra-1", "fra-1.example.org"))
-    async with serving(port) as number:
-        async with await tls_stream(number, client) as stream:
+    async with serving(port) as port_number:
+        async with await tls_stream(port_number, client) as stream:
             await stream.send_all(GET_CLOSE)
             assert (await read_all(stream)).startswith(b"HTTP/1.1 200 ")
-        async with await tls_stream(number, client) as stream:
+        async with await tls_stream(port_number, client) as stream:
             await stream.send_all(FRAME)
             assert await stream.receive_some() == FRAME
-    peers = [port.httpd.requests[0].peer, port.others[0][1]]
+    peers = [port.httpd.requests[0].peer, port.non_http_connections[0][1]]
     for peer in peers:
         assert peer.certificate is not None
         assert peer.certificate.common_name == "fra-1"
@@ -253,44 +257,47 @@ async def test_protocol_is_selected_after_tls_handshake(
 async def test_rejected_tls_client_receives_the_reason(
     authority: Authority, context: ssl.SSLContext, tmp_path: Path
 ) -> None:
-    foreign = Authority.make(tmp_path / "foreign").issue("fra-1", "x")
-    trusting = authority.issue("fra-1", "x")
-    for files, ours, theirs in (
+    foreign_files = Authority.make(tmp_path / "foreign").issue("fra-1", "x")
+    trusted_files = authority.issue("fra-1", "x")
+    for files, server_error, client_error in (
         (
-            TlsFiles(ca=trusting.ca, cert=foreign.cert, key=foreign.key),
+            TlsFiles(ca=trusted_files.ca, cert=foreign_files.cert, key=foreign_files.key),
             "the client's certificate comes from an unknown CA",
             "the peer rejected our certificate, because it does not trust our CA",
         ),
         (
-            authority.issue("old", "x", not_after=PAST),
+            authority.issue("old", "x", not_after=PAST_DATE),
             "the client's certificate has expired",
             "the peer rejected our certificate as expired",
         ),
         (
-            TlsFiles(ca=trusting.ca),
+            TlsFiles(ca=trusted_files.ca),
             "the peer presented no certificate",
             "the peer requires a certificate, but we presented none",
         ),
     ):
-        port = Port(PATIENT, context)
-        async with serving(port) as number:
-            stream = await tls_stream(number, client_context(files))
+        port = Port(LONG_TIMEOUT_LIMITS, context)
+        async with serving(port) as port_number:
+            stream = await tls_stream(port_number, client_context(files))
             # The request is under way before the server has judged: it must not cost the client
             # the answer.
             await stream.send_all(GET_CLOSE * 100)
-            with pytest.raises(trio.BrokenResourceError) as broken:
+            with pytest.raises(trio.BrokenResourceError) as exc_info:
                 await stream.receive_some()
-            assert describe_handshake_error(broken.value) == theirs
+            assert describe_handshake_error(exc_info.value) == client_error
             await trio.aclose_forcefully(stream)
         assert [(kind, sentence) for kind, _, sentence in port.refusals] == [
-            (RejectionReason.HANDSHAKE_FAILED, ours)
+            (RejectionReason.HANDSHAKE_FAILED, server_error)
         ]
         assert port.httpd.requests == []
 
 
 async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> None:
-    port = Port(PATIENT, context)
-    async with serving(port) as number, await trio.open_tcp_stream("127.0.0.1", number) as stream:
+    port = Port(LONG_TIMEOUT_LIMITS, context)
+    async with (
+        serving(port) as port_number,
+        await trio.open_tcp_stream("127.0.0.1", port_number) as stream,
+    ):
         await stream.send_all(GET_CLOSE)
         with contextlib.suppress(trio.BrokenResourceError):
             assert not (await read_all(stream)).startswith(b"HTTP")
@@ -300,13 +307,13 @@ async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> No
 async def test_incomplete_tls_handshake_times_out(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(FEW, context)
+    port = Port(SMALL_LIMITS, context)
     async with trio.open_nursery() as nursery:
-        silent, dripping = port.connect(nursery), port.connect(nursery, TWO)
-        await dripping.send_all(b"\x16\x03\x01\x02\x00\x01")
-        assert await read_all(silent) == b""
-        assert await read_all(dripping) == b""
-    assert trio.current_time() == FEW.handshake_s
+        idle_stream, slow_stream = port.connect(nursery), port.connect(nursery, PEER_2)
+        await slow_stream.send_all(b"\x16\x03\x01\x02\x00\x01")
+        assert await read_all(idle_stream) == b""
+        assert await read_all(slow_stream) == b""
+    assert trio.current_time() == SMALL_LIMITS.handshake_s
     assert port.kinds == [RejectionReason.HANDSHAKE_TIMEOUT] * 2
 
 
@@ -319,42 +326,44 @@ async def test_handshakes_are_rate_limited_newest_first(
     finish.
     """
     port = Port(PortLimits(handshakes_per_s=2), context)
-    ends: list[tuple[float, PeerIdentity]] = []
+    completions: list[tuple[float, PeerIdentity]] = []
 
-    async def junk(peer: PeerIdentity) -> None:
+    async def send_junk(peer: PeerIdentity) -> None:
         stream = port.connect(nursery, peer)
         await stream.send_all(b"junk that is no handshake")
         await stream.receive_some()
-        ends.append((trio.current_time(), peer))
+        completions.append((trio.current_time(), peer))
         await stream.aclose()
 
     async with trio.open_nursery() as nursery:
-        peers = [PeerIdentity(address=(f"192.0.2.{number}", 1)) for number in range(4)]
+        peers = [PeerIdentity(address=(f"192.0.2.{i}", 1)) for i in range(4)]
         for peer in peers:
-            nursery.start_soon(junk, peer)
+            nursery.start_soon(send_junk, peer)
             await trio.testing.wait_all_tasks_blocked()
-    first, *waiting = peers
-    assert ends == [(number / 2, peer) for number, peer in enumerate([first, *reversed(waiting)])]
+    first_peer, *queued_peers = peers
+    assert completions == [
+        (i / 2, peer) for i, peer in enumerate([first_peer, *reversed(queued_peers)])
+    ]
 
 
 async def test_client_that_sends_nothing_after_handshake_times_out(
     authority: Authority, context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(FEW, context)
+    port = Port(SMALL_LIMITS, context)
     client = client_context(authority.issue("fra-1", "x"))
     async with trio.open_nursery() as nursery:
         stream = trio.SSLStream(port.connect(nursery), client, server_hostname=HOST)
         await stream.do_handshake()
         with contextlib.suppress(trio.BrokenResourceError):
             assert await stream.receive_some() == b""
-    assert trio.current_time() == FEW.first_byte_s
+    assert trio.current_time() == SMALL_LIMITS.first_byte_s
     assert port.kinds == [RejectionReason.HEADER_TIMEOUT]
 
 
 async def test_further_data_from_rejected_client_is_discarded(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(FEW, context)
+    port = Port(SMALL_LIMITS, context)
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(b"\x16\x03\x01\x00\x05hello")
@@ -369,7 +378,7 @@ async def test_further_data_from_rejected_client_is_discarded(
 async def test_client_that_ignores_tls_alert_is_closed_promptly(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(FEW, context)
+    port = Port(SMALL_LIMITS, context)
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(b"junk that is no handshake")
@@ -383,13 +392,13 @@ async def test_shutdown_closes_only_undispatched_connections(
 ) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
-        silent, frames = port.connect(nursery), port.connect(nursery)
-        await frames.send_all(FRAME[:1])
+        idle_stream, frame_stream = port.connect(nursery), port.connect(nursery)
+        await frame_stream.send_all(FRAME[:1])
         await trio.testing.wait_all_tasks_blocked()
-        port.shared.shutdown()
-        assert await read_all(silent) == b""
+        port.shared_port.shutdown()
+        assert await read_all(idle_stream) == b""
         assert await read_all(port.connect(nursery)) == b""
-        await frames.send_all(FRAME[1:])
-        assert await read_all(frames) == FRAME
+        await frame_stream.send_all(FRAME[1:])
+        assert await read_all(frame_stream) == FRAME
     assert port.refusals == []
     assert trio.current_time() == 0

@@ -25,7 +25,7 @@ from dnslb.net.tls import (
     server_context,
 )
 from dnslbctl.tls import Credentials
-from tests.net.certificates import PAST, Authority, encrypt_key
+from tests.net.certificates import PAST_DATE, Authority, encrypt_key
 from tests.net.handshake import HOST, run_handshake
 
 
@@ -43,8 +43,8 @@ async def test_mutual_tls_handshake_yields_client_names_and_roles(
     authority: Authority, server_files: TlsFiles
 ) -> None:
     client = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
-    peer, *sentences = await run_handshake(server_context(server_files), client_context(client))
-    assert sentences == ["", ""]
+    peer, *errors = await run_handshake(server_context(server_files), client_context(client))
+    assert errors == ["", ""]
     names = peer.certificate
     assert names is not None
     assert names.names == {"agent1", "agent1.example.org"}
@@ -56,67 +56,70 @@ async def test_an_intermediate_ca_is_trusted_without_its_root(
     authority: Authority, tmp_path: Path
 ) -> None:
     """curl and Go do the same."""
-    child = Authority(authority.ca.create_child_ca(), tmp_path / "child")
-    child.directory.mkdir()
-    child.ca.cert_pem.write_to_path(str(child.directory / "ca.pem"))
-    server, client = child.issue("server", HOST), child.issue("agent1", "agent1.example.org")
+    intermediate_ca = Authority(authority.ca.create_child_ca(), tmp_path / "child")
+    intermediate_ca.directory.mkdir()
+    intermediate_ca.ca.cert_pem.write_to_path(str(intermediate_ca.directory / "ca.pem"))
+    server, client = (
+        intermediate_ca.issue("server", HOST),
+        intermediate_ca.issue("agent1", "agent1.example.org"),
+    )
     operator = Credentials(*(str(path) for path in (client.ca, client.cert, client.key)))
     for context in client_context(client), operator.context:
-        _, *sentences = await run_handshake(server_context(server), context)
-        assert sentences == ["", ""]
+        _, *errors = await run_handshake(server_context(server), context)
+        assert errors == ["", ""]
 
 
 async def test_invalid_client_certificate_is_rejected_with_reason(
     authority: Authority, server_files: TlsFiles, tmp_path: Path
 ) -> None:
     server = server_context(server_files)
-    foreign = replace(
+    foreign_files = replace(
         Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org"),
         ca=server_files.ca,
     )
-    expired = authority.issue("old", "old.example.org", not_after=PAST)
+    expired_files = authority.issue("old", "old.example.org", not_after=PAST_DATE)
     for client, sentence in (
         (TlsFiles(ca=server_files.ca), "the peer presented no certificate"),
-        (foreign, "the peer's certificate comes from an unknown CA"),
-        (expired, "the peer's certificate has expired"),
+        (foreign_files, "the peer's certificate comes from an unknown CA"),
+        (expired_files, "the peer's certificate has expired"),
     ):
-        peer, ours, theirs = await run_handshake(server, client_context(client))
+        peer, server_error, client_error = await run_handshake(server, client_context(client))
         assert peer == PeerIdentity()
-        assert ours == sentence
+        assert server_error == sentence
         # TLS 1.3: the client learns of it only after its own handshake has succeeded.
-        assert theirs
-        assert "handshake" in theirs or "refused" in theirs
+        assert client_error
+        assert "handshake" in client_error or "refused" in client_error
 
 
 async def test_invalid_server_certificate_is_rejected_with_reason(
     authority: Authority, tmp_path: Path
 ) -> None:
     client = client_context(authority.issue("agent1", "agent1.example.org"))
-    foreign = Authority.make(tmp_path / "foreign").issue("server", HOST)
+    foreign_files = Authority.make(tmp_path / "foreign").issue("server", HOST)
     for files, sentence in (
         (authority.issue("other", "other.example.org"), f"is not valid for {HOST}"),
-        (authority.issue("old", HOST, not_after=PAST), "has expired"),
-        (foreign, "comes from an unknown CA"),
+        (authority.issue("old", HOST, not_after=PAST_DATE), "has expired"),
+        (foreign_files, "comes from an unknown CA"),
     ):
-        _peer, _ours, theirs = await run_handshake(server_context(files), client)
-        assert theirs == f"the peer's certificate {sentence}"
+        _peer, _server_error, client_error = await run_handshake(server_context(files), client)
+        assert client_error == f"the peer's certificate {sentence}"
 
 
 async def test_certificate_for_another_ip_address_is_rejected(authority: Authority) -> None:
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     server = server_context(authority.issue("server", HOST))
-    _peer, _ours, theirs = await run_handshake(server, client, "192.0.2.1")
-    assert theirs == "the peer's certificate is not valid for 192.0.2.1"
+    _peer, _server_error, client_error = await run_handshake(server, client, "192.0.2.1")
+    assert client_error == "the peer's certificate is not valid for 192.0.2.1"
 
 
 async def test_revoked_client_certificate_is_rejected(
     authority: Authority, server_files: TlsFiles
 ) -> None:
-    good = authority.issue("good", "good.example.org")
-    bad = authority.issue("bad", "bad.example.org")
-    server = server_context(replace(server_files, crl=authority.revoke(bad)))
-    assert (await run_handshake(server, client_context(good)))[1] == ""
-    assert (await run_handshake(server, client_context(bad)))[1] == (
+    valid_files = authority.issue("good", "good.example.org")
+    revoked_files = authority.issue("bad", "bad.example.org")
+    server = server_context(replace(server_files, crl=authority.revoke(revoked_files)))
+    assert (await run_handshake(server, client_context(valid_files)))[1] == ""
+    assert (await run_handshake(server, client_context(revoked_files)))[1] == (
         "the peer's certificate has been revoked"
     )
 
@@ -127,7 +130,7 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
 
 
 @pytest.mark.parametrize(
-    ("sent", "sentence"),
+    ("payload", "sentence"),
     [
         (b"GET / HTTP/1.1\r\n\r\n", "the peer sent plain HTTP to a TLS port"),
         (b"junkjunkjunkjunk", "the peer does not speak TLS"),
@@ -135,15 +138,15 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
     ],
 )
 async def test_non_tls_client_gets_specific_handshake_error(
-    server_files: TlsFiles, sent: bytes, sentence: str
+    server_files: TlsFiles, payload: bytes, sentence: str
 ) -> None:
-    ours, theirs = trio.testing.memory_stream_pair()
-    await ours.send_all(sent)
-    await ours.aclose()
-    stream = trio.SSLStream(theirs, server_context(server_files), server_side=True)
-    with pytest.raises(trio.BrokenResourceError) as caught:
+    client_end, server_end = trio.testing.memory_stream_pair()
+    await client_end.send_all(payload)
+    await client_end.aclose()
+    stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
+    with pytest.raises(trio.BrokenResourceError) as exc_info:
         await stream.do_handshake()
-    assert describe_handshake_error(caught.value) == sentence
+    assert describe_handshake_error(exc_info.value) == sentence
 
 
 def test_client_context_without_files_still_verifies_server() -> None:
@@ -152,7 +155,7 @@ def test_client_context_without_files_still_verifies_server() -> None:
     assert context.check_hostname
 
 
-def trusted() -> int:
+def trusted_ca_count() -> int:
     return client_context(TlsFiles()).cert_store_stats()["x509_ca"]
 
 
@@ -161,11 +164,11 @@ def test_default_trust_store_honours_curl_environment_variables(
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(server_files.ca))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "none"))
-    assert trusted() == 1
+    assert trusted_ca_count() == 1
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none"))
-    assert trusted() == 0
+    assert trusted_ca_count() == 0
     monkeypatch.setenv("CURL_CA_BUNDLE", str(server_files.ca))
-    assert trusted() == 1
+    assert trusted_ca_count() == 1
 
 
 def test_empty_default_trust_store_falls_back_to_system_bundle(
@@ -175,9 +178,9 @@ def test_empty_default_trust_store_falls_back_to_system_bundle(
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(tls, "trusts_any_ca", lambda context: False)
     monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", ())
-    before = trusted()
+    count_before = trusted_ca_count()
     monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", ("/none", str(server_files.ca)))
-    assert trusted() == before + 1
+    assert trusted_ca_count() == count_before + 1
 
 
 # ------------------------------------------------------------------------------ files at fault
@@ -194,10 +197,10 @@ def test_missing_file_error_names_the_file(server_files: TlsFiles, tmp_path: Pat
 def test_non_pem_file_error_names_the_file(
     server_files: TlsFiles, tmp_path: Path, field: str
 ) -> None:
-    bad = tmp_path / "bad"
-    bad.write_bytes(b"\x00junk")
+    bad_file = tmp_path / "bad"
+    bad_file.write_bytes(b"\x00junk")
     with pytest.raises(TlsError, match=r"bad: not a PEM file"):
-        server_context(replace(server_files, **{field: bad}))
+        server_context(replace(server_files, **{field: bad_file}))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
@@ -205,20 +208,20 @@ def test_non_pem_file_error_names_the_file(
 def test_byte_order_mark_error_names_the_file(
     server_files: TlsFiles, tmp_path: Path, field: str, encoding: str
 ) -> None:
-    bad = tmp_path / "bad"
-    bad.write_text(getattr(server_files, field).read_text(), encoding=encoding)
+    bad_file = tmp_path / "bad"
+    bad_file.write_text(getattr(server_files, field).read_text(), encoding=encoding)
     with pytest.raises(TlsError, match=r"bad: begins with a byte-order mark"):
-        server_context(replace(server_files, **{field: bad}))
+        server_context(replace(server_files, **{field: bad_file}))
 
 
 @pytest.mark.parametrize("field", ["ca", "cert", "key", "crl"])
 def test_wrong_pem_type_error_names_the_file(
     server_files: TlsFiles, tmp_path: Path, field: str
 ) -> None:
-    bad = tmp_path / "bad"
-    bad.write_bytes(b"-----BEGIN DH PARAMETERS-----\nAAAA\n-----END DH PARAMETERS-----\n")
+    bad_file = tmp_path / "bad"
+    bad_file.write_bytes(b"-----BEGIN DH PARAMETERS-----\nAAAA\n-----END DH PARAMETERS-----\n")
     with pytest.raises(TlsError, match=r"bad: contains no (certificate|private key|x509 crl)"):
-        server_context(replace(server_files, **{field: bad}))
+        server_context(replace(server_files, **{field: bad_file}))
 
 
 @pytest.mark.parametrize("field", ["ca", "cert", "key"])
@@ -233,9 +236,9 @@ def test_corrupt_pem_error_names_the_file(server_files: TlsFiles, field: str) ->
 def test_key_that_does_not_match_certificate_is_rejected(
     authority: Authority, server_files: TlsFiles
 ) -> None:
-    other = authority.issue("other", "other.example.org")
+    other_files = authority.issue("other", "other.example.org")
     with pytest.raises(TlsError, match=r"other\.key: the key does not belong to .*server\.pem"):
-        server_context(replace(server_files, key=other.key))
+        server_context(replace(server_files, key=other_files.key))
 
 
 def test_encrypted_key_is_rejected_without_prompting(server_files: TlsFiles) -> None:
@@ -264,23 +267,23 @@ def test_missing_ca_or_certificate_is_rejected(server_files: TlsFiles) -> None:
 # ------------------------------------------------------------------------------------ reloading
 
 
-def touch(path: Path | None, instant: int) -> None:
+def touch(path: Path | None, mtime: int) -> None:
     assert path is not None
-    os.utime(path, (instant, instant))
+    os.utime(path, (mtime, mtime))
 
 
 async def test_renewed_files_are_picked_up(authority: Authority, server_files: TlsFiles) -> None:
     problems: list[TlsError] = []
-    reloading = ReloadingContext(server_files, server_context, on_problem=problems.append)
-    first = reloading.context()
-    assert reloading.context() is first
+    reloader = ReloadingContext(server_files, server_context, on_problem=problems.append)
+    old_context = reloader.context()
+    assert reloader.context() is old_context
 
     authority.issue("server", HOST)
     touch(server_files.cert, 1)
-    second = reloading.context()
-    assert second is not first
+    new_context = reloader.context()
+    assert new_context is not old_context
     client = client_context(authority.issue("agent1", "agent1.example.org"))
-    assert (await run_handshake(second, client))[1:] == ("", "")
+    assert (await run_handshake(new_context, client))[1:] == ("", "")
     assert problems == []
 
 
@@ -289,23 +292,23 @@ def test_invalid_renewed_files_keep_previous_context(
 ) -> None:
     problems: list[TlsError] = []
     assert server_files.cert is not None
-    reloading = ReloadingContext(server_files, server_context, on_problem=problems.append)
-    first = reloading.context()
-    good = server_files.cert.read_bytes()
+    reloader = ReloadingContext(server_files, server_context, on_problem=problems.append)
+    old_context = reloader.context()
+    valid_cert = server_files.cert.read_bytes()
 
     server_files.cert.write_bytes(b"half a f")
-    assert reloading.context() is first
-    assert reloading.context() is first
+    assert reloader.context() is old_context
+    assert reloader.context() is old_context
     assert [str(problem) for problem in problems] == [f"{server_files.cert}: not a PEM file"]
-    assert str(reloading.problem) == str(problems[0])
+    assert str(reloader.problem) == str(problems[0])
 
     server_files.cert.unlink()
-    assert reloading.context() is first
-    assert "cannot be read" in str(reloading.problem)
+    assert reloader.context() is old_context
+    assert "cannot be read" in str(reloader.problem)
 
-    server_files.cert.write_bytes(good)
-    assert reloading.context() is not first
-    assert reloading.problem is None
+    server_files.cert.write_bytes(valid_cert)
+    assert reloader.context() is not old_context
+    assert reloader.problem is None
     assert len(problems) == 2
 
 
@@ -313,37 +316,37 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This happens on a network mount whose server fails and recovers."""
-    answers = threading.Event()
-    answers.set()
+    may_return = threading.Event()
+    may_return.set()
 
     def build(files: TlsFiles) -> ssl.SSLContext:
-        answers.wait()
+        may_return.wait()
         return server_context(files)
 
     problems: list[TlsError] = []
-    reloading = ReloadingContext(server_files, build, on_problem=problems.append)
-    first = reloading.context()
-    answers.clear()
+    reloader = ReloadingContext(server_files, build, on_problem=problems.append)
+    old_context = reloader.context()
+    may_return.clear()
     touch(server_files.cert, 1)
     monkeypatch.setattr(tls, "RELOAD_WAIT_S_MAX", 0.05)
-    begun = time.monotonic()
+    started_at = time.monotonic()
     for _ in range(1000):
-        assert reloading.context() is first
-    assert time.monotonic() - begun < 5
-    assert reloading.is_reloading
-    assert reloading.problem is None  # so far: the host may be busy
+        assert reloader.context() is old_context
+    assert time.monotonic() - started_at < 5
+    assert reloader.is_reloading
+    assert reloader.problem is None  # so far: the host may be busy
     monkeypatch.setattr(tls, "FILE_S_MAX", 0.0)
     for _ in range(3):
-        assert reloading.context() is first
+        assert reloader.context() is old_context
     assert len(problems) == 1
     assert str(problems[0]).startswith(f"{server_files.cert} cannot be read: file access timed out")
-    assert reloading.problem is problems[0]
+    assert reloader.problem is problems[0]
 
-    answers.set()
-    while reloading.context() is first:
+    may_return.set()
+    while reloader.context() is old_context:
         time.sleep(0.01)
-    assert reloading.problem is None
-    assert not reloading.is_reloading
+    assert reloader.problem is None
+    assert not reloader.is_reloading
 
 
 def test_invalid_initial_files_raise_error(server_files: TlsFiles) -> None:
@@ -401,7 +404,7 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
 
 
 @pytest.mark.parametrize(
-    ("names", "instance_id", "why"),
+    ("names", "instance_id", "reason"),
     [
         # A host name of fra-1 equals another instance's ID, which does not change its identity.
         (MEMBER_NAMES, "fra-2", "the certificate is for member 'fra-1', not for 'fra-2'"),
@@ -424,6 +427,6 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
     ],
 )
 def test_non_member_certificate_is_rejected_with_reason(
-    names: CertificateNames, instance_id: str, why: str
+    names: CertificateNames, instance_id: str, reason: str
 ) -> None:
-    assert names.why_not_member(instance_id) == why
+    assert names.why_not_member(instance_id) == reason

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.net.tls import TlsError, read_own_certificate
-from tests.net.certificates import PAST, Authority
+from tests.net.certificates import PAST_DATE, Authority
 from tests.net.handshake import HOST
 
 
@@ -19,13 +19,13 @@ def authority(tmp_path: Path) -> Authority:
 
 
 def test_names_and_validity_period_are_read_from_own_certificate(authority: Authority) -> None:
-    ends = datetime.datetime(2100, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
-    own = read_own_certificate(
-        authority.issue("fra-1", HOST, "192.0.2.1", not_after=ends), "192.0.2.1"
+    not_after = datetime.datetime(2100, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
+    certificate = read_own_certificate(
+        authority.issue("fra-1", HOST, "192.0.2.1", not_after=not_after), "192.0.2.1"
     )
-    assert own.ends_wall == ends.timestamp()
-    assert own.begins_wall < own.ends_wall
-    assert (own.names.common_name, own.names.dns_names) == ("fra-1", (HOST,))
+    assert certificate.ends_wall == not_after.timestamp()
+    assert certificate.begins_wall < certificate.ends_wall
+    assert (certificate.names.common_name, certificate.names.dns_names) == ("fra-1", (HOST,))
     uri = "urn:dnslb:instance:fra-1"
     assert read_own_certificate(authority.issue_with_uris("b", HOST, uri), HOST).names.uris == (
         uri,
@@ -33,22 +33,22 @@ def test_names_and_validity_period_are_read_from_own_certificate(authority: Auth
 
 
 def test_expired_own_certificate_is_read_without_error(authority: Authority) -> None:
-    assert read_own_certificate(authority.issue("old", HOST, not_after=PAST), HOST).ends_wall == (
-        PAST.timestamp()
-    )
+    assert read_own_certificate(
+        authority.issue("old", HOST, not_after=PAST_DATE), HOST
+    ).ends_wall == (PAST_DATE.timestamp())
 
 
 def test_own_certificate_that_peers_would_reject_raises_error(
     authority: Authority, tmp_path: Path
 ) -> None:
-    good = authority.issue("fra-1", HOST)
-    foreign = Authority.make(tmp_path / "foreign").issue("fra-1", HOST)
-    for files, host, why in (
-        (good, "fra-9.example.org", "it is not valid for fra-9.example.org"),
-        (good, "192.0.2.1", "it is not valid for 192.0.2.1"),
-        (replace(foreign, ca=good.ca), HOST, "it is not signed by"),
-        (replace(good, cert=tmp_path / "none"), HOST, "none cannot be read"),
+    valid_files = authority.issue("fra-1", HOST)
+    foreign_files = Authority.make(tmp_path / "foreign").issue("fra-1", HOST)
+    for files, host, reason in (
+        (valid_files, "fra-9.example.org", "it is not valid for fra-9.example.org"),
+        (valid_files, "192.0.2.1", "it is not valid for 192.0.2.1"),
+        (replace(foreign_files, ca=valid_files.ca), HOST, "it is not signed by"),
+        (replace(valid_files, cert=tmp_path / "none"), HOST, "none cannot be read"),
     ):
-        with pytest.raises(TlsError, match=why) as refused:
+        with pytest.raises(TlsError, match=reason) as exc_info:
             read_own_certificate(files, host)
-        assert str(files.cert) in str(refused.value)
+        assert str(files.cert) in str(exc_info.value)

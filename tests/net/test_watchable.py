@@ -10,91 +10,91 @@ from dnslb.ports import Watched
 
 
 async def test_a_waiter_gets_the_newest_value() -> None:
-    watched = Watchable("a")
-    got: list[tuple[str, int]] = []
+    watchable = Watchable("a")
+    results: list[tuple[str, int]] = []
 
     async def wait() -> None:
-        value = await watched.wait_changed(0)
-        got.append((value, watched.revision))
+        value = await watchable.wait_changed(0)
+        results.append((value, watchable.revision))
 
     async with trio.open_nursery() as nursery:
         for _ in range(3):
             nursery.start_soon(wait)
         await wait_all_tasks_blocked()
-        watched.set("b")
-        watched.set("c")
-    assert got == [("c", 2)] * 3
+        watchable.set("b")
+        watchable.set("c")
+    assert results == [("c", 2)] * 3
 
 
 async def test_a_change_that_was_missed_returns_at_once() -> None:
-    watched = Watchable(1)
-    watched.set(2)
+    watchable = Watchable(1)
+    watchable.set(2)
     with assert_checkpoints():
-        assert await watched.wait_changed(0) == 2
+        assert await watchable.wait_changed(0) == 2
 
 
 async def test_cancelled_wait_does_not_consume_change() -> None:
-    watched = Watchable(1)
+    watchable = Watchable(1)
     with trio.CancelScope() as scope:
         scope.cancel()
-        await watched.wait_changed(0)
+        await watchable.wait_changed(0)
     assert scope.cancelled_caught
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(watched.wait_changed, 0)
-        nursery.start_soon(watched.wait_changed, 0)
+        nursery.start_soon(watchable.wait_changed, 0)
+        nursery.start_soon(watchable.wait_changed, 0)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    watched.set(2)
-    assert await watched.wait_changed(0) == 2
+    watchable.set(2)
+    assert await watchable.wait_changed(0) == 2
 
 
 async def test_an_equal_value_is_a_change_too() -> None:
-    watched = Watchable(1)
-    watched.set(1)
-    assert watched.revision == 1
+    watchable = Watchable(1)
+    watchable.set(1)
+    assert watchable.revision == 1
 
 
 async def test_wait_value_returns_when_predicate_holds(autojump_clock: MockClock) -> None:
-    watched = Watchable(0)
+    watchable = Watchable(0)
 
     async def count() -> None:
         for value in range(1, 6):
             await trio.sleep(1)
-            watched.set(value)
+            watchable.set(value)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(count)
-        assert await watched.wait_value(lambda value: value >= 3) == 3
+        assert await watchable.wait_value(lambda value: value >= 3) == 3
         assert trio.current_time() == 3
     with assert_checkpoints():
-        assert await watched.wait_value(lambda value: value == 5) == 5
+        assert await watchable.wait_value(lambda value: value == 5) == 5
 
 
 async def test_no_change_between_two_waits_is_missed() -> None:
-    watched = Watchable(0)
-    seen: list[int] = []
+    watchable = Watchable(0)
+    seen_values: list[int] = []
 
-    async def follow() -> None:
-        revision = watched.revision
-        while watched.value < 3:
-            seen.append(await watched.wait_changed(revision))
-            revision = watched.revision
+    async def collect_values() -> None:
+        revision = watchable.revision
+        while watchable.value < 3:
+            seen_values.append(await watchable.wait_changed(revision))
+            revision = watchable.revision
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(follow)
+        nursery.start_soon(collect_values)
         for value in (1, 2, 3):
             await wait_all_tasks_blocked()
-            watched.set(value)
-    assert seen == [1, 2, 3]
+            watchable.set(value)
+    assert seen_values == [1, 2, 3]
 
 
 def test_watchable_implements_watched_protocol() -> None:
-    watched: Watched[int] = Watchable(7)
-    assert (watched.value, watched.revision) == (7, 0)
+    watchable: Watched[int] = Watchable(7)
+    assert (watchable.value, watchable.revision) == (7, 0)
 
 
 async def test_the_first_of_several_events_ends_the_wait() -> None:
-    first, second = trio.Event(), trio.Event()
-    second.set()
-    await wait_first(first, second)
-    assert not first.is_set()
+    first_event, second_event = trio.Event(), trio.Event()
+    second_event.set()
+    await wait_first(first_event, second_event)
+    assert not first_event.is_set()

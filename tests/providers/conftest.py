@@ -15,7 +15,7 @@ from tests.providers.autodns.harness import (
     TOKEN,
     ZONE,
     AutoDnsHarness,
-    foreign,
+    foreign_records,
     marker_record,
     run_on_mock_clock,
 )
@@ -45,7 +45,7 @@ async def autodns(mock_time: None, nursery: trio.Nursery) -> AutoDnsHarness:
     api = AutoDns()
     await nursery.start(api.serve)
     records = [
-        *foreign(5),
+        *foreign_records(5),
         record("www", "A", "192.0.2.1", ttl=60),
         record("www", "A", "192.0.2.2", ttl=60),
         record("api", "A", "192.0.2.9", ttl=300),

@@ -10,10 +10,10 @@ import pytest
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.bind_harness import BindHarness
-from tests.conformance.cname import FIRST, KEY, SECOND, cname, read_cnames
+from tests.conformance.cname import KEY, TARGET_A, TARGET_B, cname, read_cnames
 from tests.conformance.octodns_harness import octodns_with_bind
 from tests.conformance.powerdns_harness import PowerDnsHarness
-from tests.conformance.provider import NEW, TOKEN, ZONE, carry_out, plan_for
+from tests.conformance.provider import NEW_NAME, TOKEN, ZONE, apply_plan, plan_for
 from tests.conformance.zonefile_harness import ZoneFileHarness
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.hetzner import Hetzner
@@ -24,22 +24,22 @@ from tests.system.servers.pdns import start_pdns
 
 __all__ = ["host", "named"]
 
-HEAD = "$TTL 300\n@ SOA ns hostmaster 1 2 3 4 5\n@ NS ns\nns A 192.0.2.53\n"
+ZONE_HEADER = "$TTL 300\n@ SOA ns hostmaster 1 2 3 4 5\n@ NS ns\nns A 192.0.2.53\n"
 
 # ------------------------------------------------------------------------------- dynamic updates
 
 
 async def test_missing_cname_grant_is_reported_with_the_rule_to_add(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, f"new CNAME {FIRST}\nwww CNAME theirs.example.\n"))
-    async with provider_on(server, takes=TOKEN) as provider:
-        reading = await read_cnames(provider, NEW)
+    server = named(NamedZone(ZONE, f"new CNAME {TARGET_A}\nwww CNAME theirs.example.\n"))
+    async with provider_on(server, fence_token=TOKEN) as provider:
+        reading = await read_cnames(provider, NEW_NAME)
         assert set(reading.blockers) == {KEY}
-        rule = f'grant "dnslb-key." name {NEW}. CNAME;'
+        rule = f'grant "dnslb-key." name {NEW_NAME}. CNAME;'
         assert rule in reading.blockers[KEY].fix
         assert not reading.blockers[KEY].is_conflict
-        with pytest.raises(ProviderRefusal) as refused:
-            await carry_out(provider, plan_for(reading, {KEY: cname(SECOND)}))
-        assert rule in str(refused.value)
+        with pytest.raises(ProviderRefusal) as exc_info:
+            await apply_plan(provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+        assert rule in str(exc_info.value)
 
 
 async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
@@ -56,18 +56,23 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
         f"sub.{ZONE}": "NS or DNAME record",
     }
     server = named(NamedZone(ZONE, records, CNAME_POLICY))
-    async with provider_on(server, takes=TOKEN) as provider:
+    async with provider_on(server, fence_token=TOKEN) as provider:
         # With 16 names or more, the zone is read by a transfer.
-        for more in ([], [f"n{number}.{ZONE}" for number in range(16)]):
-            reading = await read_cnames(provider, NEW, f"_covered.{ZONE}", *causes, *more)
+        for extra_names in ([], [f"n{i}.{ZONE}" for i in range(16)]):
+            reading = await read_cnames(
+                provider, NEW_NAME, f"_covered.{ZONE}", *causes, *extra_names
+            )
             assert {key.name for key in reading.blockers} == set(causes)
             for key, blocker in reading.blockers.items():
                 assert blocker.is_conflict
                 assert causes[key.name] in blocker.cause
             assert not [key for key in reading.rrsets if key.rtype == "CNAME"]
-        wanted = {one.key: one for one in (cname(FIRST), cname(FIRST, f"_covered.{ZONE}"))}
-        await carry_out(provider, plan_for(reading, wanted))
-        assert (await read_cnames(provider, NEW, f"_covered.{ZONE}")).rrsets == wanted
+        desired_rrsets = {
+            record_set.key: record_set
+            for record_set in (cname(TARGET_A), cname(TARGET_A, f"_covered.{ZONE}"))
+        }
+        await apply_plan(provider, plan_for(reading, desired_rrsets))
+        assert (await read_cnames(provider, NEW_NAME, f"_covered.{ZONE}")).rrsets == desired_rrsets
 
 
 @pytest.mark.long
@@ -79,11 +84,11 @@ class TestOctodnsWithDynamicUpdates:
     async def test_cname_is_refused_in_favour_of_the_native_provider(
         self, backend: BindHarness
     ) -> None:
-        reading = await read_cnames(backend.provider, NEW)
+        reading = await read_cnames(backend.provider, NEW_NAME)
         assert set(reading.blockers) == {KEY}
         assert 'provider = "bind"' in reading.blockers[KEY].fix
         with pytest.raises(ProviderConflict, match="deletes the old CNAME before"):
-            await carry_out(backend.provider, plan_for(reading, {KEY: cname(FIRST)}))
+            await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_A)}))
 
 
 # ------------------------------------------------------------------------------------- PowerDNS
@@ -103,23 +108,23 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
     tmp_path: Path, rtype: str, content: str, disabled: bool, cause: str | None
 ) -> None:
     server = start_pdns(tmp_path, "dnsupdate=yes")
-    by_updates = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", ownership=False)
+    rfc2136_provider = Rfc2136Provider(("127.0.0.1", server.port), None, "tests", ownership=False)
     try:
         backend = PowerDnsHarness(server)
-        await backend.edit(KEY, cname(FIRST))
-        row = {"name": NEW, "type": rtype, "content": content, "ttl": 60, "disabled": disabled}
+        await backend.edit(KEY, cname(TARGET_A))
+        row = {"name": NEW_NAME, "type": rtype, "content": content, "ttl": 60, "disabled": disabled}
         server.store("records", ZONE, **row)
-        reading = await read_cnames(backend.provider, NEW)
+        reading = await read_cnames(backend.provider, NEW_NAME)
         if cause is None:
             assert reading.blockers == {}
-            await carry_out(backend.provider, plan_for(reading, {KEY: cname(SECOND)}))
+            await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
         else:
             assert set(reading.blockers) == {KEY}
             assert cause in reading.blockers[KEY].cause
         if rtype == "TXT":
-            assert (await read_cnames(by_updates, NEW)).blockers == reading.blockers
+            assert (await read_cnames(rfc2136_provider, NEW_NAME)).blockers == reading.blockers
     finally:
-        await by_updates.aclose()
+        await rfc2136_provider.aclose()
         server.stop()
 
 
@@ -127,47 +132,50 @@ async def test_powerdns_record_written_to_the_database_beside_a_cname(
 
 
 @pytest.mark.parametrize(
-    ("before", "after"),
+    ("old_text", "new_text"),
     [
-        ("new  60  IN  CNAME  relative\n", f"new  60  IN  CNAME  {SECOND}\n"),
-        ("NEW CNAME @\nmail MX 10 ns\n", f"new\t60\tIN\tCNAME\t{SECOND}\nmail MX 10 ns\n"),
+        ("new  60  IN  CNAME  relative\n", f"new  60  IN  CNAME  {TARGET_B}\n"),
+        ("NEW CNAME @\nmail MX 10 ns\n", f"new\t60\tIN\tCNAME\t{TARGET_B}\nmail MX 10 ns\n"),
     ],
 )
 async def test_zone_file_cname_is_replaced_on_its_own_line(
-    tmp_path: Path, before: str, after: str
+    tmp_path: Path, old_text: str, new_text: str
 ) -> None:
-    backend = ZoneFileHarness(tmp_path, HEAD + before)
-    reading = await read_cnames(backend.provider, NEW)
+    backend = ZoneFileHarness(tmp_path, ZONE_HEADER + old_text)
+    reading = await read_cnames(backend.provider, NEW_NAME)
     assert reading.rrsets[KEY].values[0].endswith(f"{ZONE}.")
-    await carry_out(backend.provider, plan_for(reading, {KEY: cname(SECOND)}))
-    assert backend.file.read_text() == HEAD.replace(" 1 2 ", " 2 2 ") + after
+    await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+    assert backend.file.read_text() == ZONE_HEADER.replace(" 1 2 ", " 2 2 ") + new_text
 
 
 @pytest.mark.parametrize(
-    ("line", "included", "cause"),
+    ("line", "included_text", "cause"),
     [
         ("$INCLUDE more", 'n1 TXT "text"\n', "has TXT records"),
         ('$GENERATE 1-2 n$ TXT "text"', "", "has TXT records"),
-        ("$INCLUDE more", f"n1 CNAME {FIRST}\n", "comes from the included file more"),
-        (f"$GENERATE 1-2 n$ CNAME {FIRST}", "", "comes from $GENERATE"),
+        ("$INCLUDE more", f"n1 CNAME {TARGET_A}\n", "comes from the included file more"),
+        (f"$GENERATE 1-2 n$ CNAME {TARGET_A}", "", "comes from $GENERATE"),
     ],
 )
 async def test_included_or_generated_record_blocks_a_zone_file_cname(
-    tmp_path: Path, line: str, included: str, cause: str
+    tmp_path: Path, line: str, included_text: str, cause: str
 ) -> None:
-    (tmp_path / "more").write_text(included)
-    backend = ZoneFileHarness(tmp_path, f"{HEAD}{line}\n")
-    blockers = (await read_cnames(backend.provider, f"n1.{ZONE}", NEW)).blockers
-    assert [(key, cause in one.cause) for key, one in blockers.items()] == [
+    (tmp_path / "more").write_text(included_text)
+    backend = ZoneFileHarness(tmp_path, f"{ZONE_HEADER}{line}\n")
+    blockers = (await read_cnames(backend.provider, f"n1.{ZONE}", NEW_NAME)).blockers
+    assert [(key, cause in blocker.cause) for key, blocker in blockers.items()] == [
         ((f"n1.{ZONE}", "CNAME"), True)
     ]
 
 
 async def test_zone_file_accepts_a_cname_at_a_name_with_an_underscore(tmp_path: Path) -> None:
-    provider, wanted = ZoneFileHarness(tmp_path, HEAD).provider, cname(FIRST, f"_api.{ZONE}")
-    reading = await read_cnames(provider, wanted.key.name)
-    await carry_out(provider, plan_for(reading, {wanted.key: wanted}))
-    assert (await read_cnames(provider, wanted.key.name)).rrsets == {wanted.key: wanted}
+    provider, new_cname = (
+        ZoneFileHarness(tmp_path, ZONE_HEADER).provider,
+        cname(TARGET_A, f"_api.{ZONE}"),
+    )
+    reading = await read_cnames(provider, new_cname.key.name)
+    await apply_plan(provider, plan_for(reading, {new_cname.key: new_cname}))
+    assert (await read_cnames(provider, new_cname.key.name)).rrsets == {new_cname.key: new_cname}
 
 
 # -------------------------------------------------------------------------------------- octoDNS
@@ -175,29 +183,29 @@ async def test_zone_file_accepts_a_cname_at_a_name_with_an_underscore(tmp_path: 
 
 async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host: Host[Any]) -> None:
     backend = host(Cloudflare())
-    backend.api.add(NEW, FIRST[:-1], type="CNAME", ttl=60, comment="ours")
+    backend.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=60, comment="ours")
     ids = set(backend.api.records)
-    reading = await read_cnames(backend.provider, NEW)
-    await carry_out(backend.provider, plan_for(reading, {KEY: cname(SECOND)}))
+    reading = await read_cnames(backend.provider, NEW_NAME)
+    await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
     assert set(backend.api.records) == ids
-    assert list(backend.api.at(NEW, "comment").values()) == [("ours",)]
-    assert (await read_cnames(backend.provider, NEW)).rrsets[KEY] == cname(SECOND)
+    assert list(backend.api.fields_at(NEW_NAME, "comment").values()) == [("ours",)]
+    assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[KEY] == cname(TARGET_B)
 
 
 async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
     backend = host(Cloudflare())
-    backend.api.add(NEW, FIRST[:-1], type="CNAME", ttl=1, proxied=True)
-    reading = await read_cnames(backend.provider, NEW)
-    assert (reading.proxied, reading.blockers) == ({NEW}, {})
-    await carry_out(backend.provider, plan_for(reading, {KEY: cname(SECOND)}))
-    after = await read_cnames(backend.provider, NEW)
-    assert (after.proxied, after.rrsets[KEY].values) == ({NEW}, (SECOND,))
+    backend.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=1, proxied=True)
+    reading = await read_cnames(backend.provider, NEW_NAME)
+    assert (reading.proxied, reading.blockers) == ({NEW_NAME}, {})
+    await apply_plan(backend.provider, plan_for(reading, {KEY: cname(TARGET_B)}))
+    reading_after = await read_cnames(backend.provider, NEW_NAME)
+    assert (reading_after.proxied, reading_after.rrsets[KEY].values) == ({NEW_NAME}, (TARGET_B,))
 
 
 async def test_zone_wide_blocker_is_reported_for_the_cname(host: Host[Any]) -> None:
     backend = host(Hetzner())
-    await backend.edit(KEY, cname(FIRST))
+    await backend.edit(KEY, cname(TARGET_A))
     backend.restart(apply_disabled=True)
-    blockers = (await read_cnames(backend.provider, NEW)).blockers
-    assert [key for key in blockers if key.name == NEW] == [KEY]
+    blockers = (await read_cnames(backend.provider, NEW_NAME)).blockers
+    assert [key for key in blockers if key.name == NEW_NAME] == [KEY]
     assert "apply_disabled" in blockers[KEY].cause

@@ -20,7 +20,7 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.net.clock import Clock
 from dnslb.providers import features
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.alert_recorder import AlertRecorder
 from tests.providers.bind.harness import TOKEN, WWW, ZONE, ShiftedClock, fence_of, provider_on
 from tests.system.servers.named import POLICY, Named, NamedZone, StartNamed
@@ -29,7 +29,7 @@ NAMES = frozenset({WWW})
 RECORD = "www A 192.0.2.1\n"
 
 
-class News:
+class FakeZoneListener:
     """Implements `ZoneChangeListener` for one zone."""
 
     def __init__(self) -> None:
@@ -45,8 +45,8 @@ class News:
     def report_unresponsive(self, why: str | None) -> None:
         assert why is None
 
-    async def wait_touched(self) -> None:
-        with trio.fail_after(PATIENCE_S):
+    async def wait_for_change(self) -> None:
+        with trio.fail_after(WAIT_TIMEOUT_S):
             await self._receive.receive()
 
 
@@ -61,11 +61,11 @@ async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: Sta
     assert f"the AAAA records of {WWW}" in reading.blockers[ipv6].cause
 
 
-async def signed_without_keys(named: StartNamed, inline: str) -> Named:
-    options = f"{POLICY} dnssec-policy default; inline-signing {inline};"
+async def signed_without_keys(named: StartNamed, inline_signing: str) -> Named:
+    options = f"{POLICY} dnssec-policy default; inline-signing {inline_signing};"
     server = named(NamedZone(ZONE, RECORD, options))
     async with provider_on(server) as provider:
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             while (caveat := await provider.caveat(ZONE)) is None:  # noqa: ASYNC110
                 await trio.sleep(0.02)
     assert caveat.is_warning
@@ -87,22 +87,26 @@ async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dnslb.providers.bind.dnssec_signing_check.TICK_S", 0.02)
-    server, clock, news = await signed_without_keys(named, "yes"), ShiftedClock(), News()
+    server, clock, listener = (
+        await signed_without_keys(named, "yes"),
+        ShiftedClock(),
+        FakeZoneListener(),
+    )
     async with (
-        provider_on(server, takes=TOKEN, clock=clock) as provider,
+        provider_on(server, fence_token=TOKEN, clock=clock) as provider,
         trio.open_nursery() as nursery,
     ):
         assert not (await provider.read(ZONE, NAMES)).blockers
-        nursery.start_soon(provider.watch, news)
+        nursery.start_soon(provider.watch, listener)
         clock.mono += 60
         while not (blockers := (await provider.read(ZONE, NAMES)).blockers):
-            await news.wait_touched()
+            await listener.wait_for_change()
         nursery.cancel_scope.cancel()
     assert "does not serve them" in blockers[RRsetKey(WWW, "A")].cause
 
 
-def file_config(server: Named, home: Path, *more: str) -> Config:
-    flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file", *more]
+def file_config(server: Named, home: Path, *extra_flags: str) -> Config:
+    flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file", *extra_flags]
     flags += ["-file-dir", str(server.directory), "-verify-servers", f"127.0.0.1:{server.port}"]
     return load_config([*flags, "-lb", f"{WWW}=http://127.0.0.1:9"], {"HOME": str(home)})
 
@@ -120,40 +124,40 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
     monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.TICK_S", 0.02)
-    server, clock, news = named(NamedZone(ZONE, RECORD, "")), ShiftedClock(), News()
-    works = command == "rndc"
-    command = shlex.join(server.rndc_command("reload", "{zone}")) if works else command
+    server, clock, listener = named(NamedZone(ZONE, RECORD, "")), ShiftedClock(), FakeZoneListener()
+    reload_works = command == "rndc"
+    command = shlex.join(server.rndc_command("reload", "{zone}")) if reload_works else command
     config = file_config(server, tmp_path, *(["-file-reload-command", command] if command else []))
     file = server.directory / f"{ZONE}.db"
-    before = file.read_text()
-    (untested,) = await check_provider(config, clock)
-    assert (untested.level, file.read_text()) == ("info" if command else "warning", before)
+    original_text = file.read_text()
+    (notice,) = await check_provider(config, clock)
+    assert (notice.level, file.read_text()) == ("info" if command else "warning", original_text)
     expected = "zone reloading was not tested" if command else "no file-reload-command is set"
-    assert expected in untested.sentence
+    assert expected in notice.sentence
 
     bundle = make_provider_bundle(config, clock, beside=True)
     provider = bundle.provider
     assert isinstance(bundle.unwrapped, features.Background)
-    assert isinstance(bundle.unwrapped, features.Watch)
+    assert isinstance(bundle.unwrapped, features.Watcher)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(bundle.unwrapped.run, AlertRecorder())
-        nursery.start_soon(bundle.unwrapped.watch, news)
+        nursery.start_soon(bundle.unwrapped.watch, listener)
         while not (reading := await provider.read(ZONE, NAMES)).needs_test_write:
-            await news.wait_touched()
+            await listener.wait_for_change()
         (rrset,) = reading.rrsets.values()
         change = Change(rrset.key, rrset, rrset, "a test", "configuration", renews=True)
         await (await provider.prepare(Plan(ZONE, (change,), 1, reading.basis), TOKEN)).send()
-        assert file.read_text().startswith(before.replace("hostmaster 1 ", "hostmaster 2 "))
-        with trio.fail_after(PATIENCE_S):
+        assert file.read_text().startswith(original_text.replace("hostmaster 1 ", "hostmaster 2 "))
+        with trio.fail_after(WAIT_TIMEOUT_S):
             serial = partial(trio.to_thread.run_sync, server.serial, ZONE)
-            while works and await serial() != 2:  # noqa: ASYNC110
+            while reload_works and await serial() != 2:  # noqa: ASYNC110
                 await trio.sleep(0.02)
         clock.mono = clock.wall = 100
-        while not (works or (await provider.read(ZONE, NAMES)).blockers):
-            await news.wait_touched()
+        while not (reload_works or (await provider.read(ZONE, NAMES)).blockers):
+            await listener.wait_for_change()
         nursery.cancel_scope.cancel()
     (finding,) = await check_provider(config, clock)
-    assert finding.level == ("info" if works else "error")
+    assert finding.level == ("info" if reload_works else "error")
 
 
 async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
@@ -166,11 +170,11 @@ async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
     assert f"answered by the wildcard *.{ZONE}. " in finding.sentence
 
 
-@pytest.mark.parametrize(("more", "is_held"), [("", False), ("* MX 10 ns1\n", True)])
+@pytest.mark.parametrize(("extra_records", "is_held"), [("", False), ("* MX 10 ns1\n", True)])
 async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
-    named: StartNamed, tmp_path: Path, more: str, is_held: bool
+    named: StartNamed, tmp_path: Path, extra_records: str, is_held: bool
 ) -> None:
-    server = named(NamedZone(ZONE, f"* A 192.0.2.9\n{more}", ""))
+    server = named(NamedZone(ZONE, f"* A 192.0.2.9\n{extra_records}", ""))
     findings = await check_provider(file_config(server, tmp_path, "-adopt-existing"), Clock())
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == ("warning" if is_held else "info")
@@ -200,4 +204,4 @@ def test_canary_fails_if_the_zone_file_is_not_reloaded(
     flags += ["-verify-timeout", "1", "--canary", f"canary.{ZONE}", "--json"]
     assert run(["check", "provider", *flags]) == 1
     findings = json.loads(capsys.readouterr().out)["findings"]
-    assert error in next(one["sentence"] for one in findings if one["level"] == "error")
+    assert error in next(finding["sentence"] for finding in findings if finding["level"] == "error")

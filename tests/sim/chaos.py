@@ -21,30 +21,30 @@ HEAL_S = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The parameters of one run, which has ``trouble_s`` of faults and then heals.
+    """The parameters of one run, which has ``fault_period_s`` of faults and then heals.
 
-    - ``members``: the membership also changes, ``burst`` changes at a time.
-    - ``rude``: single messages are lost or duplicated.
-    - ``mixed``: a member may restart with another timing profile.
+    - ``members``: the membership also changes, ``burst_size`` changes at a time.
+    - ``faulty_network``: single messages are lost or duplicated.
+    - ``mixed_timings``: a member may restart with another timing profile.
     - ``fault_s``: the mean time between two faults.
-    - ``copies``: disks are cloned, and the clones later replace the originals.
+    - ``restores_backups``: disks are cloned, and the clones later replace the originals.
     - ``lost_disks``: this many voters lose their directories, and are added again at the end.
     - The other fields are for ablations.
     """
 
     seed: int
     size: int = 5
-    trouble_s: float = 20.0
+    fault_period_s: float = 20.0
     members: bool = False
-    rude: bool = False
-    mixed: bool = False
+    faulty_network: bool = False
+    mixed_timings: bool = False
     fault_s: float = 0.6
-    burst: int = 1
+    burst_size: int = 1
     lazy_disks: int = 0
     forgets_names: bool = False
-    copies: bool = False
+    restores_backups: bool = False
     lost_disks: int = 0
-    takes_copies: bool = False
+    accepts_clones: bool = False
     member: type[RaftMember] = RaftMember
     log: type[RaftLog] = RaftLog
 
@@ -61,371 +61,390 @@ class Chaos:
             log=plan.log,
             lazy_disks=plan.lazy_disks,
             forgets_names=plan.forgets_names,
-            takes_copies=plan.takes_copies,
+            accepts_clones=plan.accepts_clones,
         )
         self.rng = cluster.rng
-        self.number = 0
+        self.last_proposal = 0
         self.quiet_until = 0.0
-        self.healing = False
-        self.wiped: set[str] = set()
-        self.refused: dict[str, int] = {}
-        self.faults: Counter[str] = Counter()
+        self.is_healing = False
+        self.wiped_nodes: set[str] = set()
+        self.refusal_counts: dict[str, int] = {}
+        self.fault_counts: Counter[str] = Counter()
         # Not the cluster's: the other faults of a seed stay what they are.
-        self.copy_luck = random.Random(plan.seed)
-        self.true_disk: tuple[str, MemoryStore] | None = None
-        if plan.rude:
-            cluster.links.rude = 0.02
+        self.backup_rng = random.Random(plan.seed)
+        self.original_disk: tuple[str, MemoryStore] | None = None
+        if plan.faulty_network:
+            cluster.links.fault_rate = 0.02
 
     def run(self) -> Cluster:
         cluster, plan = self.cluster, self.plan
-        cluster.after(0.5, self._propose)
-        cluster.after(1.5, self._trouble)
+        cluster.call_later(0.5, self._propose)
+        cluster.call_later(1.5, self._inject_fault)
         if plan.members:
-            cluster.after(1.0, self._change)
-        if plan.copies:
-            cluster.after(1.5, self._copy)
+            cluster.call_later(1.0, self._change)
+        if plan.restores_backups:
+            cluster.call_later(1.5, self._back_up_disk)
         for _ in range(plan.lost_disks):
-            cluster.after(self.rng.uniform(1, plan.trouble_s - 1), self._lose_disk)
-        cluster.run(plan.trouble_s)
+            cluster.call_later(self.rng.uniform(1, plan.fault_period_s - 1), self._lose_disk)
+        cluster.run(plan.fault_period_s)
         self._heal()
         return cluster
 
     # ------------------------------------------------------------------------------- workload
 
-    def ask(
-        self, member: RaftMember, act: Callable[[RaftMember, Now], Effects], what: str = ""
+    def submit(
+        self,
+        member: RaftMember,
+        action: Callable[[RaftMember, Now], Effects],
+        description: str = "",
     ) -> None:
         """Submit an operator's or a client's request, which may be refused."""
 
-        def wish(one: RaftMember, now: Now) -> Effects:
+        def try_action(target: RaftMember, now: Now) -> Effects:
             try:
-                effects = act(one, now)
+                effects = action(target, now)
             except CommandRefused as e:
-                self.refused[str(e)] = self.refused.get(str(e), 0) + 1
+                self.refusal_counts[str(e)] = self.refusal_counts.get(str(e), 0) + 1
                 return Effects()
-            if what:
-                self.cluster.note(what)
+            if description:
+                self.cluster.add_trace(description)
             return effects
 
-        self.cluster.event(member.id, wish)
+        self.cluster.event(member.id, try_action)
 
     def propose_to(self, member: RaftMember, count: int = 1) -> None:
         """Propose this many commands in one event."""
-        numbers = range(self.number + 1, self.number + 1 + count)
-        self.number += count
+        numbers = range(self.last_proposal + 1, self.last_proposal + 1 + count)
+        self.last_proposal += count
         node = self.cluster.nodes[member.id]
 
-        def propose(one: RaftMember, now: Now) -> Effects:
-            tickets, effects = one.propose_all(
+        def propose(leader: RaftMember, now: Now) -> Effects:
+            tickets, effects = leader.propose_all(
                 [regular_command(b"%d" % n, 1) for n in numbers], now
             )
             for ticket, number in zip(tickets, numbers, strict=True):
-                self.cluster.oracle.proposed[one.id, node.starts, ticket] = number
+                self.cluster.oracle.proposals[leader.id, node.start_count, ticket] = number
             return effects
 
-        self.ask(member, propose)
+        self.submit(member, propose)
 
     def _propose(self) -> None:
-        quiet = self.cluster.true_s < self.quiet_until
-        for member in self.cluster.leaders() if not quiet else []:
-            events, together = self.rng.choice([(1, 1), (1, 1), (5, 1), (1, 4), (3, 12)])
+        is_quiet = self.cluster.true_s < self.quiet_until
+        for member in self.cluster.leaders() if not is_quiet else []:
+            events, batch_size = self.rng.choice([(1, 1), (1, 1), (5, 1), (1, 4), (3, 12)])
             for _ in range(events):
                 if self.cluster.nodes[member.id].member is member:
-                    self.propose_to(member, together)
-        self.cluster.after(self.rng.expovariate(8), self._propose)
+                    self.propose_to(member, batch_size)
+        self.cluster.call_later(self.rng.expovariate(8), self._propose)
 
     def _change(self) -> None:
-        if self.healing or self.wiped:
+        if self.is_healing or self.wiped_nodes:
             return
         for member in self.cluster.leaders():
-            for _ in range(self.rng.choice([1, 1, 2]) * self.plan.burst):
+            for _ in range(self.rng.choice([1, 1, 2]) * self.plan.burst_size):
                 if self.cluster.nodes[member.id].member is member:
                     self.change(member)
-        self.cluster.after(self.rng.expovariate(1 / 0.8), self._change)
+        self.cluster.call_later(self.rng.expovariate(1 / 0.8), self._change)
 
     def change(self, member: RaftMember) -> None:
         old = member.configuration
-        one = self.rng.choice(list(self.cluster.nodes))
-        entry = old.find(one)
+        node_id = self.rng.choice(list(self.cluster.nodes))
+        entry = old.find(node_id)
         if entry is None:
             suffrage = self.rng.choice(["voter", "voter", "nonvoter"])
-            new = old.with_member(self.cluster.entry(one, suffrage))
-        elif one == member.id:
+            new = old.with_member(self.cluster.entry(node_id, suffrage))
+        elif node_id == member.id:
             return
         elif self.rng.random() < 0.5:
-            turned = "voter" if entry.suffrage == "nonvoter" else "nonvoter"
-            new = old.with_member(replace(entry, suffrage=turned))  # type: ignore[arg-type]
+            new_suffrage = "voter" if entry.suffrage == "nonvoter" else "nonvoter"
+            new = old.with_member(replace(entry, suffrage=new_suffrage))  # type: ignore[arg-type]
         elif len(old.members) > 1:
-            new = old.without(one)
+            new = old.without(node_id)
         else:
             return
         self.change_to(member, new)
 
-    def change_to(self, member: RaftMember, new: RaftConfiguration) -> None:
+    def change_to(self, member: RaftMember, new_config: RaftConfiguration) -> None:
         def change(leader: RaftMember, now: Now) -> Effects:
-            ticket, effects = leader.propose_configuration(new, now)
+            ticket, effects = leader.propose_configuration(new_config, now)
             node = self.cluster.nodes[leader.id]
             # Not a number: it only has to be known to the oracle when it ends.
-            self.cluster.oracle.proposed[leader.id, node.starts, ticket] = -1
+            self.cluster.oracle.proposals[leader.id, node.start_count, ticket] = -1
             return effects
 
-        self.ask(member, change, f"{member.id} changes members to {sorted(new.voters)}")
+        self.submit(member, change, f"{member.id} changes members to {sorted(new_config.voters)}")
 
     # --------------------------------------------------------------------------------- faults
 
-    def _trouble(self) -> None:
-        if self.healing:
+    def _inject_fault(self) -> None:
+        if self.is_healing:
             return
         rng = self.rng
         faults = (
             self._crash,
             self._crash_in_write,
             self._partition,
-            self._deafen,
-            self._slow,
-            self._break,
+            self._partition_one_way,
+            self._slow_links,
+            self._break_stream,
             self._pause,
             self._suspend,
             self._transfer,
             self._snapshot,
             self._fill_disk,
             self._wipe,
-            self._usurp,
-            self._mute,
+            self._challenge_leader,
+            self._mute_leader,
         )
         fault = rng.choice(faults)
-        self.faults[fault.__name__] += 1
+        self.fault_counts[fault.__name__] += 1
         fault()
-        self.cluster.after(rng.expovariate(1 / self.plan.fault_s), self._trouble)
+        self.cluster.call_later(rng.expovariate(1 / self.plan.fault_s), self._inject_fault)
 
-    def _victim(self) -> str:
+    def _pick_victim(self) -> str:
         leader = self.cluster.leader()
         if leader is not None and self.rng.random() < 0.5:
             return leader.id
         return self.rng.choice(list(self.cluster.nodes))
 
     def _crash(self) -> None:
-        victims = [self._victim()]
+        victims = [self._pick_victim()]
         if self.rng.random() < 0.1:
             victims = list(self.cluster.nodes)
         for victim in victims:
             self._restart(victim, self.rng.uniform(0.05, 3))
 
-    def _restart(self, one: str, down_s: float) -> None:
-        if self.plan.mixed:
-            self.cluster.nodes[one].timings = self.rng.choice([LAN, WAN])
-        self.cluster.crash(one, down_s)
+    def _restart(self, node_id: str, down_s: float) -> None:
+        if self.plan.mixed_timings:
+            self.cluster.nodes[node_id].timings = self.rng.choice([LAN, WAN])
+        self.cluster.crash(node_id, down_s)
 
     def _crash_in_write(self) -> None:
-        self.cluster.nodes[self._victim()].store.lose_next = self.rng.choice([-1, 1])
+        self.cluster.nodes[self._pick_victim()].store.lose_next = self.rng.choice([-1, 1])
 
     def _partition(self) -> None:
-        sides = {one: self.rng.random() < 0.5 for one in self.cluster.nodes}
-        cut = {(a, b) for a in sides for b in sides if sides[a] != sides[b]}
-        self._cut(cut, f"partition {sorted(one for one in sides if sides[one])}")
+        sides = {node_id: self.rng.random() < 0.5 for node_id in self.cluster.nodes}
+        cut_links = {(a, b) for a in sides for b in sides if sides[a] != sides[b]}
+        self._cut_links(
+            cut_links, f"partition {sorted(node_id for node_id in sides if sides[node_id])}"
+        )
 
-    def _deafen(self) -> None:
+    def _partition_one_way(self) -> None:
         """Partition a member in one direction, so that it can only send or only receive."""
-        victim = self._victim()
-        others = [one for one in self.cluster.nodes if one != victim]
+        victim = self._pick_victim()
+        peers = [peer for peer in self.cluster.nodes if peer != victim]
         if self.rng.random() < 0.5:
-            cut = {(one, victim) for one in others}
+            cut_links = {(peer, victim) for peer in peers}
         else:
-            cut = {(victim, one) for one in others if self.rng.random() < 0.7}
-        self._cut(cut, f"one way {sorted(cut)}")
+            cut_links = {(victim, peer) for peer in peers if self.rng.random() < 0.7}
+        self._cut_links(cut_links, f"one way {sorted(cut_links)}")
 
-    def _cut(self, cut: set[tuple[str, str]], what: str) -> None:
-        self.cluster.note(what)
-        self.cluster.links.cut = cut
+    def _cut_links(self, cut_links: set[tuple[str, str]], description: str) -> None:
+        self.cluster.add_trace(description)
+        self.cluster.links.cut_pairs = cut_links
 
         def repair() -> None:
-            if self.cluster.links.cut is cut:
-                self.cluster.links.cut = set()
+            if self.cluster.links.cut_pairs is cut_links:
+                self.cluster.links.cut_pairs = set()
 
-        self.cluster.after(self.rng.uniform(0.3, 4), repair)
+        self.cluster.call_later(self.rng.uniform(0.3, 4), repair)
 
-    def _usurp(self) -> None:
+    def _challenge_leader(self) -> None:
         """Let an up-to-date member that has long lost the leader request votes from those
         about to.
         """
         leader = self.cluster.leader()
         if leader is None:
             return
-        old, *others = sorted(self.cluster.nodes, key=lambda one: one != leader.id)
-        rival = self.rng.choice(others)
-        self._cut({(old, rival), (rival, old)}, f"{old} cut from {rival}")
+        leader_id, *followers = sorted(self.cluster.nodes, key=lambda node_id: node_id != leader.id)
+        rival = self.rng.choice(followers)
+        self._cut_links({(leader_id, rival), (rival, leader_id)}, f"{leader_id} cut from {rival}")
         self.quiet_until = self.cluster.true_s + 2.5
-        forget = self.rng.random() < 0.5
+        restarts_voters = self.rng.random() < 0.5
 
-        def lose_the_leader() -> None:
-            self._cut({(old, one) for one in others} | {(one, old) for one in others}, "usurps")
-            for one in others:
-                self.cluster.break_stream(old, one)
-                if forget and one != rival:
-                    self._restart(one, self.rng.uniform(0.01, 0.1))
+        def isolate_leader() -> None:
+            self._cut_links(
+                {(leader_id, peer) for peer in followers}
+                | {(peer, leader_id) for peer in followers},
+                "usurps",
+            )
+            for peer in followers:
+                self.cluster.break_stream(leader_id, peer)
+                if restarts_voters and peer != rival:
+                    self._restart(peer, self.rng.uniform(0.01, 0.1))
 
-        self.cluster.after(self.rng.uniform(0.5, 1.8), lose_the_leader)
+        self.cluster.call_later(self.rng.uniform(0.5, 1.8), isolate_leader)
 
-    def _mute(self) -> None:
+    def _mute_leader(self) -> None:
         """Drop the leader's messages, and delay the replies that are already on their way to it."""
         leader = self.cluster.leader()
         if leader is None:
             return
-        others = [one for one in self.cluster.nodes if one != leader.id]
-        self._cut({(leader.id, one) for one in others}, f"{leader.id} is mute")
-        self.cluster.links.stays = self.cluster.links.cut
-        until = self.cluster.true_s + self.rng.uniform(0.4, 0.9)
-        for one in others:
-            self.cluster.links.slow_until[one, leader.id] = until
+        followers = [peer for peer in self.cluster.nodes if peer != leader.id]
+        self._cut_links({(leader.id, peer) for peer in followers}, f"{leader.id} is mute")
+        self.cluster.links.stays = self.cluster.links.cut_pairs
+        slow_until = self.cluster.true_s + self.rng.uniform(0.4, 0.9)
+        for peer in followers:
+            self.cluster.links.slow_until[peer, leader.id] = slow_until
 
-    def _slow(self) -> None:
+    def _slow_links(self) -> None:
         pairs = list(self.cluster.streams)
         for pair in self.rng.sample(pairs, min(3, len(pairs))):
-            until = self.cluster.true_s + self.rng.uniform(0.2, 2)
-            self.cluster.links.slow_until[pair] = until
+            slow_until = self.cluster.true_s + self.rng.uniform(0.2, 2)
+            self.cluster.links.slow_until[pair] = slow_until
 
-    def _break(self) -> None:
+    def _break_stream(self) -> None:
         pairs = list(self.cluster.streams)
         if pairs:
             self.cluster.break_stream(*self.rng.choice(pairs))
 
     def _pause(self) -> None:
-        self.cluster.pause(self._victim(), self.rng.uniform(0.1, 2.5))
+        self.cluster.pause(self._pick_victim(), self.rng.uniform(0.1, 2.5))
 
     def _suspend(self) -> None:
-        self.cluster.suspend(self._victim(), self.rng.uniform(0.1, 2.5))
+        self.cluster.suspend(self._pick_victim(), self.rng.uniform(0.1, 2.5))
 
     def _transfer(self) -> None:
         for member in self.cluster.leaders():
             if self.cluster.nodes[member.id].member is member:
-                others = sorted(member.configuration.voters - {member.id})
-                self._hand_over(member, self.rng.choice([None, *others]))
+                other_voters = sorted(member.configuration.voters - {member.id})
+                self._hand_over(member, self.rng.choice([None, *other_voters]))
 
     def _hand_over(self, member: RaftMember, target: str | None) -> None:
-        def hand_over(one: RaftMember, now: Now) -> Effects:
-            return one.transfer_leadership(target, now)[1]
+        def hand_over(leader: RaftMember, now: Now) -> Effects:
+            return leader.transfer_leadership(target, now)[1]
 
-        self.ask(member, hand_over, f"{member.id} hands over")
+        self.submit(member, hand_over, f"{member.id} hands over")
 
     def _snapshot(self) -> None:
-        one = self._victim()
-        self.cluster.event(one, lambda member, now: member.snapshot(now))
+        node_id = self._pick_victim()
+        self.cluster.event(node_id, lambda member, now: member.snapshot(now))
 
     def _fill_disk(self) -> None:
-        self.cluster.nodes[self._victim()].store.full = True
+        self.cluster.nodes[self._pick_victim()].store.is_full = True
 
     def _wipe(self) -> None:
         """Wipe one disk once, unless the quorum needs it; that would require manual recovery."""
         leader = self.cluster.leader()
-        if self.wiped or leader is None or not self.plan.members:
+        if self.wiped_nodes or leader is None or not self.plan.members:
             return
-        others = sorted(leader.configuration.voters - {leader.id})
-        if len(others) >= 3:
-            self._lose(self.rng.choice(others))
+        other_voters = sorted(leader.configuration.voters - {leader.id})
+        if len(other_voters) >= 3:
+            self._wipe_node(self.rng.choice(other_voters))
 
     def _lose_disk(self) -> None:
         """Wipe the disk of any member that still has one, even if the quorum needs it."""
-        self._lose(self.rng.choice(sorted(self.cluster.nodes.keys() - self.wiped)))
+        self._wipe_node(self.rng.choice(sorted(self.cluster.nodes.keys() - self.wiped_nodes)))
 
-    def _lose(self, one: str) -> None:
-        self.wiped.add(one)
-        self.cluster.wipe(one)
+    def _wipe_node(self, node_id: str) -> None:
+        self.wiped_nodes.add(node_id)
+        self.cluster.wipe(node_id)
 
     def _replace_wiped(self) -> None:
         """Follow the refusal's advice: remove_server, then add_voter."""
         for leader in self.cluster.leaders():
-            for one in sorted(self.wiped):
+            for node_id in sorted(self.wiped_nodes):
                 if self.cluster.nodes[leader.id].member is not leader:
                     break
-                wanted = self.cluster.entry(one, "voter")
-                there = leader.configuration.find(one)
-                if there is None:
-                    self.change_to(leader, leader.configuration.with_member(wanted))
-                elif there.incarnation != wanted.incarnation:
-                    self.change_to(leader, leader.configuration.without(one))
-        self.cluster.after(0.3, self._replace_wiped)
+                desired_entry = self.cluster.entry(node_id, "voter")
+                current_entry = leader.configuration.find(node_id)
+                if current_entry is None:
+                    self.change_to(leader, leader.configuration.with_member(desired_entry))
+                elif current_entry.incarnation != desired_entry.incarnation:
+                    self.change_to(leader, leader.configuration.without(node_id))
+        self.cluster.call_later(0.3, self._replace_wiped)
 
-    def _copy(self) -> None:
+    def _back_up_disk(self) -> None:
         """A backup of a member's disk, made while it runs or not."""
-        if self.healing:
+        if self.is_healing:
             return
-        rng, cluster = self.copy_luck, self.cluster
-        one = rng.choice(list(cluster.nodes))
-        copy = cluster.nodes[one].store.reopened()
-        cluster.after(rng.uniform(0.5, 3), lambda: self._restore(one, copy, tries=20))
+        rng, cluster = self.backup_rng, self.cluster
+        node_id = rng.choice(list(cluster.nodes))
+        backup = cluster.nodes[node_id].store.reopened()
+        cluster.call_later(rng.uniform(0.5, 3), lambda: self._restore(node_id, backup, tries=20))
 
-    def _restore(self, one: str, copy: MemoryStore, tries: int) -> None:
+    def _restore(self, node_id: str, backup: MemoryStore, tries: int) -> None:
         """Run the backup in the member's place, as soon as all others know a later run.
 
         Before that, or if the clone is the only voter that it knows, it cannot be detected
         (`docs/operations/disaster-recovery.md`).
         """
-        rng, cluster = self.copy_luck, self.cluster
-        voters = RaftLog(copy.reopened()).configuration.voters
-        others = [node.member for node in cluster.nodes.values() if node.id != one]
-        is_old = all(
-            other is not None and (known := other.log.accepted_run(one)) and not copy.has_run(known)
-            for other in others
+        rng, cluster = self.backup_rng, self.cluster
+        voters = RaftLog(backup.reopened()).configuration.voters
+        peers = [node.member for node in cluster.nodes.values() if node.id != node_id]
+        is_stale = all(
+            peer is not None
+            and (known_run := peer.log.accepted_run(node_id))
+            and not backup.has_run(known_run)
+            for peer in peers
         )
-        is_wiped = cluster.nodes[one].store.durable.incarnation != copy.durable.incarnation
-        if self.healing or tries == 0 or is_wiped or len(voters) == 1:
-            cluster.after(0.1, self._copy)
-        elif not is_old:
-            cluster.after(0.2, lambda: self._restore(one, copy, tries - 1))
+        is_wiped = (
+            cluster.nodes[node_id].store.durable_state.incarnation
+            != backup.durable_state.incarnation
+        )
+        if self.is_healing or tries == 0 or is_wiped or len(voters) == 1:
+            cluster.call_later(0.1, self._back_up_disk)
+        elif not is_stale:
+            cluster.call_later(0.2, lambda: self._restore(node_id, backup, tries - 1))
         else:
-            cluster.note(f"{one} runs on a copy")
-            self.faults["copy"] += 1
-            self.true_disk = one, cluster.exchange_disk(one, copy, rng.uniform(0.05, 0.5))
-            cluster.after(rng.uniform(1, 4), self._give_disk_back)
+            cluster.add_trace(f"{node_id} runs on a copy")
+            self.fault_counts["copy"] += 1
+            self.original_disk = (
+                node_id,
+                cluster.exchange_disk(node_id, backup, rng.uniform(0.05, 0.5)),
+            )
+            cluster.call_later(rng.uniform(1, 4), self._restore_original_disk)
 
-    def _give_disk_back(self) -> None:
-        if self.true_disk is not None:
-            one, disk = self.true_disk
-            self.true_disk = None
-            self.cluster.note(f"{one} has its own disk again")
-            self.cluster.exchange_disk(one, disk, 0.1)
-            self.cluster.after(0.1, self._copy)
+    def _restore_original_disk(self) -> None:
+        if self.original_disk is not None:
+            node_id, disk = self.original_disk
+            self.original_disk = None
+            self.cluster.add_trace(f"{node_id} has its own disk again")
+            self.cluster.exchange_disk(node_id, disk, 0.1)
+            self.cluster.call_later(0.1, self._back_up_disk)
 
     # -------------------------------------------------------------------------------- healing
 
     def _heal(self) -> None:
         cluster = self.cluster
-        self.healing = True
-        cluster.note("heals")
-        self._give_disk_back()
-        cluster.links.cut = set()
+        self.is_healing = True
+        cluster.add_trace("heals")
+        self._restore_original_disk()
+        cluster.links.cut_pairs = set()
         cluster.links.slow_until.clear()
-        cluster.links.rude = 0.0
+        cluster.links.fault_rate = 0.0
         self._replace_wiped()
         for node in cluster.nodes.values():
             node.store.lose_next = 0
-            node.store.full = False
-        if not cluster.run_until(self._caught_up, within_s=HEAL_S):
-            raise InvariantViolated(f"no progress {HEAL_S} s after healing: {self.picture()}")
-        cluster.oracle.final()
+            node.store.is_full = False
+        if not cluster.run_until(self._is_caught_up, within_s=HEAL_S):
+            raise InvariantViolated(
+                f"no progress {HEAL_S} s after healing: {self.describe_cluster()}"
+            )
+        cluster.oracle.check_final_state()
 
-    def _caught_up(self) -> bool:
+    def _is_caught_up(self) -> bool:
         """A leader that may write, and all of its members have nearly all of its log."""
         leader = self.cluster.leader()
         if leader is None or leader.lease() is None:
             return False
-        if not self.wiped <= leader.configuration.voters:
+        if not self.wiped_nodes <= leader.configuration.voters:
             return False
         for entry in leader.configuration.members:
             member = self.cluster.nodes[entry.id].member
-            if member is None or member.applied < leader.applied - 20:
+            if member is None or member.applied_index < leader.applied_index - 20:
                 return False
-        return leader.applied > leader.log.last - 20
+        return leader.applied_index > leader.log.last - 20
 
-    def picture(self) -> str:
-        rows = []
+    def describe_cluster(self) -> str:
+        lines = []
         for node in self.cluster.nodes.values():
             if (one := node.member) is None:
-                rows.append(f"{node.id} down")
+                lines.append(f"{node.id} down")
             else:
-                rows.append(
+                lines.append(
                     f"{node.id} {one.role} of {one.leader} in {one.term}: {one.log.first}.."
-                    f"{one.log.last}, committed {one.commit}, applied {one.applied}, "
+                    f"{one.log.last}, committed {one.commit}, applied {one.applied_index}, "
                     f"voters {sorted(one.configuration.voters)}"
                 )
-        return "; ".join(rows)
+        return "; ".join(lines)

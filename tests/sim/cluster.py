@@ -4,7 +4,7 @@
 comes from one seed, so a run repeats exactly. Messages pass through the real wire codec.
 
 As in TCP, a stream's bytes arrive in order, but may be late or cut short, and a partition loses
-them. `Links.rude` deliberately goes further: it drops and duplicates single messages.
+them. `Links.fault_rate` deliberately goes further: it drops and duplicates single messages.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import Effects, RaftMember
-from dnslb.election.raft.consensus.lease import DRIFT, LAN, RaftTimings
+from dnslb.election.raft.consensus.lease import CLOCK_DRIFT_MAX, LAN, RaftTimings
 from dnslb.election.raft.consensus.log import (
     AcceptedRun,
     RaftConfiguration,
@@ -25,7 +25,7 @@ from dnslb.election.raft.consensus.log import (
     bootstrap_entry,
 )
 from dnslb.election.raft.consensus.messages import from_bytes, to_bytes
-from dnslb.election.raft.network.handshake import LocalIdentity, why_refused
+from dnslb.election.raft.network.handshake import LocalIdentity, refusal_reason
 from dnslb.errors import StoreError
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore, PowerLost
@@ -35,7 +35,7 @@ CLUSTER_ID = "c1"
 TICK_LATE_S = 0.002
 
 
-class Numbers:
+class NumberStateMachine:
     """The replicated state: all numbers ever proposed, in order."""
 
     def __init__(self) -> None:
@@ -62,46 +62,46 @@ class Node:
     """
 
     id: str
-    rate: float
-    offset: float
+    clock_rate: float
+    clock_offset_s: float
     store: MemoryStore
     rng: random.Random
     timings: RaftTimings
-    slept: float = 0.0
+    suspended_s: float = 0.0
     member: RaftMember | None = None
-    machine: Numbers = field(default_factory=Numbers)
+    machine: NumberStateMachine = field(default_factory=NumberStateMachine)
     paused_until: float = 0.0
-    held: list[Callable[[RaftMember, Now], Effects]] = field(default_factory=list)
-    starts: int = 0
+    deferred_events: list[Callable[[RaftMember, Now], Effects]] = field(default_factory=list)
+    start_count: int = 0
     is_refused: bool = False
 
     def now(self, true_s: float) -> Now:
-        own = self.offset + self.rate * true_s
-        return Now(mono=own - self.slept, boot=own + 1000, wall=true_s)
+        local_s = self.clock_offset_s + self.clock_rate * true_s
+        return Now(mono=local_s - self.suspended_s, boot=local_s + 1000, wall=true_s)
 
     def true_s(self, boot: float) -> float:
-        return (boot - 1000 - self.offset) / self.rate
+        return (boot - 1000 - self.clock_offset_s) / self.clock_rate
 
 
 @dataclass
 class Links:
     """The network's state.
 
-    ``cut`` has the pairs (from, to) whose messages are dropped. Their streams eventually close,
+    ``cut_pairs`` has the pairs (from, to) whose messages are dropped. Their streams eventually close,
     except for the partition in ``stays``.
     """
 
-    cut: set[tuple[str, str]] = field(default_factory=set)
+    cut_pairs: set[tuple[str, str]] = field(default_factory=set)
     stays: set[tuple[str, str]] = field(default_factory=set)
     slow_until: dict[tuple[str, str], float] = field(default_factory=dict)
-    rude: float = 0.0
+    fault_rate: float = 0.0
 
 
 class Cluster:
     """A simulated cluster, whose first member was bootstrapped with ``voters``.
 
     Ablations set ``member``, ``log``, ``lazy_disks``, ``forgets_names`` (a lost directory keeps
-    its old incarnation) and ``takes_copies`` (a cloned disk counts as the member).
+    its old incarnation) and ``accepts_clones`` (a cloned disk counts as the member).
     """
 
     def __init__(
@@ -116,15 +116,15 @@ class Cluster:
         log: type[RaftLog] = RaftLog,
         lazy_disks: int = 0,
         forgets_names: bool = False,
-        takes_copies: bool = False,
+        accepts_clones: bool = False,
     ) -> None:
         self.rng = random.Random(seed)
         self.true_s = 0.0
         self.compact_every = compact_every
-        self.make = member
-        self.read = log
+        self.make_member = member
+        self.open_log = log
         self.forgets_names = forgets_names
-        self.takes_copies = takes_copies
+        self.accepts_clones = accepts_clones
         self.links = Links()
         self.nodes: dict[str, Node] = {}
         self.streams: dict[tuple[str, str], int] = {}
@@ -136,156 +136,158 @@ class Cluster:
         self._count = 0
         self._stream = 0
         ids = [f"n{i}" for i in range(size)]
-        for one in ids:
+        for node_id in ids:
             store = MemoryStore(f"{len(self.nodes):04x}")
-            store.lazy = lazy_disks
+            store.unsynced_max = lazy_disks
             rng = random.Random(self.rng.random())
-            rate = self.rng.choice([1.0, 1 + DRIFT, 1 + DRIFT * self.rng.random()])
-            offset = self.rng.uniform(0, 99)
-            self.nodes[one] = Node(one, rate, offset, store, rng, timings)
-        entries = tuple(self.entry(one, "voter") for one in ids[:voters])
-        self.first = RaftConfiguration(CLUSTER_ID, 7, entries)
-        for one in ids[:voters]:
-            dns_setup = RaftLog(self.nodes[one].store)
-            dns_setup.append(bootstrap_entry(self.first))
+            clock_rate = self.rng.choice(
+                [1.0, 1 + CLOCK_DRIFT_MAX, 1 + CLOCK_DRIFT_MAX * self.rng.random()]
+            )
+            clock_offset_s = self.rng.uniform(0, 99)
+            self.nodes[node_id] = Node(node_id, clock_rate, clock_offset_s, store, rng, timings)
+        entries = tuple(self.entry(node_id, "voter") for node_id in ids[:voters])
+        self.initial_config = RaftConfiguration(CLUSTER_ID, 7, entries)
+        for node_id in ids[:voters]:
+            dns_setup = RaftLog(self.nodes[node_id].store)
+            dns_setup.append(bootstrap_entry(self.initial_config))
             dns_setup.sync()
-        for one in ids:
-            self.start(one)
+        for node_id in ids:
+            self.start(node_id)
         self._connect_missing()
 
-    def entry(self, one: str, suffrage: str) -> RaftServer:
-        port = 1000 + int(one[1:])
-        incarnation = self.nodes[one].store.durable.incarnation
-        return RaftServer(one, f"host:{port}", suffrage, incarnation)  # type: ignore[arg-type]
+    def entry(self, node_id: str, suffrage: str) -> RaftServer:
+        port = 1000 + int(node_id[1:])
+        incarnation = self.nodes[node_id].store.durable_state.incarnation
+        return RaftServer(node_id, f"host:{port}", suffrage, incarnation)  # type: ignore[arg-type]
 
     # ----------------------------------------------------------------------------------- time
 
-    def at(self, true_s: float, act: Callable[[], None]) -> None:
+    def call_at(self, true_s: float, action: Callable[[], None]) -> None:
         self._count += 1
-        heapq.heappush(self._queue, (true_s, self._count, act))
+        heapq.heappush(self._queue, (true_s, self._count, action))
 
-    def after(self, seconds: float, act: Callable[[], None]) -> None:
-        self.at(self.true_s + seconds, act)
+    def call_later(self, seconds: float, action: Callable[[], None]) -> None:
+        self.call_at(self.true_s + seconds, action)
 
     def run(self, seconds: float) -> None:
-        end = self.true_s + seconds
-        while self._queue and self._queue[0][0] <= end:
-            self.true_s, _, act = heapq.heappop(self._queue)
-            act()
-        self.true_s = end
+        deadline = self.true_s + seconds
+        while self._queue and self._queue[0][0] <= deadline:
+            self.true_s, _, action = heapq.heappop(self._queue)
+            action()
+        self.true_s = deadline
 
     def run_until(self, condition: Callable[[], bool], *, within_s: float) -> bool:
-        end = self.true_s + within_s
+        deadline = self.true_s + within_s
         while not condition():
-            if not self._queue or self._queue[0][0] > end:
+            if not self._queue or self._queue[0][0] > deadline:
                 return False
-            self.true_s, _, act = heapq.heappop(self._queue)
-            act()
+            self.true_s, _, action = heapq.heappop(self._queue)
+            action()
         return True
 
-    def note(self, what: str) -> None:
-        self.trace.append(f"{self.true_s:.3f} {what}")
+    def add_trace(self, message: str) -> None:
+        self.trace.append(f"{self.true_s:.3f} {message}")
 
     # ------------------------------------------------------------------------------- machines
 
-    def start(self, one: str) -> None:
-        node = self.nodes[one]
+    def start(self, node_id: str) -> None:
+        node = self.nodes[node_id]
         if node.member is not None:
             return
-        node.starts += 1
-        node.store = node.store.reopened() if node.starts > 1 else node.store
-        node.machine = Numbers()
+        node.start_count += 1
+        node.store = node.store.reopened() if node.start_count > 1 else node.store
+        node.machine = NumberStateMachine()
         node.paused_until = 0.0
         node.is_refused = False
         rng = random.Random(node.rng.random())
-        settings = RaftSettings(node.timings, compact_every=self.compact_every, keep=8)
+        settings = RaftSettings(node.timings, compact_every=self.compact_every, keep_entries=8)
         try:
-            log, now = self.read(node.store), node.now(self.true_s)
+            log, now = self.open_log(node.store), node.now(self.true_s)
             self._count += 1
             log.begin_run(f"{self._count:016x}")
-            node.member = self.make(one, log, node.machine, settings, rng, now)
+            node.member = self.make_member(node_id, log, node.machine, settings, rng, now)
         except (PowerLost, StoreError):
-            self.after(0.1, lambda: self.start(one))
+            self.call_later(0.1, lambda: self.start(node_id))
             return
-        self.oracle.started(node, node.member)
-        self._watch(node, node.starts)
+        self.oracle.record_start(node, node.member)
+        self._schedule_tick(node, node.start_count)
 
-    def crash(self, one: str, down_s: float) -> None:
-        node = self.nodes[one]
+    def crash(self, node_id: str, down_s: float) -> None:
+        node = self.nodes[node_id]
         if node.member is None:
             return
-        self.note(f"{one} crashes for {down_s:.2f}")
+        self.add_trace(f"{node_id} crashes for {down_s:.2f}")
         node.member = None
-        node.held.clear()
-        self.oracle.stopped(one)
-        for a, b in [pair for pair in self.streams if one in pair]:
-            if a == one:
+        node.deferred_events.clear()
+        self.oracle.record_stop(node_id)
+        for a, b in [pair for pair in self.streams if node_id in pair]:
+            if a == node_id:
                 self.break_stream(a, b)
-        self.after(down_s, lambda: self.start(one))
+        self.call_later(down_s, lambda: self.start(node_id))
 
-    def pause(self, one: str, seconds: float) -> None:
-        self.note(f"{one} pauses for {seconds:.2f}")
-        node = self.nodes[one]
+    def pause(self, node_id: str, seconds: float) -> None:
+        self.add_trace(f"{node_id} pauses for {seconds:.2f}")
+        node = self.nodes[node_id]
         node.paused_until = max(node.paused_until, self.true_s + seconds)
 
-    def suspend(self, one: str, seconds: float) -> None:
+    def suspend(self, node_id: str, seconds: float) -> None:
         """Like `pause`, but trio's clock also stops, while the boot clock keeps running."""
-        self.note(f"{one} sleeps")
-        self.pause(one, seconds)
-        node = self.nodes[one]
-        node.slept += node.rate * seconds
+        self.add_trace(f"{node_id} sleeps")
+        self.pause(node_id, seconds)
+        node = self.nodes[node_id]
+        node.suspended_s += node.clock_rate * seconds
 
-    def event(self, one: str, act: Callable[[RaftMember, Now], Effects]) -> None:
+    def event(self, node_id: str, action: Callable[[RaftMember, Now], Effects]) -> None:
         """Run an event at a member, now or after its pause. The member may crash during it."""
-        node = self.nodes[one]
+        node = self.nodes[node_id]
         member = node.member
         if member is None:
             return
-        if node.paused_until > self.true_s or node.held:
-            if not node.held:
-                self.at(node.paused_until, lambda: self._resume(node))
-            node.held.append(act)
+        if node.paused_until > self.true_s or node.deferred_events:
+            if not node.deferred_events:
+                self.call_at(node.paused_until, lambda: self._resume(node))
+            node.deferred_events.append(action)
             return
-        self._run(node, member, act)
+        self._run(node, member, action)
 
     def _resume(self, node: Node) -> None:
         """Deliver everything that arrived during the pause, in order."""
         if node.paused_until > self.true_s:
-            self.at(node.paused_until, lambda: self._resume(node))
+            self.call_at(node.paused_until, lambda: self._resume(node))
             return
-        held, node.held = node.held, []
+        events, node.deferred_events = node.deferred_events, []
         member = node.member
-        for act in held:
+        for action in events:
             if member is not None and node.member is member:
-                self._run(node, member, act)
+                self._run(node, member, action)
 
     def _run(
-        self, node: Node, member: RaftMember, act: Callable[[RaftMember, Now], Effects]
+        self, node: Node, member: RaftMember, action: Callable[[RaftMember, Now], Effects]
     ) -> None:
-        one = node.id
+        node_id = node.id
         try:
-            effects = act(member, node.now(self.true_s))
+            effects = action(member, node.now(self.true_s))
         except (PowerLost, StoreError):
             # A full disk ends a member like a lost machine does: nothing of the event gets out.
-            self.crash(one, self.rng.uniform(0.05, 2))
+            self.crash(node_id, self.rng.uniform(0.05, 2))
             return
         # By peer: pysyncobj requests votes in the order of a set, which no seed repeats.
         for peer, message in sorted(effects.messages, key=lambda sent: sent[0]):
-            self._send(one, peer, to_bytes(message))
+            self._send(node_id, peer, to_bytes(message))
         self.oracle.event(self, node, member, effects)
 
-    def _watch(self, node: Node, starts: int) -> None:
+    def _schedule_tick(self, node: Node, start_count: int) -> None:
         """Tick the member at its next deadline."""
         member = node.member
-        if member is None or node.starts != starts:
+        if member is None or node.start_count != start_count:
             return
         self.event(node.id, lambda member, now: member.tick(now))
         if node.member is None:
             return
-        own = min(max(member.deadline() - node.now(self.true_s).mono, 0.0), 0.2)
-        self.after(
-            own / node.rate + TICK_LATE_S + self.rng.random() * 0.005,
-            lambda: self._watch(node, starts),
+        local_delay_s = min(max(member.deadline() - node.now(self.true_s).mono, 0.0), 0.2)
+        self.call_later(
+            local_delay_s / node.clock_rate + TICK_LATE_S + self.rng.random() * 0.005,
+            lambda: self._schedule_tick(node, start_count),
         )
 
     # -------------------------------------------------------------------------------- streams
@@ -298,22 +300,24 @@ class Cluster:
         delay = rng.uniform(0.0002, 0.004)
         if rng.random() < 0.01:
             delay += rng.uniform(0, 0.3)
-        arrives = self.true_s + delay
-        if rng.random() < links.rude:
-            draw = rng.random()
-            if draw < 0.4:
+        arrival_s = self.true_s + delay
+        if rng.random() < links.fault_rate:
+            random_value = rng.random()
+            if random_value < 0.4:
                 return
-            if draw < 0.8:
-                self.at(arrives + rng.uniform(0, 0.5), lambda: self._arrive(a, b, data, 0))
-        arrives = max(arrives, links.slow_until.get((a, b), 0), self.last_arrival.get((a, b), 0))
-        self.last_arrival[a, b] = arrives
-        self.at(arrives, lambda: self._arrive(a, b, data, stream))
+            if random_value < 0.8:
+                self.call_at(arrival_s + rng.uniform(0, 0.5), lambda: self._deliver(a, b, data, 0))
+        arrival_s = max(
+            arrival_s, links.slow_until.get((a, b), 0), self.last_arrival.get((a, b), 0)
+        )
+        self.last_arrival[a, b] = arrival_s
+        self.call_at(arrival_s, lambda: self._deliver(a, b, data, stream))
 
-    def _arrive(self, a: str, b: str, data: bytes, stream: int) -> None:
+    def _deliver(self, a: str, b: str, data: bytes, stream: int) -> None:
         """Deliver a message. With ``stream`` 0, a faulty network injects it into any current
         stream.
         """
-        if (a, b) in self.links.cut or self.streams.get((a, b)) is None:
+        if (a, b) in self.links.cut_pairs or self.streams.get((a, b)) is None:
             return
         if stream and self.streams[a, b] != stream:
             return
@@ -332,19 +336,19 @@ class Cluster:
         for source, target in ((a, b), (b, a)):
             self.streams.pop((source, target), None)
             self.last_arrival.pop((source, target), None)
-        for one, peer in ((a, b), (b, a)):
-            self._part(one, peer)
+        for node_id, peer in ((a, b), (b, a)):
+            self._notify_disconnected(node_id, peer)
 
-    def _run_of(self, one: str) -> AcceptedRun:
-        member = self.nodes[one].member
+    def _run_of(self, node_id: str) -> AcceptedRun:
+        member = self.nodes[node_id].member
         assert member is not None
         return AcceptedRun(member.log.incarnation, member.log.run)
 
-    def _meet(self, one: str, peer: str, run: AcceptedRun) -> None:
-        self.event(one, lambda member, now: member.connected(peer, now, run=run))
+    def _notify_connected(self, node_id: str, peer: str, run: AcceptedRun) -> None:
+        self.event(node_id, lambda member, now: member.connected(peer, now, run=run))
 
-    def _part(self, one: str, peer: str) -> None:
-        self.event(one, lambda member, now: member.disconnected(peer, now))
+    def _notify_disconnected(self, node_id: str, peer: str) -> None:
+        self.event(node_id, lambda member, now: member.disconnected(peer, now))
 
     def _connect_missing(self) -> None:
         """Reconnect members as soon as possible, and eventually close streams across a
@@ -354,52 +358,58 @@ class Cluster:
         for i, a in enumerate(ids):
             for b in ids[i + 1 :]:
                 links = self.links
-                cut = (a, b) in links.cut or (b, a) in links.cut
+                is_cut = (a, b) in links.cut_pairs or (b, a) in links.cut_pairs
                 if (a, b) in self.streams:
-                    if cut and links.cut is not links.stays and self.rng.random() < 0.15:
+                    if is_cut and links.cut_pairs is not links.stays and self.rng.random() < 0.15:
                         self.break_stream(a, b)
-                elif not cut and self._dial(a, b) and self.rng.random() < 0.5:
+                elif not is_cut and self._dial(a, b) and self.rng.random() < 0.5:
                     self._stream += 1
                     self.streams[a, b] = self.streams[b, a] = self._stream
                     runs = self._run_of(a), self._run_of(b)
-                    self._meet(a, b, runs[1])
-                    self._meet(b, a, runs[0])
-        self.after(0.05, self._connect_missing)
+                    self._notify_connected(a, b, runs[1])
+                    self._notify_connected(b, a, runs[0])
+        self.call_later(0.05, self._connect_missing)
 
     def _dial(self, a: str, b: str) -> bool:
         """Return whether both members are running, and either knows the other."""
-        one, other = self.nodes[a].member, self.nodes[b].member
-        if one is None or other is None:
+        member_a, member_b = self.nodes[a].member, self.nodes[b].member
+        if member_a is None or member_b is None:
             return False
-        if one.configuration.find(b) is None and other.configuration.find(a) is None:
+        if member_a.configuration.find(b) is None and member_b.configuration.find(a) is None:
             return False
-        mine, theirs = self._identity(one), self._identity(other)
-        refusals = why_refused(theirs, mine.hello(b)), why_refused(mine, theirs.hello(a))
+        identity_a, identity_b = self._identity(member_a), self._identity(member_b)
+        refusals = (
+            refusal_reason(identity_b, identity_a.hello(b)),
+            refusal_reason(identity_a, identity_b.hello(a)),
+        )
         self.refusals.update(filter(None, refusals))
         if refusals != (None, None):
             return False
-        return self.takes_copies or (self._is_itself(one, other) and self._is_itself(other, one))
+        return self.accepts_clones or (
+            self._passes_clone_check(member_a, member_b)
+            and self._passes_clone_check(member_b, member_a)
+        )
 
-    def _is_itself(self, one: RaftMember, other: RaftMember) -> bool:
+    def _passes_clone_check(self, member: RaftMember, peer: RaftMember) -> bool:
         """Return whether the peer accepts this process. A refused process is excluded
         everywhere.
         """
-        node, known = self.nodes[one.id], other.log.accepted_run(one.id)
-        if known and not one.log.has_run(known) and not node.is_refused:
-            self.note(f"{one.id} is refused as a copy")
+        node, known_run = self.nodes[member.id], peer.log.accepted_run(member.id)
+        if known_run and not member.log.has_run(known_run) and not node.is_refused:
+            self.add_trace(f"{member.id} is refused as a copy")
             node.is_refused = True
-            for a, b in [pair for pair in self.streams if pair[0] == one.id]:
+            for a, b in [pair for pair in self.streams if pair[0] == member.id]:
                 self.break_stream(a, b)
         return not node.is_refused
 
-    def exchange_disk(self, one: str, store: MemoryStore, down_s: float) -> MemoryStore:
+    def exchange_disk(self, node_id: str, store: MemoryStore, down_s: float) -> MemoryStore:
         """Its process ends, and the next one runs on this disk. Returns the one that it had."""
-        node = self.nodes[one]
-        before, node.store = node.store, store
+        node = self.nodes[node_id]
+        old_store, node.store = node.store, store
         if node.member is None:
-            return before
-        self.crash(one, down_s)
-        return before
+            return old_store
+        self.crash(node_id, down_s)
+        return old_store
 
     def _identity(self, member: RaftMember) -> LocalIdentity:
         log = member.log
@@ -412,14 +422,14 @@ class Cluster:
             leads=member.role == "leader",
         )
 
-    def wipe(self, one: str) -> None:
+    def wipe(self, node_id: str) -> None:
         """Lose the member's directory, so that it restarts as a new incarnation with the
         same name.
         """
-        self.note(f"{one} loses its directory")
-        node = self.nodes[one]
-        self.crash(one, 0.5)
-        name = node.store.durable.incarnation
+        self.add_trace(f"{node_id} loses its directory")
+        node = self.nodes[node_id]
+        self.crash(node_id, 0.5)
+        name = node.store.durable_state.incarnation
         if not self.forgets_names:
             name = f"{self.rng.randrange(2**32):08x}"
         node.store = MemoryStore(name)
@@ -427,8 +437,8 @@ class Cluster:
     # ------------------------------------------------------------------------------ questions
 
     def leaders(self) -> list[RaftMember]:
-        found = [node.member for node in self.nodes.values() if node.member is not None]
-        return [member for member in found if member.role == "leader"]
+        members = [node.member for node in self.nodes.values() if node.member is not None]
+        return [member for member in members if member.role == "leader"]
 
     def leader(self) -> RaftMember | None:
         return max(self.leaders(), key=lambda member: member.term, default=None)

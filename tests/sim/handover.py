@@ -72,7 +72,7 @@ class SimulatedProvider:
         return zone_of(self._name)
 
     async def read(self, zone):
-        self._sim.probes[self._member, self._name] += 1
+        self._sim.probe_counts[self._member, self._name] += 1
         await self.call("read")
 
 
@@ -82,12 +82,18 @@ class Member:
     def __init__(self, sim, name):
         self.sim, self.name, self.changes = sim, name, {}
         self.alerts = ActiveAlerts(trio.current_time, lambda: None)
-        self.providers = {one: SimulatedProvider(sim, name, one) for one in sim.providers}
+        self.providers = {
+            provider: SimulatedProvider(sim, name, provider) for provider in sim.providers
+        }
         self.settings = Settings(
-            tuple(LoadBalancer(f"www.{zone_of(one)}", ENDPOINTS) for one in sim.providers),
+            tuple(
+                LoadBalancer(f"www.{zone_of(provider)}", ENDPOINTS) for provider in sim.providers
+            ),
             providers=tuple(
-                ProviderSettings(name=one, kind="test", zones=(zone_of(one),) if one else ())
-                for one in sim.providers
+                ProviderSettings(
+                    name=provider, kind="test", zones=(zone_of(provider),) if provider else ()
+                )
+                for provider in sim.providers
             ),
             digest="other" if name in sim.misconfigured else "same",
         )
@@ -99,19 +105,21 @@ class Member:
             self.bundles,
             lambda: self.settings,
             self.changes.values,
-            leads=lambda: sim.leader == name,
+            is_leader=lambda: sim.leader == name,
             is_ready=lambda: name not in sim.not_ready,
             alerts=self.alerts,
-            note=lambda kind, message: sim.notes.append(message),
+            record_event=lambda kind, message: sim.notes.append(message),
             wanted_config=self._wanted_config,
         )
         self.handover = Handover(self, context)
 
     def _wanted_config(self):
         sim = self.sim
-        if sim.leader != self.name or sim.active in (None, self.settings.digest):
+        if sim.leader != self.name or sim.active_digest in (None, self.settings.digest):
             return None
-        return WantedConfig(len(sim.handovers), ConfigView(sim.active, self.settings.by_name))
+        return WantedConfig(
+            len(sim.handovers), ConfigView(sim.active_digest, self.settings.by_name)
+        )
 
     @property
     def others(self):
@@ -120,19 +128,19 @@ class Member:
     async def request_probes(self, request):
         replies = {}
 
-        async def ask_one(member):
-            replies[member.name] = await member.handover.follower.answer(request)
+        async def probe_member(member):
+            replies[member.name] = await member.handover.follower.handle_probe_request(request)
 
         async with trio.open_nursery() as nursery:
             for member in self.sim.members.values():
                 if member is not self and member.name not in self.sim.old:
-                    nursery.start_soon(ask_one, member)
+                    nursery.start_soon(probe_member, member)
         return dict(sorted(replies.items()))
 
     async def hand_over(self, member):
         await trio.sleep(TRANSFER_S if self.changes else 0.01)
         self.sim.attempts += 1
-        if member in self.sim.unfit:
+        if member in self.sim.failing_successors:
             raise CommandRefused("it did not catch up")
         self.sim.leader = member
         self.sim.handovers.append((trio.current_time(), member))
@@ -143,12 +151,14 @@ class Member:
         sim, failures = self.sim, 0
         while True:
             await trio.sleep(min(0.5 * 2 ** min(failures, 7), 45.0) if failures else 0.5)
-            if sim.leader != self.name or not sim.pending[provider]:
+            if sim.leader != self.name or not sim.pending_failovers[provider]:
                 failures = 0
             elif (not failures or await self._read(provider)) and await self._write(provider):
                 failures = 0
-                if sim.pending[provider]:
-                    sim.failovers.append(trio.current_time() - sim.pending[provider].popleft())
+                if sim.pending_failovers[provider]:
+                    sim.failover_times_s.append(
+                        trio.current_time() - sim.pending_failovers[provider].popleft()
+                    )
             else:
                 failures += 1
 
@@ -168,12 +178,14 @@ class Member:
         return failure is None
 
     async def _write(self, provider):
-        began = trio.current_time()
-        plan = SimpleNamespace(zone=zone_of(provider), state="applying", plan_id=(provider, began))
+        start_time = trio.current_time()
+        plan = SimpleNamespace(
+            zone=zone_of(provider), state="applying", plan_id=(provider, start_time)
+        )
         self.changes[provider] = plan
         failure = await self._call(provider, "write")
         del self.changes[provider]
-        outcome = WriteOutcome(plan, failure or WriteReceipt(), trio.current_time() - began)
+        outcome = WriteOutcome(plan, failure or WriteReceipt(), trio.current_time() - start_time)
         self.handover.observe(WriteEnded(outcome))
         return failure is None
 
@@ -194,22 +206,22 @@ class HandoverSim:
     call_s: float = 0.01
     old: tuple = ()
     misconfigured: tuple = ()
-    active: str | None = None
+    active_digest: str | None = None
     """The digest of the active configuration: "same", or "other" for the ``misconfigured``."""
     not_ready: tuple = ()
-    unfit: tuple = ()
+    failing_successors: tuple = ()
     """Members to which a hand-over fails."""
     leader: str = "m1"
     attempts: int = 0
     handovers: list = field(default_factory=list)
     """When, and to whom."""
-    failovers: list = field(default_factory=list)
+    failover_times_s: list = field(default_factory=list)
     """Seconds from the failure of an endpoint to its write."""
     notes: list = field(default_factory=list)
-    probes: Counter = field(default_factory=Counter)
+    probe_counts: Counter = field(default_factory=Counter)
 
     def start(self, nursery):
-        self.pending = {provider: deque() for provider in self.providers}
+        self.pending_failovers = {provider: deque() for provider in self.providers}
         self.members = {name: Member(self, name) for name in ("m1", "m2", "m3")}
         for member in self.members.values():
             nursery.start_soon(member.handover.run)
@@ -217,5 +229,5 @@ class HandoverSim:
                 nursery.start_soon(member.keep_writing, provider)
 
     def fail_endpoint(self):
-        for pending in self.pending.values():
-            pending.append(trio.current_time())
+        for queue in self.pending_failovers.values():
+            queue.append(trio.current_time())

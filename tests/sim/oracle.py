@@ -28,106 +28,114 @@ class InvariantViolated(AssertionError):
 class Oracle:
     """Checks the invariants.
 
-    ``committed`` maps each index to the (term, command) first committed there, and the term of that
+    ``committed_entries`` maps each index to the (term, command) first committed there, and the term of that
     commit. ``entries`` maps every (index, term) that any log held to its command and preceding
     term.
     """
 
     def __init__(self) -> None:
         self.leaders: dict[int, str] = {}
-        self.committed: dict[int, tuple[int, bytes]] = {}
-        self.committed_in: dict[int, int] = {}
-        self.applied: list[int] = []
-        self.acknowledged: dict[int, int] = {}
-        self.proposed: dict[tuple[str, int, int], int] = {}
-        self.spans: dict[str, tuple[float, float]] = {}
+        self.committed_entries: dict[int, tuple[int, bytes]] = {}
+        self.commit_terms: dict[int, int] = {}
+        self.applied_numbers: list[int] = []
+        self.acknowledged_indexes: dict[int, int] = {}
+        self.proposals: dict[tuple[str, int, int], int] = {}
+        self.lease_spans: dict[str, tuple[float, float]] = {}
         self.entries: dict[tuple[int, int], tuple[bytes, int]] = {}
         self.votes: dict[tuple[str, str, int], str] = {}
         self.messages = 0
-        self.leases = 0
-        self.elections = 0
-        self._seen: dict[str, int] = {}
-        self._leading: dict[str, int] = {}
+        self.lease_count = 0
+        self.election_count = 0
+        self._checked_commits: dict[str, int] = {}
+        self._leader_terms: dict[str, int] = {}
         self._matches: dict[tuple[str, str], tuple[int, int]] = {}
-        self._checked: dict[str, tuple[list[int], int]] = {}
+        self._checked_numbers: dict[str, tuple[list[int], int]] = {}
 
-    def started(self, node: Node, member: RaftMember) -> None:
-        one, log = node.id, member.log
-        self._seen[one] = 1
-        self.spans.pop(one, None)
-        self._leading.pop(one, None)
-        self._checked[one] = ([], 0)
+    def record_start(self, node: Node, member: RaftMember) -> None:
+        node_id, log = node.id, member.log
+        self._checked_commits[node_id] = 1
+        self.lease_spans.pop(node_id, None)
+        self._leader_terms.pop(node_id, None)
+        self._checked_numbers[node_id] = ([], 0)
         self._check_log(node, member, log.entries)
 
-    def stopped(self, one: str) -> None:
-        self.spans.pop(one, None)
+    def record_stop(self, node_id: str) -> None:
+        self.lease_spans.pop(node_id, None)
 
     def event(self, cluster: Cluster, node: Node, member: RaftMember, effects: Effects) -> None:
         for batch in node.store.batches:
             self._check_log(node, member, batch.entries)
         node.store.batches.clear()
         if effects.messages:
-            self._check_leaving(node, effects)
+            self._check_outgoing(node, effects)
         self._check_election(node, member)
         self._check_commits(node, member)
         if member.role == "leader":
             self._check_matches(cluster, node, member)
         self._check_machine(node)
         self._check_lease(cluster, node, member)
-        for finished in effects.finished:
-            key = (node.id, node.starts, finished.ticket)
-            number = self.proposed.pop(key)
-            if finished.outcome == "applied" and number >= 0:
-                self.acknowledged[number] = finished.index
+        for completion in effects.proposal_results:
+            key = (node.id, node.start_count, completion.ticket)
+            number = self.proposals.pop(key)
+            if completion.outcome == "applied" and number >= 0:
+                self.acknowledged_indexes[number] = completion.index
 
     def _check_log(self, node: Node, member: RaftMember, entries: Sequence[RaftEntry]) -> None:
         """Check log matching: equal entries have equal predecessors, and so equal prefixes."""
         log = member.log
         for command, index, term in entries:
-            before = log.term_at(index - 1)
+            previous_term = log.term_at(index - 1)
             # What stands at a snapshot's end has no command any more, and nothing before it.
-            if before is None or log.term_at(index) != term:
+            if previous_term is None or log.term_at(index) != term:
                 continue
-            if self.entries.setdefault((index, term), (command, before)) != (command, before):
+            if self.entries.setdefault((index, term), (command, previous_term)) != (
+                command,
+                previous_term,
+            ):
                 raise InvariantViolated(
                     f"{node.id} has another entry {index} of term {term} than others had"
                 )
 
-    def _check_leaving(self, node: Node, effects: Effects) -> None:
+    def _check_outgoing(self, node: Node, effects: Effects) -> None:
         """Check that each outgoing message depends only on votes and entries that are durable."""
-        durable = node.store.newest
-        facts, last = durable.hard_state, durable.entries[-1].position if durable.entries else 1
+        disk_state = node.store.latest_state
+        hard_state, last_index = (
+            disk_state.hard_state,
+            disk_state.entries[-1].position if disk_state.entries else 1,
+        )
         for peer, message in effects.messages:
             self.messages += 1
             match message:
                 case RequestVoteReply() | RequestVote():
-                    chosen = peer if isinstance(message, RequestVoteReply) else node.id
-                    if (facts.term, facts.voted) != (message.term, chosen):
+                    candidate = peer if isinstance(message, RequestVoteReply) else node.id
+                    if (hard_state.term, hard_state.voted) != (message.term, candidate):
                         raise InvariantViolated(
-                            f"{node.id} votes for {chosen}, and its disk does not know"
+                            f"{node.id} votes for {candidate}, and its disk does not know"
                         )
-                    key = (node.id, durable.incarnation, message.term)
-                    if self.votes.setdefault(key, chosen) != chosen:
+                    key = (node.id, disk_state.incarnation, message.term)
+                    if self.votes.setdefault(key, candidate) != candidate:
                         raise InvariantViolated(f"{node.id} votes twice in term {message.term}")
-                case AppendEntries() if message.prev_index + len(message.entries) > last:
+                case AppendEntries() if message.prev_index + len(message.entries) > last_index:
                     raise InvariantViolated(f"{node.id} sends entries that its disk does not have")
-                case AppendEntriesReply() if message.matches and message.next_index - 1 > last:
+                case AppendEntriesReply() if (
+                    message.matches and message.next_index - 1 > last_index
+                ):
                     raise InvariantViolated(
                         f"{node.id} acknowledges entries that its disk does not have"
                     )
 
     def _check_election(self, node: Node, member: RaftMember) -> None:
-        if member.role != "leader" or self._leading.get(node.id) == member.term:
+        if member.role != "leader" or self._leader_terms.get(node.id) == member.term:
             return
-        self._leading[node.id] = member.term
-        self.elections += 1
-        first = self.leaders.setdefault(member.term, node.id)
-        if first != node.id:
-            raise InvariantViolated(f"{first} and {node.id} both lead term {member.term}")
+        self._leader_terms[node.id] = member.term
+        self.election_count += 1
+        term_leader = self.leaders.setdefault(member.term, node.id)
+        if term_leader != node.id:
+            raise InvariantViolated(f"{term_leader} and {node.id} both lead term {member.term}")
         self._check_majority(node, member)
         log = member.log
-        for index, (term, command) in self.committed.items():
-            if index < log.first or self.committed_in[index] >= member.term:
+        for index, (term, command) in self.committed_entries.items():
+            if index < log.first or self.commit_terms[index] >= member.term:
                 continue
             entry = log.entries[index - log.first] if index <= log.last else None
             # The first entry of a log may stand for a snapshot: its command is not kept.
@@ -142,15 +150,17 @@ class Oracle:
 
     def _check_majority(self, node: Node, member: RaftMember) -> None:
         """Check the majority by the votes that were cast, not by the candidate's count."""
-        entries = [one for one in member.configuration.members if one.suffrage == "voter"]
-        durable = node.store.newest
-        if durable.hard_state.voted == node.id:  # a single voter needs no votes
-            self.votes.setdefault((node.id, durable.incarnation, durable.hard_state.term), node.id)
-        votes = (self.votes.get((one.id, one.incarnation, member.term)) for one in entries)
-        given = sum(vote == node.id for vote in votes)
-        if given <= len(entries) // 2:
+        entries = [server for server in member.configuration.members if server.suffrage == "voter"]
+        disk_state = node.store.latest_state
+        if disk_state.hard_state.voted == node.id:  # a single voter needs no votes
+            self.votes.setdefault(
+                (node.id, disk_state.incarnation, disk_state.hard_state.term), node.id
+            )
+        votes = (self.votes.get((server.id, server.incarnation, member.term)) for server in entries)
+        vote_count = sum(vote == node.id for vote in votes)
+        if vote_count <= len(entries) // 2:
             raise InvariantViolated(
-                f"{node.id} leads term {member.term} by {given} votes of {len(entries)}"
+                f"{node.id} leads term {member.term} by {vote_count} votes of {len(entries)}"
             )
 
     def _check_matches(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
@@ -161,64 +171,68 @@ class Oracle:
             if entry.id == node.id or self._matches.get(key) == (member.term, match):
                 continue
             self._matches[key] = (member.term, match)
-            stored = peer.store.newest
-            if stored.hard_state.term != member.term or match < stored.entries[0].position:
+            disk_state = peer.store.latest_state
+            if disk_state.hard_state.term != member.term or match < disk_state.entries[0].position:
                 continue
-            place = match - stored.entries[0].position
-            term = stored.entries[place].term if place < len(stored.entries) else None
+            offset = match - disk_state.entries[0].position
+            term = disk_state.entries[offset].term if offset < len(disk_state.entries) else None
             if term != (member.log.term_at(match) or term):
                 raise InvariantViolated(f"{node.id} believes that {entry.id} has entry {match}")
 
     def _check_commits(self, node: Node, member: RaftMember) -> None:
-        log, seen, commit = member.log, self._seen.get(node.id, 1), member.commit
+        log, checked_index, commit = (
+            member.log,
+            self._checked_commits.get(node.id, 1),
+            member.commit,
+        )
         if commit > log.last:
             raise InvariantViolated(f"{node.id} has committed {commit} of {log.last}")
-        for index in range(max(seen + 1, log.first + 1), commit + 1):
+        for index in range(max(checked_index + 1, log.first + 1), commit + 1):
             entry = log.entries[index - log.first]
-            mine = (entry.term, entry.command)
-            theirs = self.committed.setdefault(index, mine)
-            self.committed_in.setdefault(index, member.term)
-            if mine != theirs:
+            local_entry = (entry.term, entry.command)
+            committed_entry = self.committed_entries.setdefault(index, local_entry)
+            self.commit_terms.setdefault(index, member.term)
+            if local_entry != committed_entry:
                 raise InvariantViolated(
                     f"{node.id} commits another entry {index} than was committed"
                 )
-        self._seen[node.id] = max(seen, commit)
+        self._checked_commits[node.id] = max(checked_index, commit)
 
     def _check_machine(self, node: Node) -> None:
-        mine = node.machine.numbers
-        checked, count = self._checked[node.id]
-        if checked is not mine:  # a snapshot brought it
+        node_numbers = node.machine.numbers
+        checked_numbers, count = self._checked_numbers[node.id]
+        if checked_numbers is not node_numbers:  # a snapshot brought it
             count = 0
-        if count == len(mine):
+        if count == len(node_numbers):
             return
-        common = min(len(mine), len(self.applied))
-        if mine[count:common] != self.applied[count:common]:
-            raise InvariantViolated(f"{node.id} applied something else: {mine[-5:]}")
-        self.applied.extend(mine[common:])
-        self._checked[node.id] = (mine, len(mine))
+        common_length = min(len(node_numbers), len(self.applied_numbers))
+        if node_numbers[count:common_length] != self.applied_numbers[count:common_length]:
+            raise InvariantViolated(f"{node.id} applied something else: {node_numbers[-5:]}")
+        self.applied_numbers.extend(node_numbers[common_length:])
+        self._checked_numbers[node.id] = (node_numbers, len(node_numbers))
 
     def _check_lease(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
         span = member.lease()
         if span is None:
-            self.spans.pop(node.id, None)
+            self.lease_spans.pop(node.id, None)
             return
-        begins, ends = node.true_s(span.begins_at), node.true_s(span.ends_at)
-        self.spans[node.id] = (begins, ends)
-        self.leases += begins <= cluster.true_s < ends
-        for other, (other_begins, other_ends) in self.spans.items():
-            if other == node.id:
+        start_s, end_s = node.true_s(span.begins_at), node.true_s(span.ends_at)
+        self.lease_spans[node.id] = (start_s, end_s)
+        self.lease_count += start_s <= cluster.true_s < end_s
+        for peer, (peer_start_s, peer_end_s) in self.lease_spans.items():
+            if peer == node.id:
                 continue
-            begin = max(begins, other_begins, cluster.true_s)
-            if min(ends, other_ends) > begin + 1e-6:
+            overlap_start_s = max(start_s, peer_start_s, cluster.true_s)
+            if min(end_s, peer_end_s) > overlap_start_s + 1e-6:
                 raise InvariantViolated(
-                    f"{node.id} may write {begins:.3f} to {ends:.3f}, {other} {other_begins:.3f} "
-                    f"to {other_ends:.3f}"
+                    f"{node.id} may write {start_s:.3f} to {end_s:.3f}, {peer} {peer_start_s:.3f} "
+                    f"to {peer_end_s:.3f}"
                 )
 
-    def final(self) -> None:
+    def check_final_state(self) -> None:
         """Check after healing that nothing acknowledged was lost."""
-        lost = sorted(self.acknowledged.keys() - set(self.applied))
-        if lost:
-            raise InvariantViolated(f"acknowledged and lost: {lost[:5]}")
-        if len(set(self.applied)) != len(self.applied):
+        lost_numbers = sorted(self.acknowledged_indexes.keys() - set(self.applied_numbers))
+        if lost_numbers:
+            raise InvariantViolated(f"acknowledged and lost: {lost_numbers[:5]}")
+        if len(set(self.applied_numbers)) != len(self.applied_numbers):
             raise InvariantViolated("something was applied twice")

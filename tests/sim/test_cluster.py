@@ -19,21 +19,21 @@ from tests.sim.chaos import Chaos, Plan
 from tests.sim.oracle import InvariantViolated
 
 
-def plans(first: int, count: int, trouble_s: float) -> Iterator[Plan]:
+def plans(first_seed: int, count: int, fault_period_s: float) -> Iterator[Plan]:
     """Return plans with three to seven nodes.
 
     Half have membership changes, a third a lossy network, half of all those more faults, and a
     quarter mixed timing profiles.
     """
-    for seed in range(first, first + count):
+    for seed in range(first_seed, first_seed + count):
         yield Plan(
             seed,
             size=3 + seed % 5,
-            trouble_s=trouble_s,
+            fault_period_s=fault_period_s,
             members=seed % 2 == 1,
-            rude=seed % 3 == 0,
+            faulty_network=seed % 3 == 0,
             fault_s=(0.6, 0.3)[seed // 30 % 2],
-            mixed=seed // 30 % 4 == 3,
+            mixed_timings=seed // 30 % 4 == 3,
         )
 
 
@@ -51,107 +51,130 @@ def run(plan: Plan) -> Chaos:
 # With one of the rules of CAUGHT left out, the first plan to fail is among the first 52 for nearly
 # all of them; the long run has more.
 @pytest.mark.parametrize(
-    "part", [*range(2), *(pytest.param(part, marks=pytest.mark.long) for part in range(2, 26))]
+    "shard", [*range(2), *(pytest.param(shard, marks=pytest.mark.long) for shard in range(2, 26))]
 )
-def test_raft_and_lease_invariants_hold_under_random_faults(part: int) -> None:
-    elections = acknowledged = leases = 0
+def test_raft_and_lease_invariants_hold_under_random_faults(shard: int) -> None:
+    elections = ack_count = leases = 0
     faults = Counter[str]()
-    for plan in plans(part * 28, 28, 15.0):
+    for plan in plans(shard * 28, 28, 15.0):
         chaos = run(plan)
         oracle = chaos.cluster.oracle
-        elections += oracle.elections
-        acknowledged += len(oracle.acknowledged)
-        leases += oracle.leases
-        faults += chaos.faults
+        elections += oracle.election_count
+        ack_count += len(oracle.acknowledged_indexes)
+        leases += oracle.lease_count
+        faults += chaos.fault_counts
     # The runs are worth something: there was something to break, and all was tried to break it.
     assert elections > 100
-    assert acknowledged > 5000
+    assert ack_count > 5000
     assert leases > 8000
     assert len(faults) == 14
     assert min(faults.values()) > 15
 
 
 def test_a_run_repeats_exactly() -> None:
-    first, again = (run(Plan(7, members=True, rude=True)) for _ in range(2))
-    assert first.cluster.trace == again.cluster.trace
-    assert first.picture() == again.picture()
+    first_run, second_run = (run(Plan(7, members=True, faulty_network=True)) for _ in range(2))
+    assert first_run.cluster.trace == second_run.cluster.trace
+    assert first_run.describe_cluster() == second_run.describe_cluster()
 
 
 def test_member_that_lost_its_directory_must_be_removed_and_readded() -> None:
-    chaos = run(Plan(20, size=5, trouble_s=20.0, members=True))
-    [one] = chaos.wiped
-    way_back = f"remove_server {one}; then dnslbctl raft add_voter {one} "
-    assert way_back in "".join(chaos.cluster.refusals)
+    chaos = run(Plan(20, size=5, fault_period_s=20.0, members=True))
+    [node_id] = chaos.wiped_nodes
+    recovery_hint = f"remove_server {node_id}; then dnslbctl raft add_voter {node_id} "
+    assert recovery_hint in "".join(chaos.cluster.refusals)
 
 
 def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
     """The three others hold all that was decided, whichever two it were."""
     for seed in range(6):
-        chaos = run(Plan(seed, size=5, trouble_s=12.0, rude=seed % 2 == 0, lost_disks=2))
-        assert len(chaos.wiped) == 2
+        chaos = run(
+            Plan(seed, size=5, fault_period_s=12.0, faulty_network=seed % 2 == 0, lost_disks=2)
+        )
+        assert len(chaos.wiped_nodes) == 2
 
 
 def test_cloned_state_directories_are_rejected() -> None:
-    refused = 0
+    refusal_count = 0
     for seed in range(12):
         chaos = run(
-            Plan(seed, size=3 + seed % 3, trouble_s=15.0, members=seed % 4 == 1, copies=True)
+            Plan(
+                seed,
+                size=3 + seed % 3,
+                fault_period_s=15.0,
+                members=seed % 4 == 1,
+                restores_backups=True,
+            )
         )
-        refused += sum("is refused as a copy" in line for line in chaos.cluster.trace)
-    assert refused > 3
+        refusal_count += sum("is refused as a copy" in line for line in chaos.cluster.trace)
+    assert refusal_count > 3
 
 
 # The seeds were searched for; a rule whose absence shows in one of some thousand runs only is
 # tried by hand (tests/election/raft).
-SHORT = partial(Plan, trouble_s=15.0)
-CAUGHT = {
-    "1.2 an answer counts for its round": SHORT(32, member=ablations.BelievesLateAnswers),
-    "1.3 acknowledging is promising": SHORT(0, size=3, rude=True, member=ablations.PromisesNothing),
-    "1.3 a start is a promise": SHORT(48, size=3, rude=True, member=ablations.StartsWithoutPromise),
-    "1.3 the longest lease is durable": SHORT(
-        292, size=3, mixed=True, fault_s=0.3, log=ablations.ForgetsTheLongestLease
+SHORT_PLAN = partial(Plan, fault_period_s=15.0)
+ABLATION_PLANS = {
+    "1.2 an answer counts for its round": SHORT_PLAN(32, member=ablations.TrustsLateReplies),
+    "1.3 acknowledging is promising": SHORT_PLAN(
+        0, size=3, faulty_network=True, member=ablations.PromisesNothing
     ),
-    "1.4 a vote carries what is left of a promise": SHORT(
-        25, size=3, rude=True, member=ablations.WaitsForNobody
+    "1.3 a start is a promise": SHORT_PLAN(
+        48, size=3, faulty_network=True, member=ablations.StartsWithoutPromise
     ),
-    "1.5 a released lease is over": SHORT(4, size=7, member=ablations.WritesOnAfterRelease),
-    "1.6 haste is no release": SHORT(2, member=ablations.ForgetsPromisesAtTheEndOfAStream),
-    "5.0 one change of members at a time": SHORT(
-        4, size=7, members=True, burst=3, member=ablations.ManyChangesAtOnce
+    "1.3 the longest lease is durable": SHORT_PLAN(
+        292, size=3, mixed_timings=True, fault_s=0.3, log=ablations.ForgetsTheLongestLease
     ),
-    "5.1 synced is durable": SHORT(0, size=3, rude=True, lazy_disks=4),
-    "5.1 first the disk, then frames": SHORT(0, size=3, member=ablations.SpeaksBeforeItsDisk),
-    "5.2 a lost directory is another member": SHORT(
-        11, size=7, members=True, mixed=True, fault_s=0.3, forgets_names=True
+    "1.4 a vote carries what is left of a promise": SHORT_PLAN(
+        25, size=3, faulty_network=True, member=ablations.WaitsForNobody
     ),
-    "5.2 a copy of a disk is nobody": SHORT(6, size=3, copies=True, takes_copies=True),
-    "a vote is durable": SHORT(0, size=3, log=ablations.VotesAgain),
-    "defect 2: what fits stays": SHORT(11, size=4, members=True, member=ablations.TruncatesAlways),
-    "defect 6: only what was verified is committed": SHORT(
-        0, size=3, rude=True, member=ablations.CommitsWhatIsNotVerified
+    "1.5 a released lease is over": SHORT_PLAN(4, size=7, member=ablations.WritesOnAfterRelease),
+    "1.6 haste is no release": SHORT_PLAN(2, member=ablations.ForgetsPromisesAtTheEndOfAStream),
+    "5.0 one change of members at a time": SHORT_PLAN(
+        4, size=7, members=True, burst_size=3, member=ablations.ManyChangesAtOnce
     ),
-    "defect 7: the newest configuration is in force": SHORT(
-        51, size=4, members=True, rude=True, fault_s=0.3, log=ablations.ForgetsWhoIsJoining
+    "5.1 synced is durable": SHORT_PLAN(0, size=3, faulty_network=True, lazy_disks=4),
+    "5.1 first the disk, then frames": SHORT_PLAN(0, size=3, member=ablations.SendsBeforeSync),
+    "5.2 a lost directory is another member": SHORT_PLAN(
+        11, size=7, members=True, mixed_timings=True, fault_s=0.3, forgets_names=True
     ),
-    "defect 8: a vote counts once": SHORT(192, rude=True, member=ablations.CountsVotesTwice),
-    "defect 11: an old snapshot is skipped": SHORT(
-        6, size=4, rude=True, member=ablations.TakesOldSnapshots
+    "5.2 a copy of a disk is nobody": SHORT_PLAN(
+        6, size=3, restores_backups=True, accepts_clones=True
+    ),
+    "a vote is durable": SHORT_PLAN(0, size=3, log=ablations.VotesAgain),
+    "defect 2: what fits stays": SHORT_PLAN(
+        11, size=4, members=True, member=ablations.TruncatesAlways
+    ),
+    "defect 6: only what was verified is committed": SHORT_PLAN(
+        0, size=3, faulty_network=True, member=ablations.CommitsWhatIsNotVerified
+    ),
+    "defect 7: the newest configuration is in force": SHORT_PLAN(
+        51,
+        size=4,
+        members=True,
+        faulty_network=True,
+        fault_s=0.3,
+        log=ablations.ForgetsWhoIsJoining,
+    ),
+    "defect 8: a vote counts once": SHORT_PLAN(
+        192, faulty_network=True, member=ablations.CountsVotesTwice
+    ),
+    "defect 11: an old snapshot is skipped": SHORT_PLAN(
+        6, size=4, faulty_network=True, member=ablations.TakesOldSnapshots
     ),
 }
 
 
-@pytest.mark.parametrize("rule", CAUGHT)
+@pytest.mark.parametrize("rule", ABLATION_PLANS)
 def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
     with pytest.raises((InvariantViolated, RaftInvariantError)):
-        Chaos(CAUGHT[rule]).run()
+        Chaos(ABLATION_PLANS[rule]).run()
     # The same run with the rule finds nothing: it is the rule that counts.
-    whole = replace(CAUGHT[rule], member=RaftMember, log=RaftLog)
-    run(replace(whole, lazy_disks=0, forgets_names=False, takes_copies=False))
+    intact_plan = replace(ABLATION_PLANS[rule], member=RaftMember, log=RaftLog)
+    run(replace(intact_plan, lazy_disks=0, forgets_names=False, accepts_clones=False))
 
 
 @pytest.mark.parametrize(
-    "part", [pytest.param(n, marks=pytest.mark.soak if n else pytest.mark.long) for n in range(40)]
+    "shard", [pytest.param(n, marks=pytest.mark.soak if n else pytest.mark.long) for n in range(40)]
 )
-def test_invariants_hold_in_many_long_runs_with_random_faults(part: int) -> None:
-    for plan in plans(10_000 + part * 100, 100, 40.0):
-        run(replace(plan, copies=plan.seed % 4 == 2))
+def test_invariants_hold_in_many_long_runs_with_random_faults(shard: int) -> None:
+    for plan in plans(10_000 + shard * 100, 100, 40.0):
+        run(replace(plan, restores_backups=plan.seed % 4 == 2))

@@ -19,15 +19,15 @@ FAULT_AT = 20.0
 AUTODNS = CallLimits((RateLimit(3, 1.0),))
 
 
-def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, meanwhile=None):
-    """Run ``sim``, and the task ``meanwhile``. An endpoint fails at ``fault_at``, and then at the
+def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, background_task=None):
+    """Run ``sim``, and the task ``background_task``. An endpoint fails at ``fault_at``, and then at the
     given interval."""
 
     async def main():
         async with trio.open_nursery() as nursery:
             sim.start(nursery)
-            if meanwhile is not None:
-                nursery.start_soon(meanwhile)
+            if background_task is not None:
+                nursery.start_soon(background_task)
             nursery.cancel_scope.deadline = fault_at + seconds
             await trio.sleep(fault_at)
             while True:
@@ -38,12 +38,12 @@ def simulate(sim, seconds, *, failures_every_s=None, fault_at=FAULT_AT, meanwhil
     return sim
 
 
-def cut(outcome, *pairs, since=FAULT_AT, until=float("inf")):
+def outage(outcome, *pairs, start_s=FAULT_AT, end_s=float("inf")):
     """Return a behaviour in which the named members, or (member, provider) pairs, fail."""
 
     def behaviour(member, provider, kind):
         is_cut = member in pairs or (member, provider) in pairs
-        return outcome if is_cut and since <= trio.current_time() < until else OK
+        return outcome if is_cut and start_s <= trio.current_time() < end_s else OK
 
     return behaviour
 
@@ -59,65 +59,67 @@ def successors(sim):
     ids=["bind", "service", "rate-limited"],
 )
 def test_leader_that_is_cut_off_hands_over_within_15_s(outcome, kind):
-    for at in (20.0, 20.3, 21.1, 21.9, 22.6):
-        sim = simulate(HandoverSim(cut(outcome, "m1", since=at), **kind), 120, fault_at=at)
-        [(when, successor)] = sim.handovers
+    for fault_at in (20.0, 20.3, 21.1, 21.9, 22.6):
+        sim = simulate(
+            HandoverSim(outage(outcome, "m1", start_s=fault_at), **kind), 120, fault_at=fault_at
+        )
+        [(handover_at, successor)] = sim.handovers
         assert successor == "m2"
-        assert when - at <= 15
-        assert sim.failovers[0] <= 16
+        assert handover_at - fault_at <= 15
+        assert sim.failover_times_s[0] <= 16
 
 
 def test_idle_leader_notices_that_bind_is_unreachable():
-    sim = simulate(HandoverSim(cut(HANGS, "m1", since=5.0)), 0.1)
+    sim = simulate(HandoverSim(outage(HANGS, "m1", start_s=5.0)), 0.1)
     assert successors(sim) == ["m2"]
 
 
 def test_slow_service_is_no_reason_to_hand_over():
     sim = simulate(HandoverSim(is_watched=False, call_s=12.0), 600, failures_every_s=60)
     assert not sim.handovers
-    assert sum(sim.probes.values()) <= 3, "only the first slow write is suspected"
+    assert sum(sim.probe_counts.values()) <= 3, "only the first slow write is suspected"
 
 
 def test_successor_may_be_slower_than_a_round():
-    sim = simulate(HandoverSim(cut(DOWN, "m1"), is_watched=False, call_s=7.0), 120)
+    sim = simulate(HandoverSim(outage(DOWN, "m1"), is_watched=False, call_s=7.0), 120)
     assert successors(sim) == ["m2"]
 
 
 def test_only_a_member_that_reaches_the_provider_takes_over():
-    assert successors(simulate(HandoverSim(cut(DOWN, "m1", "m2")), 300)) == ["m3"]
+    assert successors(simulate(HandoverSim(outage(DOWN, "m1", "m2")), 300)) == ["m3"]
 
 
 @pytest.mark.parametrize("outcome", [DOWN, HANGS, DENIED])
 @pytest.mark.parametrize("is_watched", [True, False])
 def test_leadership_stays_through_an_outage_of_the_provider(outcome, is_watched):
-    for until in (23.0, 26.5, 31.0, 44.0, 57.0, 100.0):
-        behaviour = cut(outcome, "m1", "m2", "m3", until=until)
+    for outage_end_s in (23.0, 26.5, 31.0, 44.0, 57.0, 100.0):
+        behaviour = outage(outcome, "m1", "m2", "m3", end_s=outage_end_s)
         sim = simulate(HandoverSim(behaviour, is_watched=is_watched), 150)
-        assert not sim.handovers, until
-        assert sim.failovers
+        assert not sim.handovers, outage_end_s
+        assert sim.failover_times_s
 
 
 def test_member_that_regains_the_provider_first_takes_over_within_15_s():
-    for back_at in (200.0, 202.0, 204.0, 206.0):
+    for recovery_s in (200.0, 202.0, 204.0, 206.0):
 
-        def behaviour(member, provider, kind, back_at=back_at):
-            until = back_at if member == "m3" else 1000
-            return HANGS if FAULT_AT <= trio.current_time() < until else OK
+        def behaviour(member, provider, kind, recovery_s=recovery_s):
+            outage_end_s = recovery_s if member == "m3" else 1000
+            return HANGS if FAULT_AT <= trio.current_time() < outage_end_s else OK
 
-        [(when, successor)] = simulate(HandoverSim(behaviour), 300).handovers
+        [(handover_at, successor)] = simulate(HandoverSim(behaviour), 300).handovers
         assert successor == "m3"
-        assert when - back_at <= 15
+        assert handover_at - recovery_s <= 15
 
 
 @pytest.mark.parametrize("flaw", ["old", "misconfigured", "not_ready"])
 def test_old_misconfigured_or_unready_member_does_not_qualify(flaw):
-    sim = simulate(HandoverSim(cut(DOWN, "m1"), **{flaw: ("m2", "m3")}), 300)
+    sim = simulate(HandoverSim(outage(DOWN, "m1"), **{flaw: ("m2", "m3")}), 300)
     assert not sim.handovers
-    assert sim.probes["m2", ""] == 0
+    assert sim.probe_counts["m2", ""] == 0
 
 
 @pytest.mark.parametrize(
-    ("unreachable", "expected"),
+    ("unreachable_pairs", "expected"),
     [
         ([("m1", "a")], ["m2"]),
         ([("m1", "a"), ("m2", "b")], ["m3"]),
@@ -126,8 +128,8 @@ def test_old_misconfigured_or_unready_member_does_not_qualify(flaw):
         ([("m1", "a"), ("m1", "b"), ("m2", "b"), ("m3", "a"), ("m3", "b")], ["m2"]),
     ],
 )
-def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable, expected):
-    sim = HandoverSim(cut(DOWN, *unreachable), providers=("a", "b", "c"), is_watched=False)
+def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable_pairs, expected):
+    sim = HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b", "c"), is_watched=False)
     assert successors(simulate(sim, 200, failures_every_s=50)) == expected
 
 
@@ -135,12 +137,18 @@ def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable, exp
 def test_each_handover_gains_a_provider_for_every_lasting_fault(counts):
     pairs = list(itertools.product(("m1", "m2", "m3"), "ab"))
     for count in counts:
-        for unreachable in itertools.combinations(pairs, count):
-            sim = simulate(HandoverSim(cut(DOWN, *unreachable), providers=("a", "b")), 90)
-            reach = {m: {p for p in "ab" if (m, p) not in unreachable} for m in sim.members}
+        for unreachable_pairs in itertools.combinations(pairs, count):
+            sim = simulate(HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b")), 90)
+            reachable_by = {
+                m: {p for p in "ab" if (m, p) not in unreachable_pairs} for m in sim.members
+            }
             leaders = ["m1", *successors(sim)]
-            assert all(reach[a] < reach[b] for a, b in itertools.pairwise(leaders)), unreachable
-            assert not any(reach[sim.leader] < other for other in reach.values()), unreachable
+            assert all(reachable_by[a] < reachable_by[b] for a, b in itertools.pairwise(leaders)), (
+                unreachable_pairs
+            )
+            assert not any(
+                reachable_by[sim.leader] < providers for providers in reachable_by.values()
+            ), unreachable_pairs
 
 
 @pytest.mark.parametrize("outcome", [DENIED, DOWN])
@@ -149,12 +157,12 @@ def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, i
     sim = HandoverSim(lambda m, p, kind: outcome if kind == "write" else OK, is_watched=is_watched)
     simulate(sim, 600, failures_every_s=30)
     assert not sim.handovers
-    assert sim.probes["m2", ""] == 0
+    assert sim.probe_counts["m2", ""] == 0
 
 
-def hanging_writes(*members, until=float("inf")):
+def hanging_writes(*members, end_s=float("inf")):
     def behaviour(member, provider, kind):
-        hangs = kind == "write" and member in members and trio.current_time() < until
+        hangs = kind == "write" and member in members and trio.current_time() < end_s
         return HANGS if hangs else OK
 
     return behaviour
@@ -165,13 +173,13 @@ def hanging_writes(*members, until=float("inf")):
 def test_leader_whose_writes_hang_hands_over_although_its_probes_pass(members, is_watched):
     sim = simulate(HandoverSim(hanging_writes(*members), is_watched=is_watched), 300)
     assert successors(sim) == ["m2", "m3"][: len(members)]
-    assert sim.failovers[0] <= len(members) * (2 * TIMEOUT_S + 20)
+    assert sim.failover_times_s[0] <= len(members) * (2 * TIMEOUT_S + 20)
     assert sim.notes[0].endswith("the DNS provider: no response to an update")
-    assert list(sim.members["m1"].alerts._rows) == [("provider-unreachable", "m1")]
+    assert list(sim.members["m1"].alerts._alerts) == [("provider-unreachable", "m1")]
 
 
-@pytest.mark.parametrize(("apart_s", "expected"), [(0.1, []), (10.0, ["m2"])])
-def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(apart_s, expected):
+@pytest.mark.parametrize(("interval_s", "expected"), [(0.1, []), (10.0, ["m2"])])
+def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(interval_s, expected):
     """A read from BIND includes the UPDATE of the readiness check."""
     sim = HandoverSim()
     failure = Failure("temporary", "no response", silent_server="192.0.2.53:53")
@@ -180,14 +188,14 @@ def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(apart_
         await trio.sleep(FAULT_AT + 5)
         for _ in range(2):
             sim.members["m1"].handover.observe(ZoneRead(ReadOutcome("example.org", failure)))
-            await trio.sleep(apart_s)
+            await trio.sleep(interval_s)
 
-    assert successors(simulate(sim, 60, meanwhile=fail_reads)) == expected
+    assert successors(simulate(sim, 60, background_task=fail_reads)) == expected
 
 
 def test_one_hanging_write_does_not_move_the_leadership():
-    sim = simulate(HandoverSim(hanging_writes("m1", until=FAULT_AT + 5)), 300)
-    assert sim.failovers
+    sim = simulate(HandoverSim(hanging_writes("m1", end_s=FAULT_AT + 5)), 300)
+    assert sim.failover_times_s
     assert not sim.handovers
 
 
@@ -197,34 +205,35 @@ def test_writes_that_hang_for_everyone_give_each_member_one_turn_in_ten_minutes(
 
 
 def test_cut_off_member_that_is_elected_again_hands_over_without_backoff():
-    sim = HandoverSim(cut(DOWN, "m1"))
+    sim = HandoverSim(outage(DOWN, "m1"))
 
     async def elect_m1():
         await trio.sleep(FAULT_AT + 15)
         sim.leader = "m1"
 
-    _, (second, _) = simulate(sim, 60, meanwhile=elect_m1).handovers
-    assert second <= FAULT_AT + 30
+    _, (second_handover_at, _) = simulate(sim, 60, background_task=elect_m1).handovers
+    assert second_handover_at <= FAULT_AT + 30
 
 
 def test_throttled_leader_does_not_hand_over_or_probe():
-    sim = simulate(HandoverSim(cut(THROTTLED, "m1"), is_watched=False), 600)
+    sim = simulate(HandoverSim(outage(THROTTLED, "m1"), is_watched=False), 600)
     assert not sim.handovers
-    assert not sim.probes
+    assert not sim.probe_counts
 
 
-def random_failures(seed, share, outcome=DOWN):
+def random_failures(seed, failure_rate, outcome=DOWN):
     rng = random.Random(seed)
-    return lambda member, provider, kind: outcome if rng.random() < share else OK
+    return lambda member, provider, kind: outcome if rng.random() < failure_rate else OK
 
 
-@pytest.mark.parametrize("share", [0.3, 0.5, 0.7, 0.9])
+@pytest.mark.parametrize("failure_rate", [0.3, 0.5, 0.7, 0.9])
 @pytest.mark.parametrize(
-    "seeds", [1, pytest.param(10, marks=pytest.mark.long), pytest.param(40, marks=pytest.mark.soak)]
+    "seed_count",
+    [1, pytest.param(10, marks=pytest.mark.long), pytest.param(40, marks=pytest.mark.soak)],
 )
-def test_provider_that_fails_at_random_does_not_bounce_the_leadership(share, seeds):
-    for seed in range(seeds):
-        sim = simulate(HandoverSim(random_failures(seed, share)), 900, failures_every_s=30)
+def test_provider_that_fails_at_random_does_not_bounce_the_leadership(failure_rate, seed_count):
+    for seed in range(seed_count):
+        sim = simulate(HandoverSim(random_failures(seed, failure_rate)), 900, failures_every_s=30)
         assert len(sim.handovers) <= 3, seed
 
 
@@ -244,15 +253,15 @@ def test_provider_that_flaps_for_everyone_never_moves_the_leadership(outcome, up
 
 def test_fault_that_follows_the_leader_backs_off_across_members():
     sim = HandoverSim(lambda member, provider, kind: DOWN if member == sim.leader else OK)
-    times = [when for when, _ in simulate(sim, 1700).handovers]
+    times = [time_s for time_s, _ in simulate(sim, 1700).handovers]
     waits = [later - earlier for earlier, later in itertools.pairwise(times)]
     assert len(waits) == 6
-    for wait, least in zip(waits, (30, 60, 120, 240, 480, 600), strict=True):
-        assert least <= wait <= least + 15
+    for wait, min_wait in zip(waits, (30, 60, 120, 240, 480, 600), strict=True):
+        assert min_wait <= wait <= min_wait + 15
 
 
 def test_failed_handover_is_logged_and_backs_off():
-    sim = simulate(HandoverSim(cut(DOWN, "m1"), unfit=("m2", "m3")), 200)
+    sim = simulate(HandoverSim(outage(DOWN, "m1"), failing_successors=("m2", "m3")), 200)
     assert sim.attempts == 3
     assert sim.notes[0] == (
         "m1 tried to hand over the leadership because it cannot reach the DNS provider: "
@@ -261,28 +270,30 @@ def test_failed_handover_is_logged_and_backs_off():
 
 
 def test_failed_handover_is_retried_with_another_member():
-    assert successors(simulate(HandoverSim(cut(DOWN, "m1"), unfit=("m2",)), 60)) == ["m3"]
+    assert successors(
+        simulate(HandoverSim(outage(DOWN, "m1"), failing_successors=("m2",)), 60)
+    ) == ["m3"]
 
 
 @pytest.mark.parametrize("removed_at", [32.0, 34.0])
 def test_leader_survives_a_reload_that_removes_an_unreachable_provider(removed_at):
-    sim = HandoverSim(cut(DOWN, "m1", "m2", "m3"), providers=("a", "b"))
+    sim = HandoverSim(outage(DOWN, "m1", "m2", "m3"), providers=("a", "b"))
 
     async def reload():
         await trio.sleep(removed_at)
         del sim.members["m1"].bundles["a"]
 
-    assert not simulate(sim, 60, meanwhile=reload).handovers
+    assert not simulate(sim, 60, background_task=reload).handovers
 
 
 def test_leader_does_not_spin_when_the_other_members_are_removed_during_an_outage(monkeypatch):
-    sim, passes = HandoverSim(cut(DOWN, "m1", "m2", "m3")), itertools.count()
+    sim, loop_counter = HandoverSim(outage(DOWN, "m1", "m2", "m3")), itertools.count()
 
-    def others(member):
-        assert next(passes) < 1000, "the leader loops without sleeping"
+    def count_peers(member):
+        assert next(loop_counter) < 1000, "the leader loops without sleeping"
         return 2 if trio.current_time() < FAULT_AT + 7 else 0
 
-    monkeypatch.setattr(Member, "others", property(others))
+    monkeypatch.setattr(Member, "others", property(count_peers))
     assert not simulate(sim, 60).handovers
 
 
@@ -290,13 +301,13 @@ async def test_member_that_stops_while_it_probes_still_replies(autojump_clock):
     sim = HandoverSim(providers=("a", "b"), call_s=0.5)
     targets = {"a": ProbeTarget("www.a.org", failing_s=10.0), "b": ProbeTarget("www.b.org")}
     request = ProbeRequest("same", targets)
-    async with trio.open_nursery() as running:
-        await running.start(run_until, sim, 2.2)
+    async with trio.open_nursery() as sim_nursery:
+        await sim_nursery.start(run_until, sim, 2.2)
         follower = sim.members["m2"].handover.follower
         await trio.sleep(0.5)
-        await follower.answer(request)
+        await follower.handle_probe_request(request)
         await trio.sleep_until(2.0)
-        assert (await follower.answer(request)).successes == {"a": 1, "b": 1}
+        assert (await follower.handle_probe_request(request)).successes == {"a": 1, "b": 1}
 
 
 async def run_until(sim, deadline, task_status):
@@ -308,14 +319,14 @@ async def run_until(sim, deadline, task_status):
 
 def test_probes_of_all_members_stay_within_a_tenth_of_the_rate_limit():
     limits = CallLimits((RateLimit(300, 300.0),))
-    sim = HandoverSim(cut(DOWN, "m1", "m2", "m3"), is_watched=False, limits=limits)
-    assert 10 < sum(simulate(sim, 300).probes.values()) <= 30
+    sim = HandoverSim(outage(DOWN, "m1", "m2", "m3"), is_watched=False, limits=limits)
+    assert 10 < sum(simulate(sim, 300).probe_counts.values()) <= 30
 
 
 @pytest.mark.parametrize(("seconds", "kinds"), [(60, ["provider-unreachable"]), (100, [])])
 def test_former_leader_alerts_until_it_reaches_the_provider(seconds, kinds):
-    sim = simulate(HandoverSim(cut(DOWN, "m1", until=100)), seconds)
-    assert [kind for kind, _ in sim.members["m1"].alerts._rows] == kinds
+    sim = simulate(HandoverSim(outage(DOWN, "m1", end_s=100)), seconds)
+    assert [kind for kind, _ in sim.members["m1"].alerts._alerts] == kinds
     assert successors(sim) == ["m2"]
 
 
@@ -326,7 +337,7 @@ def test_former_leader_alerts_until_it_reaches_the_provider(seconds, kinds):
 )
 def test_leader_without_the_active_configuration_hands_over_once(kind):
     """Rule 3.5 of `safety.md`."""
-    sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active="same", **kind), 300)
+    sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **kind), 300)
     assert successors(sim) == ["m3"]
     assert sim.handovers[0][0] < 15
     assert sim.notes == [
@@ -339,13 +350,13 @@ def test_leader_without_the_active_configuration_hands_over_once(kind):
     [
         {"not_ready": ("m3",)},
         {"old": ("m3",)},
-        {"behaviour": cut(DOWN, "m3", since=0)},
-        {"behaviour": cut(DOWN, ("m3", "b"), since=0), "providers": ("a", "b")},
+        {"behaviour": outage(DOWN, "m3", start_s=0)},
+        {"behaviour": outage(DOWN, ("m3", "b"), start_s=0), "providers": ("a", "b")},
     ],
     ids=["not-ready", "old", "no-provider", "fewer-providers"],
 )
 def test_leader_without_the_active_configuration_stays_if_no_member_qualifies(obstacle):
-    sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active="same", **obstacle), 300)
+    sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active_digest="same", **obstacle), 300)
     assert sim.attempts == 0
 
 
@@ -353,12 +364,15 @@ def test_member_with_the_active_configuration_takes_over_once_it_reaches_as_many
     def behaviour(member, provider, kind):
         return DOWN if provider == "b" or (member == "m3" and trio.current_time() < 100) else OK
 
-    sim = HandoverSim(behaviour, ("a", "b"), misconfigured=("m1", "m2"), active="same")
-    ((at, member),) = simulate(sim, 300).handovers
-    assert (member, 100 <= at < 120) == ("m3", True)
+    sim = HandoverSim(behaviour, ("a", "b"), misconfigured=("m1", "m2"), active_digest="same")
+    ((handover_at, member),) = simulate(sim, 300).handovers
+    assert (member, 100 <= handover_at < 120) == ("m3", True)
 
 
 def test_failed_handover_for_the_active_configuration_is_not_repeated_in_the_term():
-    sim = simulate(HandoverSim(misconfigured=("m1", "m2"), active="same", unfit=("m3",)), 300)
+    sim = simulate(
+        HandoverSim(misconfigured=("m1", "m2"), active_digest="same", failing_successors=("m3",)),
+        300,
+    )
     assert sim.attempts == 1
     assert sim.notes[0].endswith("the handover failed: it did not catch up")

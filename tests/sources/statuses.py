@@ -12,8 +12,8 @@ from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
 HTTP = Monitor("http", "10.0.0.1", 80)
 TCP = Monitor("tcp", "10.0.0.1", 80)
-OTHER = Monitor("tcp", "10.0.0.2", 443)
-SIX = Monitor("tcp", "2001:db8::1", 443)
+OTHER_TCP = Monitor("tcp", "10.0.0.2", 443)
+IPV6 = Monitor("tcp", "2001:db8::1", 443)
 READY = Monitor("http", "10.0.0.2", 443, path="/ready")
 
 BLANK = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
@@ -24,7 +24,7 @@ VALUES = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=5), inner),
     max_leaves=6,
 )
-URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from([HTTP.url, SIX.url])
+URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from([HTTP.url, IPV6.url])
 ENTRIES = st.fixed_dictionaries(
     {},
     optional={
@@ -51,17 +51,19 @@ def wire(*monitors: Monitor, slots: tuple[int, ...] | None = None) -> WireMonito
     return WireMonitors(MonitorList(monitors, slots or tuple(range(len(monitors)))))
 
 
-def status(monitor: Monitor, healthy: bool, message: str = "", **more: object) -> dict[str, object]:
-    found = {"IP": monitor.host, "Port": monitor.port, "Healthy": healthy}
-    return {**found, "Message": message, "DidChange": False, **more}
+def status(
+    monitor: Monitor, healthy: bool, message: str = "", **extra_fields: object
+) -> dict[str, object]:
+    fields = {"IP": monitor.host, "Port": monitor.port, "Healthy": healthy}
+    return {**fields, "Message": message, "DidChange": False, **extra_fields}
 
 
-def legacy(
+def match_legacy(
     monitors: WireMonitors, *statuses: dict[str, object], trust_position: bool = True
 ) -> MatchedVotes:
     body = json.dumps(statuses).encode()
-    return monitors.match(body, rich=False, trust_position=trust_position)
+    return monitors.match(body, is_rich=False, trust_position=trust_position)
 
 
-def rich(monitors: WireMonitors, *statuses: dict[str, object]) -> MatchedVotes:
-    return monitors.match(json.dumps(statuses).encode(), rich=True)
+def match_rich(monitors: WireMonitors, *statuses: dict[str, object]) -> MatchedVotes:
+    return monitors.match(json.dumps(statuses).encode(), is_rich=True)

@@ -15,11 +15,11 @@ from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, read_recording, write_report
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 WEB = Monitor("http", "192.0.2.1", 80)
 MAIL = Monitor("tcp", "2001:db8::1", 25)
-OTHER = Monitor("tcp", "192.0.2.9", 80)
+OTHER_TCP = Monitor("tcp", "192.0.2.9", 80)
 LINE = {"at": 1.5, "agent": "fra-1", "votes": {"http://192.0.2.1:80": "up"}}
 
 
@@ -59,13 +59,16 @@ def test_empty_recording_is_valid() -> None:
 
 def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
     entry = RecordedReport(0, "a", {MAIL.url: DOWN, WEB.url: UP}, {MAIL.url: "gone"})
-    monitors = MonitorList((WEB, OTHER, MAIL))
-    assert entry.positioned(monitors) == (bytes([UP, UNKNOWN, DOWN]), decoded({2: "gone"}))
-    assert entry.positioned(MonitorList()) == (b"", {})
+    monitors = MonitorList((WEB, OTHER_TCP, MAIL))
+    assert entry.in_monitor_order(monitors) == (
+        bytes([UP, UNKNOWN, DOWN]),
+        decode_reasons({2: "gone"}),
+    )
+    assert entry.in_monitor_order(MonitorList()) == (b"", {})
 
 
 @pytest.mark.parametrize(
-    ("wrong", "sentence"),
+    ("bad_line", "sentence"),
     [
         ("{", "not JSON: expected one object a line"),
         ("[" * 100_000, "not JSON: expected one object a line"),
@@ -95,11 +98,11 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
         (line(complete=1), '"complete" is neither true nor false'),
     ],
 )
-def test_parse_error_names_the_line(wrong: str, sentence: str) -> None:
-    with pytest.raises(ConfigError) as caught:
-        read_recording(f"{line(at=1)}\n\n{wrong}\n", "rec.jsonl")
-    assert str(caught.value).startswith(f"rec.jsonl, line 3: {sentence}")
-    assert "\n" not in str(caught.value)
+def test_parse_error_names_the_line(bad_line: str, sentence: str) -> None:
+    with pytest.raises(ConfigError) as exc_info:
+        read_recording(f"{line(at=1)}\n\n{bad_line}\n", "rec.jsonl")
+    assert str(exc_info.value).startswith(f"rec.jsonl, line 3: {sentence}")
+    assert "\n" not in str(exc_info.value)
 
 
 def test_the_number_of_reports_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -136,23 +139,23 @@ def test_any_text_reads_or_is_refused(text: str) -> None:
 def test_report_survives_recording_round_trip() -> None:
     report = Report(
         "fra-1",
-        MonitorList((WEB, MAIL, OTHER)),
+        MonitorList((WEB, MAIL, OTHER_TCP)),
         bytes([UP, DOWN, UNKNOWN]),
         arrived_mono=103.25,
         arrived_wall=0.0,
-        reasons=decoded({1: "connection refused – „oh“"}),
+        reasons=decode_reasons({1: "connection refused – „oh“"}),
         complete=False,
     )
-    written = write_report(report, since_mono=100.0)
-    assert "\n" not in written
-    (entry,) = read_recording(written, "rec")
+    report_line = write_report(report, since_mono=100.0)
+    assert "\n" not in report_line
+    (entry,) = read_recording(report_line, "rec")
     assert (entry.at_s, entry.agent, entry.complete) == (3.25, "fra-1", False)
-    assert entry.positioned(report.monitors) == (report.votes, report.reasons)
+    assert entry.in_monitor_order(report.monitors) == (report.votes, report.reasons)
 
 
 def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
-    strict = Monitor("http", "192.0.2.1", 80, host_header="www.example.org")
-    monitors = MonitorList((WEB, strict))
+    vhost_monitor = Monitor("http", "192.0.2.1", 80, host_header="www.example.org")
+    monitors = MonitorList((WEB, vhost_monitor))
     for votes, expected in (([UP, UP], UP), ([UP, DOWN], UNKNOWN)):
         report = Report("a", monitors, bytes(votes), arrived_mono=0.0, arrived_wall=0.0)
         (entry,) = read_recording(write_report(report, since_mono=0.0), "rec")

@@ -18,26 +18,26 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, Replay
-from tests.reasons import texts
+from tests.reasons import reason_texts
 
 WEB = Monitor("http", "192.0.2.1", 80)
 MAIL = Monitor("tcp", "192.0.2.2", 25)
-BOTH = MonitorList((WEB, MAIL))
+MONITORS = MonitorList((WEB, MAIL))
 
 
 @contextlib.asynccontextmanager
-async def replayed(
+async def run_replay(
     monitors: Watchable[MonitorList], *entries: RecordedReport
 ) -> AsyncIterator[list[Report]]:
-    told: list[Report] = []
+    reports: list[Report] = []
 
     async def deliver(report: Report) -> None:
         await trio.lowlevel.checkpoint()
-        told.append(report)
+        reports.append(report)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(Replay(entries, clock=FakeClock()).run, deliver, monitors)
-        yield told
+        yield reports
         nursery.cancel_scope.cancel()
 
 
@@ -49,52 +49,52 @@ async def test_reports_are_delivered_at_recorded_times(autojump_clock: MockClock
         RecordedReport(5.0, "a", {WEB.url: UP, MAIL.url: UP}),
         RecordedReport(3600.0, "a", {}),
     )
-    async with replayed(Watchable(BOTH), *entries) as told:
+    async with run_replay(Watchable(MONITORS), *entries) as reports:
         await trio.sleep(4000)
-    assert [(r.arrived_mono, r.agent, r.votes, r.complete) for r in told] == [
+    assert [(r.arrived_mono, r.agent, r.votes, r.complete) for r in reports] == [
         (100.0, "a", bytes([UP, UNKNOWN]), False),
         (105.0, "b", bytes([DOWN, UNKNOWN]), True),
         (105.0, "a", bytes([UP, UP]), True),
         (3700.0, "a", bytes([UNKNOWN, UNKNOWN]), True),
     ]
-    assert texts(told[1].reasons) == {0: "connection refused"}
-    assert {report.age_s for report in told} == {0.0}
-    assert {report.via for report in told} == {"replay"}
-    assert told[0].arrived_wall == 1_767_225_700.0
+    assert reason_texts(reports[1].reasons) == {0: "connection refused"}
+    assert {report.age_s for report in reports} == {0.0}
+    assert {report.via for report in reports} == {"replay"}
+    assert reports[0].arrived_wall == 1_767_225_700.0
 
 
 async def test_changed_monitor_list_redelivers_latest_reports_with_their_age(
     autojump_clock: MockClock,
 ) -> None:
-    monitors = Watchable(BOTH)
+    monitors = Watchable(MONITORS)
     entries = (
         RecordedReport(0.0, "a", {WEB.url: UP, MAIL.url: UP}),
         RecordedReport(1.0, "a", {WEB.url: UP, MAIL.url: DOWN}),
         RecordedReport(2.0, "b", {MAIL.url: UP}),
         RecordedReport(100.0, "b", {MAIL.url: DOWN}),
     )
-    async with replayed(monitors, *entries) as told:
+    async with run_replay(monitors, *entries) as reports:
         await trio.sleep(10)
-        told.clear()
+        reports.clear()
         monitors.set(MonitorList((MAIL,)))
         await trio.sleep(1)
-        assert {(r.agent, r.votes, r.age_s, r.seen_mono) for r in told} == {
+        assert {(r.agent, r.votes, r.age_s, r.seen_mono) for r in reports} == {
             ("a", bytes([DOWN]), 9.0, 1.0),
             ("b", bytes([UP]), 8.0, 2.0),
         }
-        monitors.set(BOTH)
+        monitors.set(MONITORS)
         await trio.sleep(1)
-        assert len(told) == 4
+        assert len(reports) == 4
         await trio.sleep(100)
-    assert (told[-1].votes, told[-1].age_s) == (bytes([UNKNOWN, DOWN]), 0.0)
+    assert (reports[-1].votes, reports[-1].age_s) == (bytes([UNKNOWN, DOWN]), 0.0)
 
 
 async def test_list_change_during_delivery_is_not_missed(autojump_clock: MockClock) -> None:
-    monitors = Watchable(BOTH)
-    told: list[Report] = []
+    monitors = Watchable(MONITORS)
+    reports: list[Report] = []
 
     async def deliver(report: Report) -> None:
-        told.append(report)
+        reports.append(report)
         await trio.sleep(0.5)  # slower than any real one
 
     entries = [RecordedReport(0.0, agent, {WEB.url: UP}) for agent in ("a", "b")]
@@ -106,22 +106,22 @@ async def test_list_change_during_delivery_is_not_missed(autojump_clock: MockClo
         monitors.set(MonitorList((WEB,)))
         await trio.sleep(5)
         nursery.cancel_scope.cancel()
-    newest = {report.agent: report for report in told}
-    assert {report.votes for report in newest.values()} == {bytes([UP])}
-    assert {report.monitors for report in newest.values()} == {MonitorList((WEB,))}
+    latest_reports = {report.agent: report for report in reports}
+    assert {report.votes for report in latest_reports.values()} == {bytes([UP])}
+    assert {report.monitors for report in latest_reports.values()} == {MonitorList((WEB,))}
 
 
 async def test_recording_is_replayed_from_file(tmp_path: Path, autojump_clock: MockClock) -> None:
     path = tmp_path / "rec.jsonl"
     path.write_text('{"at": 1, "agent": "a", "votes": {"http://192.0.2.1:80": "up"}}\n')
-    told: list[Report] = []
+    reports: list[Report] = []
 
     async def deliver(report: Report) -> None:
-        told.append(report)
+        reports.append(report)
 
     with trio.move_on_after(5):
-        await Replay.from_file(path, clock=FakeClock()).run(deliver, Watchable(BOTH))
-    assert [report.votes for report in told] == [bytes([UP, UNKNOWN])]
+        await Replay.from_file(path, clock=FakeClock()).run(deliver, Watchable(MONITORS))
+    assert [report.votes for report in reports] == [bytes([UP, UNKNOWN])]
 
 
 def test_missing_malformed_or_oversized_file_is_rejected(

@@ -24,11 +24,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO, Any
 
-from tests.patience import PATIENCE_S
-from tests.system.faults.network import HERE, NetNamespace, enter
+from tests.patience import WAIT_TIMEOUT_S
+from tests.system.faults.network import HOST_NETNS, NetNamespace, enter
 
 ROOT = Path(__file__).resolve().parents[2]
-LOADED = (
+PRELOADS = (
     "dnslb.agent.main",
     "dnslb.cli.certificates.ca",
     "dnslb.daemon.coordinators.kubernetes",
@@ -48,10 +48,10 @@ PROGRAMS = {
     "raftadmin": ("dnslbctl.__main__", "raftadmin"),
     "octodns-worker": ("dnslb.providers.octodns.worker", "main"),
 }
-LOADED_OF_OCTODNS = ("dnslb.providers.octodns.worker", "octodns.provider.yaml", "octodns_bind")
+OCTODNS_PRELOADS = ("dnslb.providers.octodns.worker", "octodns.provider.yaml", "octodns_bind")
 REQUEST_BYTES_MAX = 150_000
 EXIT_S_MAX = 20.0
-ENDING = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
+STOP_SIGNALS = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
 
 
 class Process:
@@ -68,19 +68,19 @@ class Process:
         stderr: IO[bytes],
         program: str = "dnslb",
         preset: str = "",
-        place: NetNamespace = HERE,
+        place: NetNamespace = HOST_NETNS,
         directory: Path | None = None,
         environ: Mapping[str, str] = os.environ,
     ) -> None:
         self.returncode: int | None = None
-        self.status_socket, theirs = socket.socketpair()
-        where = [str(directory or Path.cwd()), place.namespaces]
-        request = json.dumps([program, argv, preset, where, dict(environ)]).encode()
+        self.status_socket, child_socket = socket.socketpair()
+        location = [str(directory or Path.cwd()), place.namespaces]
+        request = json.dumps([program, argv, preset, location, dict(environ)]).encode()
         assert len(request) < REQUEST_BYTES_MAX
-        files = [theirs, stdout or stderr, stderr, *([stdin] if stdin else [])]
-        with theirs:
-            loaded = LOADED_OF_OCTODNS if program == "octodns-worker" else LOADED
-            socket.send_fds(_server(loaded), [request], [file.fileno() for file in files])
+        files = [child_socket, stdout or stderr, stderr, *([stdin] if stdin else [])]
+        with child_socket:
+            preloads = OCTODNS_PRELOADS if program == "octodns-worker" else PRELOADS
+            socket.send_fds(_server(preloads), [request], [file.fileno() for file in files])
         self.pid = self._receive()
 
     def _receive(self) -> int:
@@ -88,7 +88,7 @@ class Process:
         numbers.frombytes(self.status_socket.recv(numbers.itemsize))
         return numbers[0]
 
-    def wait(self, timeout: float = PATIENCE_S) -> int:
+    def wait(self, timeout: float = WAIT_TIMEOUT_S) -> int:
         if self.returncode is None:
             if not select.select([self.status_socket], [], [], timeout)[0]:
                 raise subprocess.TimeoutExpired("dnslb", timeout)
@@ -102,11 +102,11 @@ class Process:
         except subprocess.TimeoutExpired:
             return None
 
-    def send_signal(self, number: int) -> None:
+    def send_signal(self, signum: int) -> None:
         if self.poll() is None:
             # It may have ended since.
             with contextlib.suppress(ProcessLookupError):
-                os.kill(self.pid, number)
+                os.kill(self.pid, signum)
 
     def terminate(self) -> None:
         self.send_signal(signal.SIGTERM)
@@ -115,20 +115,20 @@ class Process:
         self.send_signal(signal.SIGKILL)
 
 
-def run(*argv: str, **more: Any) -> subprocess.CompletedProcess[str]:
-    """A command of ``dnslb``, with its output; ``more``: see `Process`."""
+def run(*argv: str, **options: Any) -> subprocess.CompletedProcess[str]:
+    """A command of ``dnslb``, with its output; ``options``: see `Process`."""
     with tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
-        process = Process(*argv, stdout=stdout, stderr=stderr, **more)
+        process = Process(*argv, stdout=stdout, stderr=stderr, **options)
         try:
             code = process.wait()
         finally:
             process.kill()
             process.wait()
-        texts = []
+        outputs = []
         for file in (stdout, stderr):
             file.seek(0)
-            texts.append(file.read().decode())
-    return subprocess.CompletedProcess(argv, code, *texts)
+            outputs.append(file.read().decode())
+    return subprocess.CompletedProcess(argv, code, *outputs)
 
 
 def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
@@ -139,22 +139,22 @@ def ctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
 
 def prepare() -> None:
     """Start preloading what most tests need."""
-    _server(LOADED)
-    _server(LOADED_OF_OCTODNS)
+    _server(PRELOADS)
+    _server(OCTODNS_PRELOADS)
 
 
 @functools.cache
-def _server(loaded: tuple[str, ...]) -> socket.socket:
+def _server(preloads: tuple[str, ...]) -> socket.socket:
     """Start the fork server, which exits when this process has closed its socket."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    command = [sys.executable, "-m", "tests.system.daemons", str(theirs.fileno()), *loaded]
-    with theirs:
+    parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    command = [sys.executable, "-m", "tests.system.daemons", str(child_end.fileno()), *preloads]
+    with child_end:
         server = subprocess.Popen(
-            command, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()]
+            command, cwd=ROOT, stdin=subprocess.DEVNULL, pass_fds=[child_end.fileno()]
         )
     server.returncode = 0  # It is never waited for.
-    atexit.register(ours.close)
-    return ours
+    atexit.register(parent_end.close)
+    return parent_end
 
 
 def serve(requests: socket.socket) -> None:
@@ -163,19 +163,19 @@ def serve(requests: socket.socket) -> None:
     Each child has its own process group, as workers do. So a signal to the tests' group must not
     end the server before it has seen them exit and has stopped its children.
     """
-    signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
-    awake, wakes = socket.socketpair()
-    awake.setblocking(False)
-    wakes.setblocking(False)
+    signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+    wake_reader, wake_writer = socket.socketpair()
+    wake_reader.setblocking(False)
+    wake_writer.setblocking(False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    signal.set_wakeup_fd(wakes.fileno())
+    signal.set_wakeup_fd(wake_writer.fileno())
     status_sockets: dict[int, socket.socket] = {}
     while True:
-        ready, _, _ = select.select([requests, awake], [], [])
-        if awake in ready:
-            awake.recv(4096)
+        readable, _, _ = select.select([requests, wake_reader], [], [])
+        if wake_reader in readable:
+            wake_reader.recv(4096)
             report_exits(status_sockets)
-        if requests not in ready:
+        if requests not in readable:
             continue
         request, files, _, _ = socket.recv_fds(requests, REQUEST_BYTES_MAX, 4)
         if not request:  # The tests are over, or were killed.
@@ -186,14 +186,14 @@ def serve(requests: socket.socket) -> None:
         if pid == 0:
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
-            for one in (requests, awake, wakes, *status_sockets.values()):
-                one.close()
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+            for sock in (requests, wake_reader, wake_writer, *status_sockets.values()):
+                sock.close()
             set_up_child(request, files)
             return
         os.setpgid(pid, pid)
-        status_file, *others = files
-        for file in others:
+        status_file, *stdio_fds = files
+        for file in stdio_fds:
             os.close(file)
         status_sockets[pid] = socket.socket(fileno=status_file)
         status_sockets[pid].send(array.array("i", [pid]).tobytes())
@@ -215,8 +215,8 @@ def set_up_child(request: bytes, files: list[int]) -> None:
     program, argv, preset, (directory, namespaces), environment = json.loads(request)
     for namespace in namespaces:
         enter(namespace)
-    for number, file in zip((1, 2, 0), files[1:], strict=False):
-        os.dup2(file, number)
+    for target_fd, file in zip((1, 2, 0), files[1:], strict=False):
+        os.dup2(file, target_fd)
     for file in files:
         os.close(file)
     os.chdir(directory)
@@ -234,7 +234,7 @@ def set_up_child(request: bytes, files: list[int]) -> None:
         PRESETS[preset]()
 
 
-def steady() -> None:
+def relax_leader_timeout() -> None:
     """Keep a leader through up to four seconds without contact, which a busy machine can cause."""
     from dnslb.election.raft.consensus import lease
     from dnslb.election.raft.status import local_alerts
@@ -246,14 +246,17 @@ def steady() -> None:
     local_alerts.LEADERLESS_S *= 3
 
 
-def unhurried() -> None:
+def disable_rate_limit() -> None:
     """Remove the rate limit on AutoDNS calls."""
     from dnslb.providers.autodns import rate_limit
 
-    rate_limit.CALLS_PER_S_BESIDE_DAEMON = 1000.0
+    rate_limit.CALLS_PER_S_WITH_DAEMON = 1000.0
 
 
-PRESETS: dict[str, Callable[[], None]] = {"steady": steady, "unhurried": unhurried}
+PRESETS: dict[str, Callable[[], None]] = {
+    "steady": relax_leader_timeout,
+    "unhurried": disable_rate_limit,
+}
 
 
 def main() -> int:

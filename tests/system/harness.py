@@ -17,9 +17,9 @@ import dns.rdatatype
 import dns.zone
 
 from dnslbctl.client import Client, Failed
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.daemons import Process, ctl
-from tests.system.faults.network import HERE, NetNamespace
+from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.upgrades.releases import Release
 
 CLI = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
@@ -36,8 +36,10 @@ mail   IN   A   192.0.2.77   ; nor this
 
 def metric(port: int, name: str) -> float | None:
     """Return the value of a daemon's unlabelled metric, or None if it is absent."""
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
-        lines = answer.read().decode().splitlines()
+    with urllib.request.urlopen(
+        f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
+    ) as response:
+        lines = response.read().decode().splitlines()
     values = [float(line.split()[1]) for line in lines if line.startswith(f"{name} ")]
     return values[0] if values else None
 
@@ -45,20 +47,20 @@ def metric(port: int, name: str) -> float | None:
 class Endpoint:
     """An HTTP service that is up, down (refuses) or hanging (accepts and never responds)."""
 
-    def __init__(self, place: NetNamespace = HERE) -> None:
-        self.place = place
+    def __init__(self, netns: NetNamespace = HOST_NETNS) -> None:
+        self.netns = netns
         self._hangs = False
         self._socket: socket.socket | None = None
-        self._kept: list[socket.socket] = []
+        self._hung_sockets: list[socket.socket] = []
         self.port = 0
         self.up()
 
     def up(self, hangs: bool = False) -> None:
         self.down()
-        with self.place.inside():
+        with self.netns.inside():
             listener = socket.socket()
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        listener.bind((self.place.address, self.port))
+        listener.bind((self.netns.address, self.port))
         listener.listen(64)
         self.port, self._socket, self._hangs = listener.getsockname()[1], listener, hangs
         threading.Thread(target=self._serve, args=(listener,), daemon=True).start()
@@ -70,7 +72,7 @@ class Endpoint:
             except OSError:
                 return
             if self._hangs:
-                self._kept.append(peer)
+                self._hung_sockets.append(peer)
                 continue
             with peer:
                 try:
@@ -84,9 +86,9 @@ class Endpoint:
             self._socket.shutdown(socket.SHUT_RDWR)
             self._socket.close()
             self._socket = None
-        for peer in self._kept:
+        for peer in self._hung_sockets:
             peer.close()
-        self._kept = []
+        self._hung_sockets = []
 
 
 class DaemonHarness:
@@ -113,7 +115,7 @@ class DaemonHarness:
         self.configure()
 
     def configure(self) -> None:
-        rows = ",\n".join(
+        entries = ",\n".join(
             f'  {{ monitor = "http://127.0.0.1:{e.port}", address = "192.0.2.{i}" }}'
             for i, e in enumerate(self.endpoints, 1)
         )
@@ -126,7 +128,7 @@ class DaemonHarness:
             f'election = "singleton"\ninstance-identifier = "t1"\n{publisher}'
             f'state-dir = "{self.directory / "state"}"\n'
             f'control-socket = "{self.socket}"\nzone-sync-interval-upload = 0.05\n{self.more}\n'
-            f'[lb."www.example.org"]\nendpoints = [\n{rows}\n]\n{options}\n'
+            f'[lb."www.example.org"]\nendpoints = [\n{entries}\n]\n{options}\n'
         )
 
     def start(self, *flags: str, release: Release | None = None) -> None:
@@ -134,12 +136,12 @@ class DaemonHarness:
         start = Process if release is None else release.start
         with (self.directory / "log").open("ab") as log:
             self.process = start("-cfg", str(self.config), *flags, stderr=log)
-        self.wait(self._answers)
+        self.wait(self._responds)
 
-    def stop(self, number: int = signal.SIGTERM) -> int:
+    def stop(self, signum: int = signal.SIGTERM) -> int:
         assert self.process is not None
-        self.process.send_signal(number)
-        code = self.process.wait(timeout=PATIENCE_S)
+        self.process.send_signal(signum)
+        code = self.process.wait(timeout=WAIT_TIMEOUT_S)
         self.process = None
         return code
 
@@ -157,48 +159,48 @@ class DaemonHarness:
     def ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return ctl(self.socket, *arguments)
 
-    def json(self, what: str) -> Any:
+    def json(self, resource: str) -> Any:
         """Return what ``dnslbctl --json`` would print, without starting a process. Raises
         `Failed`.
         """
-        return Client(str(self.socket), 30.0).get(f"/{what}").value
+        return Client(str(self.socket), 30.0).get(f"/{resource}").value
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         try:
             self.json("status")
         except Failed:
             return False
         return True
 
-    def answer(self) -> set[str]:
+    def zone_octets(self) -> set[str]:
         """Return the last octets of www's addresses in the zone file."""
         zone = dns.zone.from_file(str(self.zone), origin="example.org.", relativize=False)
-        found = zone.get_rdataset("www.example.org.", dns.rdatatype.A)
-        return {r.to_text().rpartition(".")[2] for r in found} if found else set()
+        rdataset = zone.get_rdataset("www.example.org.", dns.rdatatype.A)
+        return {r.to_text().rpartition(".")[2] for r in rdataset} if rdataset else set()
 
-    def wait(self, what: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
+    def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        for in_time in poll_attempts(patience_s):
-            if what():
+        for in_time in poll_attempts(timeout_s):
+            if condition():
                 return
             assert in_time, self.log[-2000:]
 
-    def wait_row(self, kind: str) -> dict[str, Any]:
+    def wait_alert(self, kind: str) -> dict[str, Any]:
         """Wait for an alert of this kind, and return it; it may resolve at any time."""
-        rows: list[dict[str, Any]] = []
+        alerts: list[dict[str, Any]] = []
 
-        def is_there() -> bool:
-            rows[:] = [r for r in self.json("status")["attention"] if r["kind"] == kind]
-            return bool(rows)
+        def has_alert() -> bool:
+            alerts[:] = [r for r in self.json("status")["attention"] if r["kind"] == kind]
+            return bool(alerts)
 
-        self.wait(is_there)
-        (row,) = rows
-        return row
+        self.wait(has_alert)
+        (alert,) = alerts
+        return alert
 
     def wait_answer(self, *octets: str) -> None:
         """Wait until the file has these addresses, and the daemon knows that it wrote them."""
-        self.wait(lambda: self.answer() == set(octets) == self._known())
+        self.wait(lambda: self.zone_octets() == set(octets) == self._reported_octets())
 
-    def _known(self) -> set[str]:
-        published = self.json("why/www.example.org")["published"] or ()
-        return {address.rpartition(".")[2] for address in published}
+    def _reported_octets(self) -> set[str]:
+        addresses = self.json("why/www.example.org")["published"] or ()
+        return {address.rpartition(".")[2] for address in addresses}

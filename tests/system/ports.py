@@ -13,12 +13,12 @@ from collections.abc import Iterator
 
 HOST = "127.0.0.1"
 # Linux gives out ports from 32768 on, see ip_local_port_range in ip(7).
-_FIRST, _END, _BLOCK = 10_000, 32_000, 200
+_FIRST_PORT, _END_PORT, _BLOCK_SIZE = 10_000, 32_000, 200
 
 
 def free_port() -> int:
     """Return a port that is free for TCP and UDP, and reserved for this test process."""
-    for port in itertools.islice(_ports(), _BLOCK):
+    for port in itertools.islice(_ports(), _BLOCK_SIZE):
         if _is_free(port):
             return port
     raise RuntimeError("others hold every port of this test process")
@@ -27,21 +27,23 @@ def free_port() -> int:
 @functools.cache
 def _ports() -> Iterator[int]:
     """Cycle through this process's block of ports."""
-    for first in range(_FIRST, _END, _BLOCK):
+    for first_port in range(_FIRST_PORT, _END_PORT, _BLOCK_SIZE):
         claim = socket.socket(socket.AF_UNIX)
         try:
             # An abstract name is gone with its process and, as the ports are, with its network.
-            claim.bind(f"\0dnslb-tests-ports-{first}")
+            claim.bind(f"\0dnslb-tests-ports-{first_port}")
         except OSError:
             claim.close()
             continue
-        return _held(claim, first)
-    raise RuntimeError(f"every port from {_FIRST} to {_END} belongs to another test process")
+        return _cycle_block(claim, first_port)
+    raise RuntimeError(
+        f"every port from {_FIRST_PORT} to {_END_PORT} belongs to another test process"
+    )
 
 
-def _held(claim: socket.socket, first: int) -> Iterator[int]:
+def _cycle_block(claim: socket.socket, first_port: int) -> Iterator[int]:
     with claim:
-        yield from itertools.cycle(range(first, first + _BLOCK))
+        yield from itertools.cycle(range(first_port, first_port + _BLOCK_SIZE))
 
 
 def _is_free(port: int) -> bool:

@@ -24,16 +24,16 @@ from dnslb.model.names import marker_name
 from dnslb.providers.autodns import rate_limit
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
 from tests.doubles.autodns.zones import record
-from tests.patience import PATIENCE_S
-from tests.system.faults.network import HERE, NetNamespace
-from tests.system.servers.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed, named
+from tests.patience import WAIT_TIMEOUT_S
+from tests.system.faults.network import HOST_NETNS, NetNamespace
+from tests.system.servers.named import ADMIN_KEY, KEY, POLICY, Named, NamedZone, StartNamed, named
 
 __all__ = ["AutoDnsSetup", "BindSetup", "ProviderSetup", "named"]
 
 ZONE = "example.org"
 NAME_SERVER = "a.ns14.net"
-FOREIGN = 'mail 300 A 198.51.100.25\n@ MX 10 mail\nftp CNAME mail\nwww TXT "not ours"\n'
-OURS = ("A", "AAAA")
+FOREIGN_RECORDS = 'mail 300 A 198.51.100.25\n@ MX 10 mail\nftp CNAME mail\nwww TXT "not ours"\n'
+ADDRESS_TYPES = ("A", "AAAA")
 
 
 class ProviderSetup(Protocol):
@@ -65,17 +65,19 @@ class BindSetup:
         directory: Path,
         start: StartNamed,
         options: str = POLICY,
-        place: NetNamespace = HERE,
+        place: NetNamespace = HOST_NETNS,
         members: Iterable[str] = (),
     ) -> None:
         keys = {name: replace(KEY, name=f"{name}-key") for name in members}
-        more: dict[str, object] = {}
+        named_options: dict[str, object] = {}
         if keys:
-            all_keys = (*keys.values(), ADMIN)
-            listed = "".join(f'key "{key.name}."; ' for key in all_keys)
-            options = f"allow-update {{ {listed}}};"
-            more = {"keys": all_keys, "zone_defaults": f"allow-transfer {{ {listed}}};"}
-        self.named: Named = start(NamedZone(ZONE, FOREIGN, options), place=place, **more)
+            all_keys = (*keys.values(), ADMIN_KEY)
+            key_acl = "".join(f'key "{key.name}."; ' for key in all_keys)
+            options = f"allow-update {{ {key_acl}}};"
+            named_options = {"keys": all_keys, "zone_defaults": f"allow-transfer {{ {key_acl}}};"}
+        self.named: Named = start(
+            NamedZone(ZONE, FOREIGN_RECORDS, options), place=place, **named_options
+        )
         self.key_file = directory / ("{member}.key" if keys else "tsig.key")
         for name, key in (keys or {"tsig": KEY}).items():
             file = directory / f"{name}.key"
@@ -92,8 +94,8 @@ class BindSetup:
 
     def _rdataset(self, name: str, rtype: str) -> list[Any]:
         zone = self.named.transfer(ZONE)
-        found = zone.get_rdataset(dns.name.from_text(name), dns.rdatatype.from_text(rtype))
-        return list(found) if found else []
+        rdataset = zone.get_rdataset(dns.name.from_text(name), dns.rdatatype.from_text(rtype))
+        return list(rdataset) if rdataset else []
 
     def markers(self) -> list[str]:
         texts = [r.strings[0].decode() for r in self._rdataset(marker_name(ZONE), "TXT")]
@@ -110,7 +112,7 @@ class BindSetup:
         self.named.change(ZONE, edit)
 
     def values(self, name: str) -> set[str]:
-        return {r.address for rtype in OURS for r in self._rdataset(name, rtype)}
+        return {r.address for rtype in ADDRESS_TYPES for r in self._rdataset(name, rtype)}
 
     def set_values(self, name: str, *values: str, ttl: int = 60) -> None:
         def edit(update: Any) -> None:
@@ -125,7 +127,7 @@ class BindSetup:
             line
             for line in self.named.records(ZONE)
             if not line.startswith(f"{marker_name(ZONE)}. ")
-            and not (line.startswith(f"www.{ZONE}. ") and line.split()[3] in OURS)
+            and not (line.startswith(f"www.{ZONE}. ") and line.split()[3] in ADDRESS_TYPES)
         ]
 
     def version(self) -> object:
@@ -152,7 +154,7 @@ class AutoDnsSetup:
         self._ready = threading.Event()
         self._thread = threading.Thread(target=trio.run, args=(self._run,))
         self._thread.start()
-        assert self._ready.wait(PATIENCE_S)
+        assert self._ready.wait(WAIT_TIMEOUT_S)
         self.toml = (
             'provider = "autodns"\nowner-id = "tests"\n'
             f'autodns-username = "{USER}"\nautodns-password = "env:DNSLB_TEST_PASSWORD"\n'
@@ -175,43 +177,45 @@ class AutoDnsSetup:
     def _records(self) -> list[dict[str, Any]]:
         return list(self.api.zones.records(ZONE))
 
-    def _replace(self, name: str, rtype: str, *new: dict[str, Any]) -> None:
-        kept = [r for r in self._records if (r["name"], r["type"]) != (name, rtype)]
-        self.api.zones.by_key[ZONE, NAME_SERVER]["resourceRecords"] = [*kept, *new]
+    def _replace(self, name: str, rtype: str, *records: dict[str, Any]) -> None:
+        other_records = [r for r in self._records if (r["name"], r["type"]) != (name, rtype)]
+        self.api.zones.by_key[ZONE, NAME_SERVER]["resourceRecords"] = [*other_records, *records]
 
     def markers(self) -> list[str]:
         return sorted(r["value"] for r in self._records if r["name"] == "_dnslb")
 
     def set_marker(self, text: str | None) -> None:
-        new = [] if text is None else [record("_dnslb", "TXT", text, ttl=300)]
-        self._replace("_dnslb", "TXT", *new)
+        records = [] if text is None else [record("_dnslb", "TXT", text, ttl=300)]
+        self._replace("_dnslb", "TXT", *records)
 
     def values(self, name: str) -> set[str]:
-        short = name.removesuffix(f".{ZONE}")
-        return {r["value"] for r in self._records if r["name"] == short and r["type"] in OURS}
+        label = name.removesuffix(f".{ZONE}")
+        return {
+            r["value"] for r in self._records if r["name"] == label and r["type"] in ADDRESS_TYPES
+        }
 
     def set_values(self, name: str, *values: str, ttl: int = 60) -> None:
-        short = name.removesuffix(f".{ZONE}")
-        self._replace(short, "A", *(record(short, "A", value, ttl=ttl) for value in values))
+        label = name.removesuffix(f".{ZONE}")
+        self._replace(label, "A", *(record(label, "A", value, ttl=ttl) for value in values))
 
     def foreign(self) -> object:
         return copy.deepcopy(
             [
                 r
                 for r in self._records
-                if r["name"] != "_dnslb" and not (r["name"] == "www" and r["type"] in OURS)
+                if r["name"] != "_dnslb" and not (r["name"] == "www" and r["type"] in ADDRESS_TYPES)
             ]
         )
 
     def version(self) -> object:
-        return self.api.zones.writes, copy.deepcopy(self._records)
+        return self.api.zones.write_count, copy.deepcopy(self._records)
 
 
 @pytest.fixture
 def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove this process's rate limit, for tests that do not concern timing."""
     monkeypatch.setattr(AutoDns, "limiter_at_start", False)
-    monkeypatch.setattr(rate_limit, "CALLS_PER_S_BESIDE_DAEMON", 1000.0)
+    monkeypatch.setattr(rate_limit, "CALLS_PER_S_WITH_DAEMON", 1000.0)
 
 
 @pytest.fixture(params=["bind", "autodns"])
@@ -223,6 +227,6 @@ def dns_setup(
     if request.param == "bind":
         yield BindSetup(tmp_path, request.getfixturevalue("named"))
         return
-    made = AutoDnsSetup()
-    yield made
-    made.close()
+    setup = AutoDnsSetup()
+    yield setup
+    setup.close()

@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from dnslbctl.client import Failed
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.daemons import Process
 
 
-class Watched(Protocol):
+class WatchedDaemon(Protocol):
     name: str
     log_file: Path
     process: subprocess.Popen[bytes] | Process | None
@@ -23,29 +23,31 @@ class Watched(Protocol):
 
 
 def wait_for(
-    watched: Callable[[], Iterable[Watched]],
-    what: Callable[[], bool],
-    patience_s: float = PATIENCE_S,
+    members: Callable[[], Iterable[WatchedDaemon]],
+    condition: Callable[[], bool],
+    timeout_s: float = WAIT_TIMEOUT_S,
 ) -> None:
     """Wait until the condition holds. The timeout only bounds a failing test."""
-    for in_time in poll_attempts(patience_s):
-        if what():
+    for in_time in poll_attempts(timeout_s):
+        if condition():
             return
-        for one in watched():
-            gone = one.process is not None and one.process.poll() is not None
-            assert not gone, f"{one.name} ended:\n{one.log[-3000:]}"
+        for member in members():
+            has_exited = member.process is not None and member.process.poll() is not None
+            assert not has_exited, f"{member.name} ended:\n{member.log[-3000:]}"
         assert in_time, "\n".join(
-            f"{one.name}:\n{one.log[-2000:]}" for one in watched() if one.log_file.exists()
+            f"{m.name}:\n{m.log[-2000:]}" for m in members() if m.log_file.exists()
         )
 
 
-def leading(watched: Iterable[Watched], status: Callable[[str], Any], but: str) -> str | None:
+def find_leader(
+    members: Iterable[WatchedDaemon], status: Callable[[str], Any], exclude: str
+) -> str | None:
     """Return the last member whose own status shows that it leads."""
-    found = None
-    for one in watched:
-        if one.process is None or one.name == but:
+    leader = None
+    for member in members:
+        if member.process is None or member.name == exclude:
             continue
         with contextlib.suppress(Failed):
-            if status(one.name)["role"] == "leader":
-                found = one.name
-    return found
+            if status(member.name)["role"] == "leader":
+                leader = member.name
+    return leader

@@ -9,23 +9,23 @@ from tests.verify.harness import NEW, ZONE
 
 
 class FakeRecords:
-    """The expected records. ``doubted`` are the zones that may have changed."""
+    """The expected records. ``mismatched_zones`` are the zones that may have changed."""
 
     def __init__(self, *names: str) -> None:
-        self.known: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
+        self.rrsets: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {
             name: {RRsetKey(name, "A"): NEW} for name in names
         }
         self.withdrawn: dict[str, set[str]] = {}
-        self.doubted: list[str] = []
+        self.mismatched_zones: list[str] = []
 
     def names(self) -> list[str]:
-        return [*self.known]
+        return [*self.rrsets]
 
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
-        return (ZONE, self.known[name]) if name in self.known else None
+        return (ZONE, self.rrsets[name]) if name in self.rrsets else None
 
     def watched_names(self) -> list[str]:
         return [*self.withdrawn]
 
     def report_mismatch(self, zone: str) -> None:
-        self.doubted.append(zone)
+        self.mismatched_zones.append(zone)

@@ -25,8 +25,8 @@ from tests.verify.responses import response
 ZONE = "example.org"
 NS1, NS2, NS3 = (NameServer(f"192.0.2.{i}", 53, f"ns{i}.example.org") for i in (1, 2, 3))
 OLD, NEW = ("192.0.2.101",), ("192.0.2.102",)
-DOWN = QueryFailure("does not respond within 1 s")
-NO_ROUTE = QueryFailure("cannot be reached from here (network is unreachable)", unreachable=True)
+NO_RESPONSE = QueryFailure("does not respond within 1 s")
+NO_ROUTE = QueryFailure("cannot be reached from here (network is unreachable)", is_unreachable=True)
 
 
 def key(name: str = "www", rtype: str = "A") -> RRsetKey:
@@ -36,60 +36,60 @@ def key(name: str = "www", rtype: str = "A") -> RRsetKey:
 class Servers(DnsQueryClient):
     """In-memory name servers, each with a response per key or one for all queries.
 
-    ``asked`` counts each server's queries, except those for the serial. ``delay_s`` is a server's
-    response time. With ``fails_for_all``, the ``always`` response also applies to other zones.
+    ``query_counts`` counts each server's queries, except those for the serial. ``delay_s`` is a server's
+    response time. With ``fails_for_all``, the ``fixed_responses`` response also applies to other zones.
     """
 
     def __init__(self, *servers: NameServer) -> None:
         super().__init__()
-        self.holds: dict[NameServer, dict[RRsetKey, Answer]] = {server: {} for server in servers}
-        self.always: dict[NameServer, Answer] = {}
+        self.records: dict[NameServer, dict[RRsetKey, Answer]] = {server: {} for server in servers}
+        self.fixed_responses: dict[NameServer, Answer] = {}
         self.delay_s: dict[NameServer, float] = {}
-        self.asked: Counter[NameServer] = Counter()
+        self.query_counts: Counter[NameServer] = Counter()
         self.names: list[tuple[NameServer, str]] = []
         self.serials: dict[NameServer, int] = {}
         self.fails_for_all = True
 
-    def hold(
-        self, values: tuple[str, ...], *keys: RRsetKey, at: tuple[NameServer, ...] = ()
+    def serve(
+        self, values: tuple[str, ...], *keys: RRsetKey, servers: tuple[NameServer, ...] = ()
     ) -> None:
-        for server in at or tuple(self.holds):
-            for one in keys or (key(),):
-                self.holds[server][one] = Records(values, 60) if values else Records()
+        for server in servers or tuple(self.records):
+            for rrset_key in keys or (key(),):
+                self.records[server][rrset_key] = Records(values, 60) if values else Records()
 
     async def exchange(
         self, server: NameServer, asked: Question, limit_s: float
     ) -> DnsResponse | QueryFailure:
         await trio.sleep(0.001)
         if server not in self.serials:
-            return DOWN
+            return NO_RESPONSE
         soa = f"{ZONE}. 60 IN SOA ns1 hostmaster {self.serials[server]} 1 1 1 1"
         return response(asked, soa)
 
-    async def ask(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
-        self.asked[server] += 1
+    async def query(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
+        self.query_counts[server] += 1
         self.names.append((server, asked.name))
         await trio.sleep(min(self.delay_s.get(server, 0.001), limit_s))
-        if server in self.always and (self.fails_for_all or asked.name != "invalid"):
-            return self.always[server]
-        return self.holds[server].get(RRsetKey(asked.name, asked.rtype), Records())
+        if server in self.fixed_responses and (self.fails_for_all or asked.name != "invalid"):
+            return self.fixed_responses[server]
+        return self.records[server].get(RRsetKey(asked.name, asked.rtype), Records())
 
 
 class FakeServerFinder(ServerFinder):
-    """Returns these servers for any zone, unless ``fails`` has errors for the next lookups."""
+    """Returns these servers for any zone, unless ``errors`` has errors for the next lookups."""
 
     def __init__(self, *servers: NameServer) -> None:
         super().__init__(DnsQueryClient())
-        self.found = ZoneServers(servers)
-        self.fails: list[str] = []
+        self.result = ZoneServers(servers)
+        self.errors: list[str] = []
         self.searches = 0
 
     async def find(self, zone: str) -> ZoneServers:
         self.searches += 1
         await trio.sleep(0.001)
-        if self.fails:
-            raise NameServersUnknown(self.fails.pop(0))
-        return self.found
+        if self.errors:
+            raise NameServersUnknown(self.errors.pop(0))
+        return self.result
 
 
 class VerifierHarness:
@@ -102,12 +102,12 @@ class VerifierHarness:
             self.finder, self.servers, FakeClock(), timeout_s, jitter=lambda: 0.0
         )
         self.reports: list[VerificationReport] = []
-        self.at: list[float] = []
-        self.began = trio.current_time()
+        self.report_times: list[float] = []
+        self.started_at = trio.current_time()
 
-    def record_report(self, sighting: VerificationReport) -> None:
-        self.reports.append(sighting)
-        self.at.append(trio.current_time() - self.began)
+    def record_report(self, report: VerificationReport) -> None:
+        self.reports.append(report)
+        self.report_times.append(trio.current_time() - self.started_at)
 
     def applied(
         self, *keys: RRsetKey, values: tuple[str, ...] = NEW, plan_id: str | None = "plan"
@@ -128,8 +128,8 @@ class VerifierHarness:
         return expected
 
     @property
-    def seen(self) -> list[RRsetKey]:
-        return [seen.expected.key for sighting in self.reports for seen in sighting.seen]
+    def verified_keys(self) -> list[RRsetKey]:
+        return [entry.expected.key for report in self.reports for entry in report.seen]
 
     @property
     def lagging(self) -> tuple[ServerLag, ...]:

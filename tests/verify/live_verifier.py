@@ -11,7 +11,7 @@ from dnslb.net.clock import Clock
 from dnslb.verify.dns_query import DnsQueryClient
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ServerFinder
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 ZONE, WWW = "example.org", "www.example.org"
 
@@ -23,17 +23,17 @@ class LiveVerifier:
         self,
         nursery: trio.Nursery,
         finder: ServerFinder,
-        exchange: DnsQueryClient | None = None,
+        client: DnsQueryClient | None = None,
         timeout_s: float = 60.0,
     ) -> None:
         self.reports: list[VerificationReport] = []
-        self.watch = PropagationWatcher(finder, exchange or DnsQueryClient(), Clock(), timeout_s)
-        self._news = trio.Event()
-        nursery.start_soon(self.watch.run, self._take)
+        self.watch = PropagationWatcher(finder, client or DnsQueryClient(), Clock(), timeout_s)
+        self._report_event = trio.Event()
+        nursery.start_soon(self.watch.run, self._record_report)
 
-    def _take(self, sighting: VerificationReport) -> None:
-        self.reports.append(sighting)
-        self._news.set()
+    def _record_report(self, report: VerificationReport) -> None:
+        self.reports.append(report)
+        self._report_event.set()
 
     def expect(self, *values: str, name: str = WWW) -> None:
         key, now = RRsetKey(name, "A"), Clock().now()
@@ -41,8 +41,8 @@ class LiveVerifier:
         self.watch.expect_nowait(ZONE, {key: ExpectedRRset(key, rrset, "plan", now.mono, now.wall)})
 
     @property
-    def seen(self) -> list[RRsetKey]:
-        return [seen.expected.key for sighting in self.reports for seen in sighting.seen]
+    def verified_keys(self) -> list[RRsetKey]:
+        return [entry.expected.key for report in self.reports for entry in report.seen]
 
     @property
     def lagging(self) -> dict[str, str]:
@@ -51,8 +51,8 @@ class LiveVerifier:
             lag.server: lag.sentence for lag in (self.reports[-1].lagging if self.reports else ())
         }
 
-    async def until(self, so: Callable[[], bool]) -> None:
-        with trio.fail_after(PATIENCE_S):
-            while not so():
-                self._news = trio.Event()
-                await self._news.wait()
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        with trio.fail_after(WAIT_TIMEOUT_S):
+            while not condition():
+                self._report_event = trio.Event()
+                await self._report_event.wait()

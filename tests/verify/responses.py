@@ -10,10 +10,10 @@ from dnslb.verify.dns_query import Question
 
 
 def response(
-    asked: Question, *records: str, rcode: str = "NOERROR", aa: bool = True
+    dns_question: Question, *records: str, rcode: str = "NOERROR", aa: bool = True
 ) -> DnsResponse:
     """Build the response of a server with these records."""
-    request = DnsRequest(query(asked.name, asked.rtype, 7, asked.rclass))
+    request = DnsRequest(query(dns_question.name, dns_question.rtype, 7, dns_question.rclass))
     question = dns.message.from_wire(request.wire).question[0].to_text()
     text = f"id 7\nopcode QUERY\nrcode {rcode}\nflags QR {'AA' if aa else ''}\n;QUESTION\n"
     text += f"{question}\n;ANSWER\n" + "\n".join(records) + "\n"

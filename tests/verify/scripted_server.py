@@ -20,9 +20,9 @@ class ScriptedServer:
 
     def __init__(self, by_udp: Reply, by_tcp: Reply | None = None, hangs: bool = False) -> None:
         self._by_udp, self._by_tcp, self._hangs = by_udp, by_tcp, hangs
-        self.sources: list[int] = []
+        self.source_ports: list[int] = []
         self.ids: list[int] = []
-        self.most_at_once = 0
+        self.peak_concurrency = 0
 
     async def start(self, nursery: trio.Nursery) -> NameServer:
         while True:
@@ -43,7 +43,7 @@ class ScriptedServer:
         with self._udp:
             while True:
                 wire, source = await self._udp.recvfrom(65_535)
-                self.sources.append(source[1])
+                self.source_ports.append(source[1])
                 self.ids.append(int.from_bytes(wire[:2], "big"))
                 for reply in self._by_udp(wire):
                     await self._udp.sendto(reply, source)
@@ -57,7 +57,7 @@ class ScriptedServer:
                 await stream.send_all(len(reply).to_bytes(2, "big") + reply)
 
 
-def good(wire: bytes, flags: str = "QR AA", record: str = "60 IN A 192.0.2.1") -> bytes:
+def valid_reply(wire: bytes, flags: str = "QR AA", record: str = "60 IN A 192.0.2.1") -> bytes:
     """Build the correct response, which is empty if ``record`` is ""."""
     query = dns.message.from_wire(wire)
     name = query.question[0].name.to_text()

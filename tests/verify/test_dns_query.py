@@ -25,97 +25,103 @@ from dnslb.verify.dns_query import (
     Records,
 )
 from tests.system.servers.named import dns_key
-from tests.verify.scripted_server import ScriptedServer, good
+from tests.verify.scripted_server import ScriptedServer, valid_reply
 
 RECORDS = Records(("192.0.2.1",), 60)
 
 
-async def ask(server: NameServer, limit_s: float = 5.0) -> Answer:
-    return await DnsQueryClient().ask(server, Question("www.example.org", "A"), limit_s)
+async def query_www(server: NameServer, limit_s: float = 5.0) -> Answer:
+    return await DnsQueryClient().query(server, Question("www.example.org", "A"), limit_s)
 
 
 def other_question(wire: bytes) -> bytes:
     query = dns.message.make_query("mail.example.org", "A", id=int.from_bytes(wire[:2], "big"))
-    return good(query.to_wire(), record="60 IN A 192.0.2.66")
+    return valid_reply(query.to_wire(), record="60 IN A 192.0.2.66")
 
 
 def other_id(wire: bytes) -> bytes:
-    reply = good(wire, record="60 IN A 192.0.2.66")
+    reply = valid_reply(wire, record="60 IN A 192.0.2.66")
     return bytes([reply[0] ^ 1]) + reply[1:]
 
 
 def not_a_response(wire: bytes) -> bytes:
-    return good(wire, flags="AA", record="60 IN A 192.0.2.66")
+    return valid_reply(wire, flags="AA", record="60 IN A 192.0.2.66")
 
 
 async def test_query_returns_records(nursery: trio.Nursery) -> None:
-    server = await ScriptedServer(lambda wire: [good(wire)]).start(nursery)
-    assert await ask(server) == RECORDS
+    server = await ScriptedServer(lambda wire: [valid_reply(wire)]).start(nursery)
+    assert await query_www(server) == RECORDS
 
 
 async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nursery) -> None:
     """A blind attacker could send these before the server responds."""
-    forged = (other_question, other_id, not_a_response, lambda _: b"", lambda wire: wire[:7])
-    server = await ScriptedServer(lambda wire: [*(f(wire) for f in forged), good(wire)]).start(
-        nursery
-    )
-    assert await ask(server) == RECORDS
+    forgeries = (other_question, other_id, not_a_response, lambda _: b"", lambda wire: wire[:7])
+    server = await ScriptedServer(
+        lambda wire: [*(f(wire) for f in forgeries), valid_reply(wire)]
+    ).start(nursery)
+    assert await query_www(server) == RECORDS
 
 
 KEY = TsigKey("a-key", "hmac-sha256", b"a secret")
 OTHER_KEY = TsigKey("a-key", "hmac-sha256", b"another secret")
 
 
-def signed(wire: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
+def signed_reply(wire: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
     """Build a response that is signed with ``key``, and has additional records."""
     query = dns.message.from_wire(wire, keyring=dns_key(KEY))
-    made = dns.message.make_response(query, our_payload=1232)
-    made.flags |= dns.flags.AA
-    made.set_rcode(dns.rcode.Rcode(rcode))
-    made.answer = [dns.rrset.from_text(query.question[0].name, 60, "IN", "A", "192.0.2.1")]
-    made.authority = [dns.rrset.from_text("example.org.", 60, "IN", "NS", "ns.example.org.")]
-    made.additional = [dns.rrset.from_text("ns.example.org.", 60, "IN", "A", "192.0.2.2")]
-    made.use_tsig(dns_key(key))
-    reply = made.to_wire()
+    message = dns.message.make_response(query, our_payload=1232)
+    message.flags |= dns.flags.AA
+    message.set_rcode(dns.rcode.Rcode(rcode))
+    message.answer = [dns.rrset.from_text(query.question[0].name, 60, "IN", "A", "192.0.2.1")]
+    message.authority = [dns.rrset.from_text("example.org.", 60, "IN", "NS", "ns.example.org.")]
+    message.additional = [dns.rrset.from_text("ns.example.org.", 60, "IN", "A", "192.0.2.2")]
+    message.use_tsig(dns_key(key))
+    reply = message.to_wire()
     assert reply is not None
     return reply
 
 
 async def test_signed_response_is_accepted_only_with_valid_signature(nursery: trio.Nursery) -> None:
-    def changed(wire: bytes) -> bytes:
-        return signed(wire).replace(b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x42")
+    def tampered_reply(wire: bytes) -> bytes:
+        return signed_reply(wire).replace(b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x42")
 
-    async def answer(reply: Callable[[bytes], bytes]) -> Answer:
+    async def query_with(reply: Callable[[bytes], bytes]) -> Answer:
         server = await ScriptedServer(lambda wire: [reply(wire)]).start(nursery)
         server = server._replace(has_key=True)
-        return await DnsQueryClient(lambda: KEY.signer).ask(
+        return await DnsQueryClient(lambda: KEY.signer).query(
             server, Question("www.example.org", "A"), 0.5
         )
 
-    assert await answer(signed) == RECORDS
+    assert await query_with(signed_reply) == RECORDS
     # The upper bits of this one stand behind the answer section.
-    assert await answer(partial(signed, rcode=dns.rcode.BADVERS)) == QueryFailure("returns BADVERS")
-    for forged in (changed, partial(signed, key=OTHER_KEY)):
-        assert isinstance(await answer(forged), QueryFailure)
+    assert await query_with(partial(signed_reply, rcode=dns.rcode.BADVERS)) == QueryFailure(
+        "returns BADVERS"
+    )
+    for forgery in (tampered_reply, partial(signed_reply, key=OTHER_KEY)):
+        assert isinstance(await query_with(forgery), QueryFailure)
 
 
 async def test_each_query_uses_random_source_port_and_id(nursery: trio.Nursery) -> None:
-    hostile = ScriptedServer(lambda wire: [good(wire)])
-    server = await hostile.start(nursery)
+    fake_server = ScriptedServer(lambda wire: [valid_reply(wire)])
+    server = await fake_server.start(nursery)
     for _ in range(12):
-        await ask(server)
-    assert len(set(hostile.sources)) > 8
-    assert len(set(hostile.ids)) > 8
+        await query_www(server)
+    assert len(set(fake_server.source_ports)) > 8
+    assert len(set(fake_server.ids)) > 8
 
 
 async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> None:
-    cut = ScriptedServer(lambda wire: [good(wire, "QR AA TC", "")], lambda wire: [good(wire)])
-    assert await ask(await cut.start(nursery)) == RECORDS
+    fake_server = ScriptedServer(
+        lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda wire: [valid_reply(wire)]
+    )
+    assert await query_www(await fake_server.start(nursery)) == RECORDS
 
 
 async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> None:
-    cut = ScriptedServer(lambda wire: [good(wire, "QR AA TC", "")], lambda wire: [other_id(wire)])
-    assert await ask(await cut.start(nursery)) == QueryFailure(
+    fake_server = ScriptedServer(
+        lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda wire: [other_id(wire)]
+    )
+    assert await query_www(await fake_server.start(nursery)) == QueryFailure(
         "returns an invalid response over TCP"
     )
 
@@ -124,25 +130,27 @@ NO_TCP = "sends a truncated UDP response and does not respond over TCP"
 
 
 async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:
-    cut = ScriptedServer(lambda wire: [good(wire, "QR AA TC", "")], lambda _: [])
-    assert await ask(await cut.start(nursery)) == QueryFailure(f"{NO_TCP} (closes the connection)")
+    fake_server = ScriptedServer(lambda wire: [valid_reply(wire, "QR AA TC", "")], lambda _: [])
+    assert await query_www(await fake_server.start(nursery)) == QueryFailure(
+        f"{NO_TCP} (closes the connection)"
+    )
 
 
 @pytest.mark.parametrize("by_tcp", [False, True])
 async def test_query_without_response_times_out(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, by_tcp: bool
 ) -> None:
-    replies = (lambda wire: [good(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
+    replies = (lambda wire: [valid_reply(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
     server = await ScriptedServer(replies, hangs=True).start(nursery)
-    said = NO_TCP if by_tcp else "does not respond within 0.05 s"
-    assert await ask(server, 1.0 if by_tcp else 0.05) == QueryFailure(said)
+    message = NO_TCP if by_tcp else "does not respond within 0.05 s"
+    assert await query_www(server, 1.0 if by_tcp else 0.05) == QueryFailure(message)
 
 
 async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
         await socket.bind(("127.0.0.1", 0))
         port = socket.getsockname()[1]
-    assert await ask(NameServer("127.0.0.1", port)) == QueryFailure(
+    assert await query_www(NameServer("127.0.0.1", port)) == QueryFailure(
         "does not respond (connection refused)"
     )
 
@@ -150,37 +158,37 @@ async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
 async def test_unreachable_network_is_not_blamed_on_server(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def no_way(*_: object) -> None:
+    async def raise_no_route(*_: object) -> None:
         raise OSError(errno.ENETUNREACH, "Network is unreachable")
 
-    monkeypatch.setattr(dns_query, "_exchange", no_way)
-    found = await ask(NameServer("2001:db8::53"))
-    assert found == QueryFailure("cannot be reached from here (network is unreachable)", True)
+    monkeypatch.setattr(dns_query, "_exchange", raise_no_route)
+    result = await query_www(NameServer("2001:db8::53"))
+    assert result == QueryFailure("cannot be reached from here (network is unreachable)", True)
 
 
 async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) -> None:
-    open_now, most = 0, 0
+    open_count, peak_count = 0, 0
     gate = trio.Event()
 
-    async def slow(*_: object) -> QueryFailure:
-        nonlocal open_now, most
-        open_now += 1
-        most = max(most, open_now)
+    async def slow_exchange(*_: object) -> QueryFailure:
+        nonlocal open_count, peak_count
+        open_count += 1
+        peak_count = max(peak_count, open_count)
         await gate.wait()
-        open_now -= 1
+        open_count -= 1
         return QueryFailure("done")
 
-    shared = DnsQueryClient()
+    client = DnsQueryClient()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(dns_query, "_exchange", slow)
-        async with trio.open_nursery() as askers:
+        patch.setattr(dns_query, "_exchange", slow_exchange)
+        async with trio.open_nursery() as queriers:
             for port in (53, 54):
                 for _ in range(2 * SERVER_SOCKETS_MAX):
-                    asked = Question("www.example.org", "A")
-                    askers.start_soon(shared.ask, NameServer("192.0.2.1", port), asked, 60.0)
+                    question = Question("www.example.org", "A")
+                    queriers.start_soon(client.query, NameServer("192.0.2.1", port), question, 60.0)
             await trio.testing.wait_all_tasks_blocked()
             gate.set()
-    assert most == 2 * SERVER_SOCKETS_MAX
+    assert peak_count == 2 * SERVER_SOCKETS_MAX
 
 
 def test_server_is_formatted_with_name_address_and_non_default_port() -> None:

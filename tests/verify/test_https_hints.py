@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.dns_query import NameServer, QueryFailure, Question
-from dnslb.verify.https_hints import DEAD_HINT, HttpsHintChecker, hints_in
+from dnslb.verify.https_hints import STALE_HINT_KIND, HttpsHintChecker, hints_in
 from tests.providers.alert_recorder import AlertRecorder
 from tests.verify.expected_records import FakeRecords
 from tests.verify.harness import ZONE, key
@@ -24,10 +24,10 @@ class HintedRecords(FakeRecords):
 
     def __init__(self) -> None:
         super().__init__(WWW)
-        self.lost: dict[str, set[str]] = {}
+        self.down_addresses: dict[str, set[str]] = {}
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
-        return self.lost
+        return self.down_addresses
 
     async def find(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
@@ -46,37 +46,37 @@ class HintedRecords(FakeRecords):
 async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    hinted, board = HintedRecords(), AlertRecorder()
-    checker = HttpsHintChecker(hinted.find, hinted, hinted, board)  # type: ignore[arg-type]
+    records, alerts = HintedRecords(), AlertRecorder()
+    checker = HttpsHintChecker(records.find, records, records, alerts)  # type: ignore[arg-type]
     nursery.start_soon(checker.run)
     await trio.sleep(30)
-    assert board.rows == {}
-    hinted.lost = {WWW: {"192.0.2.2", "192.0.2.9"}}
+    assert alerts.alerts == {}
+    records.down_addresses = {WWW: {"192.0.2.2", "192.0.2.9"}}
     await trio.sleep(30)
-    (((kind, subject), (_, reports)),) = board.rows.items()
-    assert (kind, subject) == (DEAD_HINT, WWW)
-    assert "192.0.2.2, which is down" in reports
-    hinted.hints = "1 . alpn=h2"
+    (((kind, subject), (_, message)),) = alerts.alerts.items()
+    assert (kind, subject) == (STALE_HINT_KIND, WWW)
+    assert "192.0.2.2, which is down" in message
+    records.hints = "1 . alpn=h2"
     await trio.sleep(30)
-    assert board.rows == {}
-    hinted.hints = RECORD
+    assert alerts.alerts == {}
+    records.hints = RECORD
     await trio.sleep(30)
-    assert board.rows
-    hinted.lost = {}
+    assert alerts.alerts
+    records.down_addresses = {}
     await trio.sleep(30)
-    assert board.rows == {}
+    assert alerts.alerts == {}
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         (RECORD, {"192.0.2.1", "192.0.2.2", "2001:db8::1"}),
         ("0 other.example.", set()),
         ("1 www.example.org. ipv4hint=192.0.2.1", {"192.0.2.1"}),
     ],
 )
-def test_hints_are_read_as_dnspython_writes_them(text: str, found: set[str]) -> None:
+def test_hints_are_read_as_dnspython_writes_them(text: str, expected: set[str]) -> None:
     wire = dns.rdata.from_text("IN", "HTTPS", text).to_wire()
-    assert set(hints_in(wire)) == found
+    assert set(hints_in(wire)) == expected
     for end in range(len(wire)):
-        assert set(hints_in(wire[:end])) <= found
+        assert set(hints_in(wire[:end])) <= expected

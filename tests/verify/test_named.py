@@ -16,7 +16,7 @@ from tests.system.servers.named import Named, NamedZone, StartNamed
 from tests.verify.live_verifier import WWW, ZONE, LiveVerifier
 
 KEY = RRsetKey(WWW, "A")
-OPEN = "allow-transfer { any; };"
+ALLOW_TRANSFER = "allow-transfer { any; };"
 
 
 @pytest.fixture(autouse=True)
@@ -31,15 +31,17 @@ async def no_addresses(host: str) -> tuple[str, ...]:
     return ()
 
 
-def at(*servers: Named) -> ServerFinder:
-    return ServerFinder(DnsQueryClient(), named=tuple(server.address for server in servers))
+def finder_for(*servers: Named) -> ServerFinder:
+    return ServerFinder(
+        DnsQueryClient(), configured_servers=tuple(server.address for server in servers)
+    )
 
 
-def told_as(server: Named) -> str:
+def server_label(server: Named) -> str:
     return f"127.0.0.1:{server.port}"
 
 
-def put(server: Named, *values: str, name: str = WWW) -> None:
+def publish(server: Named, *values: str, name: str = WWW) -> None:
     """Publish these addresses at the server externally."""
 
     def edit(update: dns.update.UpdateMessage) -> None:
@@ -60,41 +62,43 @@ def secondary(start: StartNamed, primary: Named) -> Named:
 async def test_a_secondary_lags_until_it_transfers(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=OPEN)
-    second = secondary(named, primary)
-    watching = LiveVerifier(nursery, at(primary, second))
-    watching.expect("192.0.2.1")
-    await watching.until(lambda: watching.seen == [KEY])
-    put(primary, "192.0.2.2")
-    watching.expect("192.0.2.2")
-    await watching.until(lambda: told_as(second) in watching.lagging)
-    assert watching.lagging == {told_as(second): "returns 192.0.2.1 (TTL 60) for www.example.org A"}
-    assert watching.seen == [KEY]
-    second.rndc("retransfer", ZONE)
-    await watching.until(lambda: watching.seen == [KEY, KEY])
-    assert watching.lagging == {}
+    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
+    replica = secondary(named, primary)
+    verifier = LiveVerifier(nursery, finder_for(primary, replica))
+    verifier.expect("192.0.2.1")
+    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    publish(primary, "192.0.2.2")
+    verifier.expect("192.0.2.2")
+    await verifier.wait_until(lambda: server_label(replica) in verifier.lagging)
+    assert verifier.lagging == {
+        server_label(replica): "returns 192.0.2.1 (TTL 60) for www.example.org A"
+    }
+    assert verifier.verified_keys == [KEY]
+    replica.rndc("retransfer", ZONE)
+    await verifier.wait_until(lambda: verifier.verified_keys == [KEY, KEY])
+    assert verifier.lagging == {}
 
 
 async def test_server_that_is_down_or_refuses_yields_no_records(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=OPEN)
-    down = secondary(named, primary)
-    down.stop()
-    elsewhere = named(NamedZone("example.net"))
-    watching = LiveVerifier(nursery, at(primary, down, elsewhere))
-    watching.expect("192.0.2.1")
-    await watching.until(lambda: len(watching.lagging) == 2)
-    assert watching.lagging == {
-        told_as(down): "does not respond (connection refused)",
-        told_as(elsewhere): "returns REFUSED",
+    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
+    down_server = secondary(named, primary)
+    down_server.stop()
+    other_server = named(NamedZone("example.net"))
+    verifier = LiveVerifier(nursery, finder_for(primary, down_server, other_server))
+    verifier.expect("192.0.2.1")
+    await verifier.wait_until(lambda: len(verifier.lagging) == 2)
+    assert verifier.lagging == {
+        server_label(down_server): "does not respond (connection refused)",
+        server_label(other_server): "returns REFUSED",
     }
-    assert all(lag.silent for lag in watching.reports[-1].lagging)
-    down.start()
+    assert all(lag.silent for lag in verifier.reports[-1].lagging)
+    down_server.start()
     # It may have been killed before the first transfer was on its disk.
-    down.rndc("retransfer", ZONE)
-    await watching.until(lambda: list(watching.lagging) == [told_as(elsewhere)])
-    assert watching.seen == []
+    down_server.rndc("retransfer", ZONE)
+    await verifier.wait_until(lambda: list(verifier.lagging) == [server_label(other_server)])
+    assert verifier.verified_keys == []
 
 
 async def test_name_servers_and_addresses_are_discovered_from_primary(
@@ -104,15 +108,18 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
     records = "www A 192.0.2.1\n@ NS ns9.example.net.\n"
     primary = named(NamedZone(ZONE, records))
     finder = ServerFinder(
-        DnsQueryClient(), primary=lambda: primary.address, addresses=no_addresses, port=primary.port
+        DnsQueryClient(),
+        get_primary=lambda: primary.address,
+        addresses=no_addresses,
+        port=primary.port,
     )
-    watching = LiveVerifier(nursery, finder)
-    watching.expect("192.0.2.1")
-    await watching.until(lambda: watching.seen == [KEY])
-    assert watching.reports[-1].unasked == ("ns9.example.net has no address",)
-    watching.expect("192.0.2.2")
-    await watching.until(lambda: bool(watching.lagging))
-    assert list(watching.lagging) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
+    verifier = LiveVerifier(nursery, finder)
+    verifier.expect("192.0.2.1")
+    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    assert verifier.reports[-1].unasked == ("ns9.example.net has no address",)
+    verifier.expect("192.0.2.2")
+    await verifier.wait_until(lambda: bool(verifier.lagging))
+    assert list(verifier.lagging) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
 
 
 async def test_zone_without_known_name_servers_is_unverified(
@@ -121,14 +128,14 @@ async def test_zone_without_known_name_servers_is_unverified(
     primary = named(NamedZone("example.net"))
     finder = ServerFinder(
         DnsQueryClient(),
-        primary=lambda: primary.address,
+        get_primary=lambda: primary.address,
         addresses=no_addresses,
         name_servers=no_addresses,
     )
-    watching = LiveVerifier(nursery, finder)
-    watching.expect("192.0.2.1")
-    await watching.until(lambda: bool(watching.reports))
-    assert watching.reports == [
+    verifier = LiveVerifier(nursery, finder)
+    verifier.expect("192.0.2.1")
+    await verifier.wait_until(lambda: bool(verifier.reports))
+    assert verifier.reports == [
         VerificationReport(ZONE, unverified="no name servers are known for example.org")
     ]
 
@@ -137,10 +144,10 @@ async def test_delegated_name_gets_no_authoritative_response(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone(ZONE, "sub NS ns1\n"))
-    watching = LiveVerifier(nursery, at(primary))
-    watching.expect("192.0.2.1", name="www.sub.example.org")
-    await watching.until(lambda: bool(watching.lagging))
-    assert "non-authoritative" in watching.lagging[told_as(primary)]
+    verifier = LiveVerifier(nursery, finder_for(primary))
+    verifier.expect("192.0.2.1", name="www.sub.example.org")
+    await verifier.wait_until(lambda: bool(verifier.lagging))
+    assert "non-authoritative" in verifier.lagging[server_label(primary)]
 
 
 async def test_response_too_long_for_udp_is_fetched_by_tcp(
@@ -148,21 +155,23 @@ async def test_response_too_long_for_udp_is_fetched_by_tcp(
 ) -> None:
     values = tuple(f"192.0.2.{i}" for i in range(1, 101))
     primary = named(NamedZone(ZONE, "".join(f"www A {value}\n" for value in values)))
-    watching = LiveVerifier(nursery, at(primary))
-    watching.expect(*values)
-    await watching.until(lambda: watching.seen == [KEY])
+    verifier = LiveVerifier(nursery, finder_for(primary))
+    verifier.expect(*values)
+    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
 
 
 async def test_removed_name_counts_as_absent_despite_wildcard(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
-    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n* A 192.0.2.99\n"), zone_defaults=OPEN)
-    second = secondary(named, primary)
-    watching = LiveVerifier(nursery, at(primary, second))
-    watching.expect("192.0.2.1")
-    await watching.until(lambda: watching.seen == [KEY])
-    put(primary)
-    watching.expect()
-    await watching.until(lambda: list(watching.lagging) == [told_as(second)])
-    second.rndc("retransfer", ZONE)
-    await watching.until(lambda: watching.seen == [KEY, KEY])
+    primary = named(
+        NamedZone(ZONE, "www A 192.0.2.1\n* A 192.0.2.99\n"), zone_defaults=ALLOW_TRANSFER
+    )
+    replica = secondary(named, primary)
+    verifier = LiveVerifier(nursery, finder_for(primary, replica))
+    verifier.expect("192.0.2.1")
+    await verifier.wait_until(lambda: verifier.verified_keys == [KEY])
+    publish(primary)
+    verifier.expect()
+    await verifier.wait_until(lambda: list(verifier.lagging) == [server_label(replica)])
+    replica.rndc("retransfer", ZONE)
+    await verifier.wait_until(lambda: verifier.verified_keys == [KEY, KEY])

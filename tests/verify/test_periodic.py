@@ -10,114 +10,114 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.verify.periodic import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, PeriodicChecker
 from tests.verify.expected_records import FakeRecords
-from tests.verify.harness import DOWN, NEW, NS1, NS2, OLD, ZONE, VerifierHarness, key
+from tests.verify.harness import NEW, NO_RESPONSE, NS1, NS2, OLD, ZONE, VerifierHarness, key
 
 WWW = key().name
 
 
 @pytest.fixture
-def standing() -> FakeRecords:
+def records() -> FakeRecords:
     return FakeRecords(WWW)
 
 
 @pytest.fixture
-def verification(nursery: trio.Nursery, standing: FakeRecords) -> VerifierHarness:
-    made = VerifierHarness(NS1, NS2)
-    made.servers.hold(NEW)
-    nursery.start_soon(made.watch.run, made.record_report)
-    nursery.start_soon(PeriodicChecker(made.watch, made.servers, standing, FakeClock()).run)
-    return made
+def verification(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness:
+    harness = VerifierHarness(NS1, NS2)
+    harness.servers.serve(NEW)
+    nursery.start_soon(harness.watch.run, harness.record_report)
+    nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
+    return harness
 
 
 async def test_correct_record_costs_one_query_per_round_and_no_report(
     verification: VerifierHarness, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(10 * ROUND_S + 1)
-    assert verification.servers.asked == {NS1: 10, NS2: 10}
+    assert verification.servers.query_counts == {NS1: 10, NS2: 10}
     assert verification.reports == []
 
 
 async def test_a_server_that_lost_a_record_lags_until_it_has_it(
-    verification: VerifierHarness, standing: FakeRecords, autojump_clock: MockClock
+    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(ROUND_S + 1)
-    verification.servers.hold(OLD, at=(NS2,))
+    verification.servers.serve(OLD, servers=(NS2,))
     await trio.sleep(ROUND_S + 5)
     assert [(lag.server, lag.overdue) for lag in verification.lagging] == [(str(NS2), False)]
-    assert standing.doubted == [ZONE]
+    assert records.mismatched_zones == [ZONE]
     await trio.sleep(verification.watch.timeout_s + 10)
     assert verification.lagging[0].overdue
-    verification.servers.hold(NEW, at=(NS2,))
+    verification.servers.serve(NEW, servers=(NS2,))
     await trio.sleep(15)
     assert verification.lagging == ()
-    before = len(verification.reports)
+    report_count = len(verification.reports)
     await trio.sleep(5 * ROUND_S)
-    assert len(verification.reports) == before
+    assert len(verification.reports) == report_count
 
 
 async def test_unresponsive_primary_is_reported(
-    nursery: trio.Nursery, standing: FakeRecords, autojump_clock: MockClock
+    nursery: trio.Nursery, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     primary = NS1._replace(has_key=True)
     verification = VerifierHarness(primary)
-    verification.servers.hold(NEW)
+    verification.servers.serve(NEW)
     nursery.start_soon(verification.watch.run, verification.record_report)
     nursery.start_soon(
-        PeriodicChecker(verification.watch, verification.servers, standing, FakeClock()).run
+        PeriodicChecker(verification.watch, verification.servers, records, FakeClock()).run
     )
     await trio.sleep(ROUND_S + 1)
-    verification.servers.always[primary] = DOWN
+    verification.servers.fixed_responses[primary] = NO_RESPONSE
     await trio.sleep(ROUND_S + 5)
     assert [lag.silent for lag in verification.lagging] == [True]
     assert verification.reports[-1].silent
 
 
 async def test_external_change_is_detected_within_seconds(
-    nursery: trio.Nursery, standing: FakeRecords, autojump_clock: MockClock
+    nursery: trio.Nursery, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     """This matters if the provider cannot be polled that often. A lagging server causes
     few reads.
     """
     verification = VerifierHarness(NS1, NS2)
-    verification.servers.hold(NEW)
-    patrol = PeriodicChecker(
-        verification.watch, verification.servers, standing, FakeClock(), is_quick=True
+    verification.servers.serve(NEW)
+    checker = PeriodicChecker(
+        verification.watch, verification.servers, records, FakeClock(), is_quick=True
     )
     nursery.start_soon(verification.watch.run, verification.record_report)
-    nursery.start_soon(patrol.run)
+    nursery.start_soon(checker.run)
     await trio.sleep(600)
-    assert standing.doubted == []
-    verification.servers.hold(())
+    assert records.mismatched_zones == []
+    verification.servers.serve(())
     await trio.sleep(QUICK_ROUND_S + 1)
-    assert standing.doubted == [ZONE]
+    assert records.mismatched_zones == [ZONE]
     await trio.sleep(3600)
-    assert len(standing.doubted) < 20
+    assert len(records.mismatched_zones) < 20
 
 
 async def test_single_lost_response_is_not_reported(
     verification: VerifierHarness, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(ROUND_S - 0.5)
-    verification.servers.always[NS1] = DOWN
+    verification.servers.fixed_responses[NS1] = NO_RESPONSE
     await trio.sleep(0.6)
-    del verification.servers.always[NS1]
+    del verification.servers.fixed_responses[NS1]
     await trio.sleep(30)
-    assert [sighting.lagging for sighting in verification.reports] == [()]
+    assert [report.lagging for report in verification.reports] == [()]
 
 
-@pytest.mark.parametrize("how", ["changes", "is not known", "is written anew"])
+@pytest.mark.parametrize("scenario", ["changes", "is not known", "is written anew"])
 async def test_record_that_is_no_longer_desired_is_not_reported_missing(
-    verification: VerifierHarness, standing: FakeRecords, autojump_clock: MockClock, how: str
+    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, scenario: str
 ) -> None:
-    verification.servers.hold(OLD)
+    verification.servers.serve(OLD)
     await trio.sleep(ROUND_S + 5)
     assert len(verification.lagging) == 2
-    if how == "changes":
-        standing.known[WWW] = {key(): OLD}
-    elif how == "is not known":
-        del standing.known[WWW]
+    if scenario == "changes":
+        records.rrsets[WWW] = {key(): OLD}
+    elif scenario == "is not known":
+        del records.rrsets[WWW]
     else:
-        standing.known[WWW] = {key(): OLD}
+        records.rrsets[WWW] = {key(): OLD}
         verification.expect(values=OLD)
     await trio.sleep(3)
     assert verification.lagging == ()
@@ -126,12 +126,12 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
 async def test_detected_lag_survives_other_updates_of_the_zone(
     verification: VerifierHarness, autojump_clock: MockClock
 ) -> None:
-    verification.servers.hold(OLD)
+    verification.servers.serve(OLD)
     await trio.sleep(ROUND_S + 5)
-    verification.servers.hold(NEW, key("new"))
+    verification.servers.serve(NEW, key("new"))
     verification.expect(key("new"))
     await trio.sleep(1)
-    assert verification.seen == [key("new")]
+    assert verification.verified_keys == [key("new")]
     verification.watch.expect_nowait(ZONE, {})
     verification.reports.clear()
     await trio.sleep(15)
@@ -139,44 +139,44 @@ async def test_detected_lag_survives_other_updates_of_the_zone(
 
 
 async def test_query_rate_is_limited_for_many_names(
-    verification: VerifierHarness, standing: FakeRecords, autojump_clock: MockClock
+    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]
-    standing.known = FakeRecords(*names).known
-    verification.servers.hold(NEW, *(RRsetKey(name, "A") for name in names))
+    records.rrsets = FakeRecords(*names).rrsets
+    verification.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(ROUND_S + 1)  # it may have begun with one name
-    before = verification.servers.asked[NS1]
+    query_count = verification.servers.query_counts[NS1]
     await trio.sleep(100)
-    assert abs(verification.servers.asked[NS1] - before - 100 / NAME_S_MIN) <= 2
+    assert abs(verification.servers.query_counts[NS1] - query_count - 100 / NAME_S_MIN) <= 2
     assert verification.reports == []
 
 
 @pytest.mark.parametrize("rtype", ["A", "AAAA"])
 async def test_restored_address_is_noticed_within_20_s_among_many_names(
-    verification: VerifierHarness, standing: FakeRecords, autojump_clock: MockClock, rtype: str
+    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, rtype: str
 ) -> None:
     names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
-    standing.known = FakeRecords(*names).known
-    standing.known[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
-    standing.withdrawn = {WWW: {*OLD, "2001:db8::1"}}
-    verification.servers.hold(NEW, *(RRsetKey(name, "A") for name in names))
+    records.rrsets = FakeRecords(*names).rrsets
+    records.rrsets[WWW] = {key(): NEW, key(rtype="AAAA"): ()}
+    records.withdrawn = {WWW: {*OLD, "2001:db8::1"}}
+    verification.servers.serve(NEW, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(41)
-    assert standing.doubted == []
-    verification.servers.hold(OLD + NEW if rtype == "A" else ("2001:db8::1",), key(rtype=rtype))
+    assert records.mismatched_zones == []
+    verification.servers.serve(OLD + NEW if rtype == "A" else ("2001:db8::1",), key(rtype=rtype))
     await trio.sleep(22)
-    assert standing.doubted == [ZONE]
-    assert [answer for answer, _ in verification.reports[-1].answered] == [key(rtype=rtype)]
-    verification.servers.hold(NEW if rtype == "A" else (), key(rtype=rtype))
+    assert records.mismatched_zones == [ZONE]
+    assert [rrset_key for rrset_key, _ in verification.reports[-1].answered] == [key(rtype=rtype)]
+    verification.servers.serve(NEW if rtype == "A" else (), key(rtype=rtype))
     await trio.sleep(5)
     assert verification.lagging == ()
 
 
 async def test_check_for_a_restored_address_is_not_skipped_during_a_write(
-    verification: VerifierHarness, standing: FakeRecords, autojump_clock: MockClock
+    verification: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
 ) -> None:
-    standing.known, standing.withdrawn = {}, {WWW: set(OLD)}
-    verification.servers.hold(OLD)
+    records.rrsets, records.withdrawn = {}, {WWW: set(OLD)}
+    verification.servers.serve(OLD)
     await trio.sleep(22)
-    standing.known = FakeRecords(WWW).known
+    records.rrsets = FakeRecords(WWW).rrsets
     await trio.sleep(2)
-    assert standing.doubted == [ZONE]
+    assert records.mismatched_zones == [ZONE]

@@ -8,28 +8,28 @@ from trio.testing import MockClock
 
 from dnslb.model.dns.records import SerialComparison, VerificationReport
 from dnslb.verify.dns_query import QueryFailure
-from dnslb.verify.propagation import ANSWER_S, GUESS_TRIES, SERVERS_S_MAX
+from dnslb.verify.propagation import GUESS_TRIES, QUERY_TIMEOUTS_S, SERVERS_S_MAX
 from dnslb.verify.servers import ZoneServers
 from tests.verify.conftest import StartVerifier
-from tests.verify.harness import DOWN, NEW, NO_ROUTE, NS1, NS2, OLD, ZONE, key
+from tests.verify.harness import NEW, NO_RESPONSE, NO_ROUTE, NS1, NS2, OLD, ZONE, key
 
 
 async def test_server_without_route_is_reported_and_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1, NS2)
-    verification.servers.hold(NEW)
-    verification.servers.always[NS2] = NO_ROUTE
+    verification.servers.serve(NEW)
+    verification.servers.fixed_responses[NS2] = NO_ROUTE
     verification.expect()
     await trio.sleep(1)
-    assert verification.seen == [key()]
+    assert verification.verified_keys == [key()]
     assert verification.reports[-1].unasked == (f"{NS2} {NO_ROUTE.sentence}",)
-    del verification.servers.always[NS2]
-    verification.servers.hold(OLD, at=(NS2,))
+    del verification.servers.fixed_responses[NS2]
+    verification.servers.serve(OLD, servers=(NS2,))
     verification.servers.delay_s[NS2] = 0.2
     verification.expect()
     await trio.sleep(5)
-    assert verification.seen == [key()]
+    assert verification.verified_keys == [key()]
     assert [lag.server for lag in verification.lagging] == [str(NS2)]
 
 
@@ -37,31 +37,31 @@ async def test_server_without_route_is_retried_for_each_new_change(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1, NS2)
-    verification.servers.always[NS2] = NO_ROUTE
+    verification.servers.fixed_responses[NS2] = NO_ROUTE
     expected = verification.expect(key("stuck"))
     await trio.sleep(5)
-    del verification.servers.always[NS2]
+    del verification.servers.fixed_responses[NS2]
     verification.servers.delay_s[NS2] = 0.2
-    verification.servers.hold(NEW, key("new"), at=(NS1,))
+    verification.servers.serve(NEW, key("new"), servers=(NS1,))
     verification.watch.expect_nowait(ZONE, {**expected, **verification.applied(key("new"))})
     await trio.sleep(5)
-    assert verification.seen == []
+    assert verification.verified_keys == []
 
 
 async def test_where_no_server_can_be_reached_nothing_is_published(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1)
-    verification.servers.always[NS1] = NO_ROUTE
+    verification.servers.fixed_responses[NS1] = NO_ROUTE
     verification.expect()
     await trio.sleep(30)
     assert verification.reports == [
         VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")
     ]
-    del verification.servers.always[NS1]
-    verification.servers.hold(NEW)
+    del verification.servers.fixed_responses[NS1]
+    verification.servers.serve(NEW)
     await trio.sleep(5)
-    assert verification.seen == [key()]
+    assert verification.verified_keys == [key()]
     assert verification.reports[-1].unverified is None
 
 
@@ -69,31 +69,31 @@ async def test_failed_server_discovery_is_reported_and_retried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1)
-    verification.servers.hold(NEW)
-    verification.finder.fails = ["ns9.example.org has no address"] * 3
+    verification.servers.serve(NEW)
+    verification.finder.errors = ["ns9.example.org has no address"] * 3
     verification.expect()
     await trio.sleep(0.1)
     assert verification.reports == [
         VerificationReport(ZONE, unverified="ns9.example.org has no address")
     ]
     await trio.sleep(30)
-    assert (verification.seen, verification.reports[-1].unverified) == ([key()], None)
-    assert [sighting.unverified for sighting in verification.reports[1:]] == [None, None]
+    assert (verification.verified_keys, verification.reports[-1].unverified) == ([key()], None)
+    assert [report.unverified for report in verification.reports[1:]] == [None, None]
 
 
 async def test_servers_are_rediscovered_periodically(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1, NS2)
-    verification.servers.hold(NEW, at=(NS1,))
+    verification.servers.serve(NEW, servers=(NS1,))
     verification.expect()
     await trio.sleep(SERVERS_S_MAX - 10)
-    assert (verification.finder.searches, verification.seen) == (1, [])
-    verification.finder.found = ZoneServers((NS1,), ("ns4.example.org has no address",))
+    assert (verification.finder.searches, verification.verified_keys) == (1, [])
+    verification.finder.result = ZoneServers((NS1,), ("ns4.example.org has no address",))
     await trio.sleep(20)
     assert verification.finder.searches == 2
-    assert verification.servers.asked[NS1] == 1
-    assert (verification.seen, verification.lagging) == ([key()], ())
+    assert verification.servers.query_counts[NS1] == 1
+    assert (verification.verified_keys, verification.lagging) == ([key()], ())
     assert verification.reports[-1].unasked == ("ns4.example.org has no address",)
 
 
@@ -101,90 +101,94 @@ async def test_known_servers_are_still_queried_while_discovery_fails(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1)
-    verification.servers.hold(OLD)
+    verification.servers.serve(OLD)
     verification.expect()
     await trio.sleep(SERVERS_S_MAX - 1)
-    verification.finder.fails = ["the resolver is down"] * 9
+    verification.finder.errors = ["the resolver is down"] * 9
     await trio.sleep(5)
-    verification.servers.hold(NEW)
+    verification.servers.serve(NEW)
     await trio.sleep(12)
-    assert (verification.seen, verification.reports[-1].unverified) == ([key()], None)
+    assert (verification.verified_keys, verification.reports[-1].unverified) == ([key()], None)
 
 
 async def test_expectation_set_before_start_is_verified(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1)
-    verification.servers.hold(NEW)
+    verification.servers.serve(NEW)
     verification.expect()
     await trio.sleep(1)
-    assert verification.seen == [key()]
+    assert verification.verified_keys == [key()]
 
 
 # ------------------------------------------------------------- servers that were only guessed
 
-GUESSED, OTHER = NS1._replace(guessed=True), NS2._replace(guessed=True)
+GUESSED_NS, OTHER_NS = NS1._replace(guessed=True), NS2._replace(guessed=True)
 
 
 async def test_guessed_server_that_refuses_is_reported_as_not_serving(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(GUESSED, OTHER)
-    verification.servers.hold(NEW)
-    verification.servers.always[OTHER] = QueryFailure("any text", rcode="REFUSED", not_serving=True)
+    verification = start_verifier(GUESSED_NS, OTHER_NS)
+    verification.servers.serve(NEW)
+    verification.servers.fixed_responses[OTHER_NS] = QueryFailure(
+        "any text", rcode="REFUSED", not_serving=True
+    )
     verification.expect()
-    await trio.sleep(GUESS_TRIES * max(ANSWER_S))
+    await trio.sleep(GUESS_TRIES * max(QUERY_TIMEOUTS_S))
     assert (
         verification.reports[-1].not_serving
         == verification.reports[-1].unasked
-        == (f"{OTHER} any text",)
+        == (f"{OTHER_NS} any text",)
     )
 
 
 async def test_guessed_server_that_never_responds_is_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    verification = start_verifier(GUESSED, OTHER)
-    verification.servers.hold(NEW)
-    verification.servers.always[OTHER] = DOWN
+    verification = start_verifier(GUESSED_NS, OTHER_NS)
+    verification.servers.serve(NEW)
+    verification.servers.fixed_responses[OTHER_NS] = NO_RESPONSE
     verification.expect()
-    await trio.sleep(GUESS_TRIES * max(ANSWER_S))
-    assert verification.seen == [key()]
-    assert verification.reports[-1].unasked == (f"{OTHER} {DOWN.sentence}",)
+    await trio.sleep(GUESS_TRIES * max(QUERY_TIMEOUTS_S))
+    assert verification.verified_keys == [key()]
+    assert verification.reports[-1].unasked == (f"{OTHER_NS} {NO_RESPONSE.sentence}",)
     assert verification.reports[-1].not_serving == ()
     verification.expect()
     await trio.sleep(0.1)
-    assert verification.seen == [key(), key()], "it is not waited for any more"
-    del verification.servers.always[OTHER]
-    verification.servers.hold(NEW, key("new"), at=(GUESSED,))
+    assert verification.verified_keys == [key(), key()], "it is not waited for any more"
+    del verification.servers.fixed_responses[OTHER_NS]
+    verification.servers.serve(NEW, key("new"), servers=(GUESSED_NS,))
     verification.expect(key("new"))
     await trio.sleep(2)
-    assert [lag.server for lag in verification.lagging] == [str(OTHER)], (
+    assert [lag.server for lag in verification.lagging] == [str(OTHER_NS)], (
         "once it answers, it counts"
     )
 
 
 @pytest.mark.parametrize(
-    ("rcode", "is_asked"), [("REFUSED", False), ("NOERROR", False), ("SERVFAIL", True)]
+    ("rcode", "is_queried"), [("REFUSED", False), ("NOERROR", False), ("SERVFAIL", True)]
 )
 async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
-    start_verifier: StartVerifier, autojump_clock: MockClock, rcode: str, is_asked: bool
+    start_verifier: StartVerifier, autojump_clock: MockClock, rcode: str, is_queried: bool
 ) -> None:
-    verification = start_verifier(GUESSED)
-    verification.servers.always[GUESSED] = QueryFailure(f"returns {rcode}", rcode=rcode)
+    verification = start_verifier(GUESSED_NS)
+    verification.servers.fixed_responses[GUESSED_NS] = QueryFailure(f"returns {rcode}", rcode=rcode)
     verification.servers.fails_for_all = False
     verification.expect()
     await trio.sleep(2)
-    assert [lag.silent for lag in verification.lagging] == [True] * is_asked
-    assert (verification.reports[-1].unverified is None) == is_asked
-    if is_asked:
+    assert [lag.silent for lag in verification.lagging] == [True] * is_queried
+    assert (verification.reports[-1].unverified is None) == is_queried
+    if is_queried:
         verification.servers.fails_for_all = True  # a resolver without a network
         await trio.sleep(5)
-        assert verification.reports[-1].unverified == f"{GUESSED} returns SERVFAIL for all queries"
+        assert (
+            verification.reports[-1].unverified == f"{GUESSED_NS} returns SERVFAIL for all queries"
+        )
 
 
 @pytest.mark.parametrize(
-    ("holds", "serial", "is_fault"),
+    ("served_values", "serial", "is_fault"),
     [
         ((*OLD, *NEW), None, True),  # it shares an address with what was written
         (OLD, 3, True),  # the file had this serial
@@ -195,16 +199,16 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
 async def test_only_an_older_version_of_our_zone_is_a_fault(
     start_verifier: StartVerifier,
     autojump_clock: MockClock,
-    holds: tuple[str, ...],
+    served_values: tuple[str, ...],
     serial: int | None,
     is_fault: bool,
 ) -> None:
-    verification = start_verifier(GUESSED)
+    verification = start_verifier(GUESSED_NS)
     verification.watch.file_serials = lambda zone: (3, 5)
     verification.watch.reload_s = 600.0
-    verification.servers.hold(holds)
+    verification.servers.serve(served_values)
     if serial is not None:
-        verification.servers.serials[GUESSED] = serial
+        verification.servers.serials[GUESSED_NS] = serial
     verification.expect()
     await trio.sleep(100)
     (lag,) = verification.lagging
@@ -218,8 +222,8 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     verification = start_verifier(NS1, NS2)
-    verification.servers.hold(NEW, at=(NS1,))
-    verification.servers.hold(OLD, at=(NS2,))
+    verification.servers.serve(NEW, servers=(NS1,))
+    verification.servers.serve(OLD, servers=(NS2,))
     verification.servers.serials = {NS1: 7, NS2: 7}
     verification.expect()
     await trio.sleep(100)

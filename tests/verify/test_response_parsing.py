@@ -10,69 +10,73 @@ from tests.verify.responses import response
 NAME = "www.example.org"
 
 
-def answered(*records: str, rcode: str = "NOERROR", aa: bool = True, rtype: str = "A") -> Answer:
-    asked = Question(NAME, rtype)
-    return to_answer(asked, response(asked, *records, rcode=rcode, aa=aa))
+def parse_answer(
+    *records: str, rcode: str = "NOERROR", aa: bool = True, rtype: str = "A"
+) -> Answer:
+    question = Question(NAME, rtype)
+    return to_answer(question, response(question, *records, rcode=rcode, aa=aa))
 
 
 def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:
-    found = answered(f"{NAME}. 60 IN A 192.0.2.2", f"{NAME}. 60 IN A 192.0.2.1")
-    assert isinstance(found, Records)
-    assert (sorted(found.values), found.ttl) == (["192.0.2.1", "192.0.2.2"], 60)
-    assert answered(f"{NAME}. 30 IN AAAA 2001:DB8:0::1", rtype="AAAA") == Records(
+    result = parse_answer(f"{NAME}. 60 IN A 192.0.2.2", f"{NAME}. 60 IN A 192.0.2.1")
+    assert isinstance(result, Records)
+    assert (sorted(result.values), result.ttl) == (["192.0.2.1", "192.0.2.2"], 60)
+    assert parse_answer(f"{NAME}. 30 IN AAAA 2001:DB8:0::1", rtype="AAAA") == Records(
         ("2001:db8::1",), 30
     )
 
 
 def test_cname_query_yields_the_canonical_target() -> None:
-    found = answered(f"{NAME}. 60 IN CNAME A.Cdn.Example.", rtype="CNAME")
-    assert found == Records(("a.cdn.example.",), 60)
-    assert answered(f"{NAME}. 60 IN A 192.0.2.1", rtype="CNAME") == Records()
+    result = parse_answer(f"{NAME}. 60 IN CNAME A.Cdn.Example.", rtype="CNAME")
+    assert result == Records(("a.cdn.example.",), 60)
+    assert parse_answer(f"{NAME}. 60 IN A 192.0.2.1", rtype="CNAME") == Records()
 
 
 @pytest.mark.parametrize("rcode", ["NOERROR", "NXDOMAIN"])
 def test_nxdomain_and_nodata_yield_empty_records(rcode: str) -> None:
-    assert answered(rcode=rcode) == Records()
+    assert parse_answer(rcode=rcode) == Records()
 
 
 @pytest.mark.parametrize("rcode", ["SERVFAIL", "REFUSED", "NOTIMP", "FORMERR"])
 def test_error_rcode_is_a_query_failure(rcode: str) -> None:
-    assert answered(rcode=rcode) == QueryFailure(f"returns {rcode}")
+    assert parse_answer(rcode=rcode) == QueryFailure(f"returns {rcode}")
 
 
 def test_non_authoritative_response_is_a_query_failure() -> None:
-    found = answered(f"{NAME}. 60 IN A 192.0.2.1", aa=False)
-    assert isinstance(found, QueryFailure)
-    assert "non-authoritative" in found.sentence
-    assert isinstance(answered(rcode="NXDOMAIN", aa=False), QueryFailure)
+    result = parse_answer(f"{NAME}. 60 IN A 192.0.2.1", aa=False)
+    assert isinstance(result, QueryFailure)
+    assert "non-authoritative" in result.sentence
+    assert isinstance(parse_answer(rcode="NXDOMAIN", aa=False), QueryFailure)
 
 
 def test_cname_is_reported_as_alias() -> None:
-    found = answered(
+    result = parse_answer(
         f"{NAME}. 60 IN CNAME other.example.net.", "other.example.net. 60 IN A 1.2.3.4"
     )
-    assert found == Records((), 60, alias="other.example.net")
-    assert str(found) == "returns a CNAME to other.example.net"
+    assert result == Records((), 60, alias="other.example.net")
+    assert str(result) == "returns a CNAME to other.example.net"
 
 
 def test_records_of_other_names_and_types_are_ignored() -> None:
-    others = (f"{NAME}. 60 IN AAAA 2001:db8::1", "mail.example.org. 60 IN A 192.0.2.9")
-    assert answered(*others) == Records()
+    other_records = (f"{NAME}. 60 IN AAAA 2001:db8::1", "mail.example.org. 60 IN A 192.0.2.9")
+    assert parse_answer(*other_records) == Records()
 
 
 def test_the_case_of_names_does_not_matter() -> None:
-    assert answered("WWW.Example.ORG. 60 IN A 192.0.2.1") == Records(("192.0.2.1",), 60)
+    assert parse_answer("WWW.Example.ORG. 60 IN A 192.0.2.1") == Records(("192.0.2.1",), 60)
 
 
 def test_ns_targets_are_extracted_from_response() -> None:
-    asked = Question("example.org", "NS")
-    found = response(asked, "example.org. 60 IN NS ns2.example.net.", "example.org. 60 IN NS a.b.")
-    assert sorted(to_targets(asked, found)) == ["a.b", "ns2.example.net"]
-    assert to_targets(asked, response(asked)) == ()
+    question = Question("example.org", "NS")
+    message = response(
+        question, "example.org. 60 IN NS ns2.example.net.", "example.org. 60 IN NS a.b."
+    )
+    assert sorted(to_targets(question, message)) == ["a.b", "ns2.example.net"]
+    assert to_targets(question, response(question)) == ()
 
 
 def test_records_are_formatted_as_short_summary() -> None:
     assert str(Records(("192.0.2.2", "192.0.2.1"), 60)) == "returns 192.0.2.1, 192.0.2.2 (TTL 60)"
-    many = tuple(f"192.0.2.{i}" for i in range(1, 9))
-    assert str(Records(many, 60)).endswith("192.0.2.4 and 4 more (TTL 60)")
+    addresses = tuple(f"192.0.2.{i}" for i in range(1, 9))
+    assert str(Records(addresses, 60)).endswith("192.0.2.4 and 4 more (TTL 60)")
     assert str(Records()) == "returns no records"

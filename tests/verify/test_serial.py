@@ -14,49 +14,49 @@ from tests.system.servers.named import NamedZone, StartNamed
 ZONE = "example.org"
 
 
-def asked(*servers: tuple[str, int]) -> ZoneSerialQuerier:
-    exchange = DnsQueryClient()
-    return ZoneSerialQuerier(ServerFinder(exchange, named=servers), exchange)
+def make_querier(*servers: tuple[str, int]) -> ZoneSerialQuerier:
+    client = DnsQueryClient()
+    return ZoneSerialQuerier(ServerFinder(client, configured_servers=servers), client)
 
 
 async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) -> None:
-    server, other = named(NamedZone(ZONE)), named(NamedZone("example.net"))
+    server, other_server = named(NamedZone(ZONE)), named(NamedZone("example.net"))
     server.change(ZONE, lambda update: update.add(f"www.{ZONE}.", 60, "A", "192.0.2.1"))
-    closed = ("127.0.0.1", free_port())
-    found = await asked(server.address, other.address, closed).ask(ZONE)
-    assert [one.serial for one in found] == [2, None, None]
-    assert [one.sentence for one in found] == [
+    closed_address = ("127.0.0.1", free_port())
+    results = await make_querier(server.address, other_server.address, closed_address).query(ZONE)
+    assert [result.serial for result in results] == [2, None, None]
+    assert [result.sentence for result in results] == [
         "returns serial 2",
         "returns REFUSED",
         "does not respond (connection refused)",
     ]
-    assert found[0].server == f"127.0.0.1:{server.port}"
+    assert results[0].server == f"127.0.0.1:{server.port}"
 
 
 async def test_parent_zone_soa_is_not_used_as_serial(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    (found,) = await asked(server.address).ask(f"inner.{ZONE}")
-    assert found.serial is None
-    assert "it returns no SOA record" in found.sentence
+    (result,) = await make_querier(server.address).query(f"inner.{ZONE}")
+    assert result.serial is None
+    assert "it returns no SOA record" in result.sentence
 
 
 async def test_serial_lookup_without_name_servers_raises_error() -> None:
-    async def nobody(name: str) -> tuple[str, ...]:
+    async def no_servers(name: str) -> tuple[str, ...]:
         return ()
 
-    exchange = DnsQueryClient()
-    finder = ServerFinder(exchange, name_servers=nobody)
+    client = DnsQueryClient()
+    finder = ServerFinder(client, name_servers=no_servers)
     with pytest.raises(NameServersUnknown, match="no name servers are known"):
-        await ZoneSerialQuerier(finder, exchange).ask(ZONE)
+        await ZoneSerialQuerier(finder, client).query(ZONE)
 
 
 def test_serials_wrap_around() -> None:
-    assert is_newer_serial(2, than=1)
-    assert not is_newer_serial(1, than=1)
-    assert not is_newer_serial(1, than=2)
-    assert is_newer_serial(5, than=2**32 - 5)
-    assert not is_newer_serial(2**32 - 5, than=5)
+    assert is_newer_serial(2, reference=1)
+    assert not is_newer_serial(1, reference=1)
+    assert not is_newer_serial(1, reference=2)
+    assert is_newer_serial(5, reference=2**32 - 5)
+    assert not is_newer_serial(2**32 - 5, reference=5)
     assert serial_distance(2**32 - 1, 1) == 2
     assert serial_distance(1, 2**32 - 1) == -2
-    assert not is_newer_serial(2**31, than=0), "half a circle apart: neither is newer"
-    assert not is_newer_serial(0, than=2**31)
+    assert not is_newer_serial(2**31, reference=0), "half a circle apart: neither is newer"
+    assert not is_newer_serial(0, reference=2**31)

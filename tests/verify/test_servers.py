@@ -29,9 +29,9 @@ class Primary(DnsQueryClient):
     def __init__(self, records: Mapping[str, tuple[str, ...]]) -> None:
         super().__init__()
         self.records = records
-        self.asked: list[NameServer] = []
+        self.queried_servers: list[NameServer] = []
 
-    async def ask(
+    async def query(
         self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
     ) -> Answer:
         return to_answer(asked, await self.exchange(server, asked, limit_s))
@@ -40,27 +40,27 @@ class Primary(DnsQueryClient):
         self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
     ) -> DnsResponse:
         await trio.lowlevel.checkpoint()
-        self.asked.append(server)
-        found = self.records.get(f"{asked.name} {asked.rtype}")
-        if found is None:
+        self.queried_servers.append(server)
+        records = self.records.get(f"{asked.name} {asked.rtype}")
+        if records is None:
             return response(asked, rcode="REFUSED", aa=False)
-        return response(asked, *(f"{asked.name}. 60 IN {asked.rtype} {value}" for value in found))
+        return response(asked, *(f"{asked.name}. 60 IN {asked.rtype} {value}" for value in records))
 
 
 class Resolver:
-    """A fake system resolver. Lookups of the names in ``fails`` fail."""
+    """A fake system resolver. Lookups of the names in ``failing_name`` fail."""
 
-    def __init__(self, fails: str = "", **known: tuple[str, ...]) -> None:
-        self._known = {name.replace("_", "."): values for name, values in known.items()}
-        self._fails = fails
-        self.asked: list[str] = []
+    def __init__(self, failing_name: str = "", **records: tuple[str, ...]) -> None:
+        self._records = {name.replace("_", "."): values for name, values in records.items()}
+        self._failing_name = failing_name
+        self.queries: list[str] = []
 
     async def __call__(self, name: str) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
-        self.asked.append(name)
-        if name == self._fails:
+        self.queries.append(name)
+        if name == self._failing_name:
             raise NameServersUnknown(f"{name} could not be looked up")
-        return self._known.get(name, ())
+        return self._records.get(name, ())
 
 
 NS = Resolver(example_org=("ns2.example.net", "ns1.example.org"))
@@ -68,8 +68,10 @@ ADDRESSES = Resolver(ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("
 
 
 async def test_configured_servers_replace_ns_records() -> None:
-    named = (("10.0.0.53", 53), ("ns1.example.org", 54))
-    finder = ServerFinder(DnsQueryClient(), named=named, name_servers=NS, addresses=ADDRESSES)
+    servers = (("10.0.0.53", 53), ("ns1.example.org", 54))
+    finder = ServerFinder(
+        DnsQueryClient(), configured_servers=servers, name_servers=NS, addresses=ADDRESSES
+    )
     assert await finder.find("example.org") == ZoneServers(
         (
             NameServer("10.0.0.53", 53),
@@ -99,31 +101,33 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
         }
     )
     names = Resolver()
-    finder = ServerFinder(primary, primary=lambda: PRIMARY, name_servers=names, addresses=ADDRESSES)
+    finder = ServerFinder(
+        primary, get_primary=lambda: PRIMARY, name_servers=names, addresses=ADDRESSES
+    )
     assert await finder.find("example.org") == ZoneServers(
         (
             NameServer("10.0.0.77", 53, "ns1.example.org"),
             NameServer("10.0.0.2", 53, "ns2.example.net"),
         )
     )
-    assert names.asked == []
-    assert set(primary.asked) == {NameServer(*PRIMARY, has_key=True)}
+    assert names.queries == []
+    assert set(primary.queried_servers) == {NameServer(*PRIMARY, has_key=True)}
 
 
 async def test_resolver_is_used_if_primary_returns_nothing() -> None:
     finder = ServerFinder(
-        Primary({}), primary=lambda: PRIMARY, name_servers=NS, addresses=ADDRESSES
+        Primary({}), get_primary=lambda: PRIMARY, name_servers=NS, addresses=ADDRESSES
     )
     assert len((await finder.find("example.org")).servers) == 3
 
 
 async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> None:
-    async def fails(zone: str) -> tuple[str, ...]:
+    async def fail_lookup(zone: str) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
         raise ProviderTemporary("429")
 
-    known = Resolver(example_org=("ns1.example.org",))
-    for provider, count in ((known, 2), (Resolver(), 3), (fails, 3)):
+    resolver = Resolver(example_org=("ns1.example.org",))
+    for provider, count in ((resolver, 2), (Resolver(), 3), (fail_lookup, 3)):
         finder = ServerFinder(
             DnsQueryClient(), provider=provider, name_servers=NS, addresses=ADDRESSES
         )
@@ -160,20 +164,22 @@ async def test_discovery_fails_for_undelegated_zone() -> None:
 
 
 async def test_address_under_two_names_is_queried_once() -> None:
-    same = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
-    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=same)
+    resolver = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=resolver)
     assert len((await finder.find("example.org")).servers) == 1
 
 
 async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
-    many = Resolver(ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=())
-    found = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=many).find(
+    resolver = Resolver(
+        ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=()
+    )
+    result = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=resolver).find(
         "example.org"
     )
-    assert len(found.servers) == SERVERS_MAX
+    assert len(result.servers) == SERVERS_MAX
     assert (
         "ns1.example.org (10.0.0.39) is skipped because at most 32 servers are queried"
-        in found.left_out
+        in result.skip_reasons
     )
 
 
@@ -185,7 +191,7 @@ async def test_addresses_come_from_the_system() -> None:
 
 
 @pytest.mark.parametrize(
-    ("error", "found"),
+    ("error", "expected"),
     [
         (socket.gaierror(socket.EAI_NONAME, "Name or service not known"), ()),
         (UnicodeError("label too long"), ()),
@@ -194,23 +200,23 @@ async def test_addresses_come_from_the_system() -> None:
     ],
 )
 async def test_resolver_failure_is_not_treated_as_empty_result(
-    monkeypatch: pytest.MonkeyPatch, error: Exception, found: tuple[str, ...] | str
+    monkeypatch: pytest.MonkeyPatch, error: Exception, expected: tuple[str, ...] | str
 ) -> None:
-    async def fails(*_: object, **__: object) -> None:
+    async def raise_error(*_: object, **__: object) -> None:
         raise error
 
-    monkeypatch.setattr(trio.socket, "getaddrinfo", fails)
-    if isinstance(found, str):
-        with pytest.raises(NameServersUnknown, match=found):
+    monkeypatch.setattr(trio.socket, "getaddrinfo", raise_error)
+    if isinstance(expected, str):
+        with pytest.raises(NameServersUnknown, match=expected):
             await resolve_addresses("ns1")
     else:
-        assert await resolve_addresses("ns1") == found
+        assert await resolve_addresses("ns1") == expected
 
 
 # ---------------------------------------------------------------- no name servers are known
 
 
-class Here(DnsQueryClient):
+class LocalServer(DnsQueryClient):
     """A server on this machine that identifies itself."""
 
     def __init__(self, version: str) -> None:
@@ -225,12 +231,16 @@ class Here(DnsQueryClient):
         return response(asked, f'version.bind. 0 CH TXT "{self.version}"')
 
 
-def guessing(provider: Resolver, addresses: Resolver, here: str = "9.18.33") -> ServerFinder:
-    return ServerFinder(Here(here), provider=provider, addresses=addresses, guesses=True)
+def guessing_finder(
+    provider: Resolver, addresses: Resolver, version: str = "9.18.33"
+) -> ServerFinder:
+    return ServerFinder(
+        LocalServer(version), provider=provider, addresses=addresses, auto_detect=True
+    )
 
 
 async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
-    assert await guessing(NS, ADDRESSES).find("example.org") == ZoneServers(
+    assert await guessing_finder(NS, ADDRESSES).find("example.org") == ZoneServers(
         (
             NameServer("10.0.0.1", 53, "ns1.example.org", guessed=True),
             NameServer("fd00::1", 53, "ns1.example.org", guessed=True),
@@ -242,28 +252,28 @@ async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
 
 async def test_server_on_this_machine_is_not_queried_twice() -> None:
     addresses = Resolver(ns1_example_org=("127.0.0.1",))
-    found = await guessing(Resolver(example_org=("ns1.example.org",)), addresses).find(
+    result = await guessing_finder(Resolver(example_org=("ns1.example.org",)), addresses).find(
         "example.org"
     )
-    assert found == ZoneServers((NameServer("127.0.0.1", 53, "ns1.example.org", guessed=True),))
+    assert result == ZoneServers((NameServer("127.0.0.1", 53, "ns1.example.org", guessed=True),))
 
 
 async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
     """It forwards all queries, and responds as if it served the zone."""
-    found = await guessing(Resolver(), Resolver(), "dnsmasq-2.90").find("example.org")
-    assert found == ZoneServers(
+    result = await guessing_finder(Resolver(), Resolver(), "dnsmasq-2.90").find("example.org")
+    assert result == ZoneServers(
         (), ("this machine (127.0.0.1) is a resolver, not an authoritative server",)
     )
 
 
 async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53"))
-    example = "an address reserved for documentation"
-    assert await guessing(NS, addresses).find("example.org") == ZoneServers(
+    skip_reason = "an address reserved for documentation"
+    assert await guessing_finder(NS, addresses).find("example.org") == ZoneServers(
         (LOCAL_SERVER,),
         (
-            f"ns1.example.org is skipped because it resolves to 192.0.2.53, {example}",
-            f"ns1.example.org is skipped because it resolves to 2001:db8::53, {example}",
+            f"ns1.example.org is skipped because it resolves to 192.0.2.53, {skip_reason}",
+            f"ns1.example.org is skipped because it resolves to 2001:db8::53, {skip_reason}",
             "ns2.example.net could not be looked up",
         ),
     )
@@ -271,10 +281,12 @@ async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> N
 
 async def test_documentation_addresses_are_queried_only_if_configured() -> None:
     addresses = Resolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
-    found = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses).find(
+    result = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses).find(
         "example.org"
     )
-    assert found.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
-    named = (("192.0.2.53", 53),)
-    found = await ServerFinder(DnsQueryClient(), named=named, guesses=True).find("example.org")
-    assert found == ZoneServers((NameServer("192.0.2.53", 53),))
+    assert result.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
+    servers = (("192.0.2.53", 53),)
+    result = await ServerFinder(
+        DnsQueryClient(), configured_servers=servers, auto_detect=True
+    ).find("example.org")
+    assert result == ZoneServers((NameServer("192.0.2.53", 53),))

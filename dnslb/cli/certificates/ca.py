@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from dnslb.cli.framework.certificate_roles_lifetimes import DAYS, Role
+from dnslb.cli.framework.certificate_roles_lifetimes import CERT_DAYS, Role
 from dnslb.config.syntax.errors import cannot_read
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import read_file
@@ -40,7 +40,7 @@ class CertificateFiles(NamedTuple):
 
     cert: Path
     key: Path
-    ends: datetime
+    expires_at: datetime
 
 
 class PemKeyPair(NamedTuple):
@@ -48,7 +48,7 @@ class PemKeyPair(NamedTuple):
 
     cert: bytes
     key: bytes
-    ends: datetime
+    expires_at: datetime
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ def create_ca(directory: Path, days: int, wall_s: float) -> CertificateFiles:
     name = _common_name(f"dnslb CA {serial:x}"[:17])
     skid = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
-        _certificate_builder(name, name, serial, wall_s, files.ends)
+        _certificate_builder(name, name, serial, wall_s, files.expires_at)
         .public_key(key.public_key())
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(signs_certificates=True), critical=True)
@@ -87,7 +87,7 @@ def create_ca(directory: Path, days: int, wall_s: float) -> CertificateFiles:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
         raise LocalError(f"cannot create {directory}: {error.strerror}") from error
-    _write_pair(files, _to_pair(certificate, key, files.ends))
+    _write_pair(files, _to_pair(certificate, key, files.expires_at))
     return files
 
 
@@ -138,27 +138,27 @@ class CertificateAuthority:
         return files
 
     def _expiry_for(self, request: CertificateRequest) -> datetime:
-        ends = _expiry(self._wall_s, request.days or DAYS)
-        if ends > self._expires:
+        expires_at = _expiry(self._wall_s, request.days or CERT_DAYS)
+        if expires_at > self._expires:
             if request.days is not None:
                 raise DnslbError(
                     f"--days {request.days} exceeds the lifetime of the CA, which expires on "
                     f"{self._expires:%Y-%m-%d}"
                 )
-            ends = self._expires
-        return ends
+            expires_at = self._expires
+        return expires_at
 
     def issue_in_memory(self, request: CertificateRequest) -> PemKeyPair:
         """Issue a certificate with a new key, without writing any file.
 
         Raises `DnslbError` if the requested lifetime exceeds the CA's.
         """
-        ends = self._expiry_for(request)
+        expiry = self._expiry_for(request)
         key = ec.generate_private_key(ec.SECP256R1())
         serial = x509.random_serial_number()
         builder = (
             _certificate_builder(
-                _common_name(request.name), self._certificate.subject, serial, self._wall_s, ends
+                _common_name(request.name), self._certificate.subject, serial, self._wall_s, expiry
             )
             .public_key(key.public_key())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -172,23 +172,23 @@ class CertificateAuthority:
             )
             .add_extension(_authority_key(self._certificate), critical=False)
         )
-        return _to_pair(builder.sign(self._key, hashes.SHA256()), key, ends)
+        return _to_pair(builder.sign(self._key, hashes.SHA256()), key, expiry)
 
 
 # ------------------------------------------------------------------------- what certificates say
 
 
-def have_same_subject(one: bytes, other: bytes) -> bool:
+def have_same_subject(first_pem: bytes, second_pem: bytes) -> bool:
     """Return whether both are PEM certificates, and have the same subject."""
     try:
-        subjects = {x509.load_pem_x509_certificate(pem).subject for pem in (one, other)}
+        subjects = {x509.load_pem_x509_certificate(pem).subject for pem in (first_pem, second_pem)}
     except ValueError:
         return False
     return len(subjects) == 1
 
 
 def _certificate_builder(
-    subject: x509.Name, issuer: x509.Name, serial: int, wall_s: float, ends: datetime
+    subject: x509.Name, issuer: x509.Name, serial: int, wall_s: float, expires_at: datetime
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -196,7 +196,7 @@ def _certificate_builder(
         .issuer_name(issuer)
         .serial_number(serial)
         .not_valid_before(datetime.fromtimestamp(wall_s - BACKDATE_S, UTC))
-        .not_valid_after(ends)
+        .not_valid_after(expires_at)
     )
 
 
@@ -224,8 +224,8 @@ def _subject_alt_names(request: CertificateRequest) -> list[x509.GeneralName]:
 def _extended_key_usages(role: Role) -> list[x509.ObjectIdentifier]:
     # Members connect to each other, so they need server and client usage; other roles are only
     # clients.
-    serves = [ExtendedKeyUsageOID.SERVER_AUTH] if role == "member" else []
-    return [*serves, ExtendedKeyUsageOID.CLIENT_AUTH]
+    server_usages = [ExtendedKeyUsageOID.SERVER_AUTH] if role == "member" else []
+    return [*server_usages, ExtendedKeyUsageOID.CLIENT_AUTH]
 
 
 def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
@@ -261,8 +261,8 @@ def _is_ca(certificate: x509.Certificate) -> bool:
 # --------------------------------------------------------------------------------------- files
 
 
-def _files(directory: Path, stem: str, ends: datetime) -> CertificateFiles:
-    return CertificateFiles(directory / f"{stem}.crt", directory / f"{stem}.key", ends)
+def _files(directory: Path, stem: str, expires_at: datetime) -> CertificateFiles:
+    return CertificateFiles(directory / f"{stem}.crt", directory / f"{stem}.key", expires_at)
 
 
 def _load_certificate(path: Path) -> x509.Certificate:
@@ -303,14 +303,14 @@ def _refuse_to_overwrite(files: CertificateFiles, advice: str) -> None:
             raise DnslbError(f"{path} already exists; {advice}")
 
 
-def _to_pair(certificate: x509.Certificate, key: PrivateKey, ends: datetime) -> PemKeyPair:
+def _to_pair(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime) -> PemKeyPair:
     key_bytes = key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
         serialization.NoEncryption(),
     )
     cert_bytes = certificate.public_bytes(serialization.Encoding.PEM)
-    return PemKeyPair(cert_bytes, key_bytes, ends)
+    return PemKeyPair(cert_bytes, key_bytes, expires_at)
 
 
 def _write_pair(files: CertificateFiles, pair: PemKeyPair) -> None:
@@ -322,19 +322,19 @@ def create_files_exclusively(contents: Sequence[tuple[Path, bytes, int]]) -> Non
 
     Raises `LocalError` if one cannot be written or already exists.
     """
-    created: list[Path] = []
+    created_paths: list[Path] = []
     try:
         for path, content, mode in contents:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
             with open(os.open(path, flags, mode), "wb") as file:
-                created.append(path)
+                created_paths.append(path)
                 file.write(content)
                 file.flush()
                 os.fsync(file.fileno())
     except BaseException as error:
-        for one in created:
+        for created_path in created_paths:
             with contextlib.suppress(OSError):
-                one.unlink()
+                created_path.unlink()
         if isinstance(error, OSError):
             raise LocalError(f"{path} cannot be written: {error.strerror}") from error
         raise

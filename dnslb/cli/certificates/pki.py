@@ -49,33 +49,33 @@ def run(argv: Sequence[str]) -> int:
             "'dnslb pki' needs the subcommand init or "
             f"issue{f', not {action[:80]!r}' if action else ''}{typo_hint(action, handlers)}"
         )
-    given = parse_arguments(argv[1:], OPTIONS, USAGE[action], of_daemon=False, takes_empty=True)
-    given.reject_repeated_options()
-    handlers[action](given)
+    arguments = parse_arguments(argv[1:], OPTIONS, USAGE[action], of_daemon=False, allow_empty=True)
+    arguments.reject_repeated_options()
+    handlers[action](arguments)
     return 0
 
 
-def _init(given: Arguments) -> None:
-    if given.words:
+def _init(arguments: Arguments) -> None:
+    if arguments.args:
         raise DnslbError(
-            f"pki init takes no name, {describe_found(given.words[0])}\nusage: {USAGE['init']}"
+            f"pki init takes no name, {describe_found(arguments.args[0])}\nusage: {USAGE['init']}"
         )
-    of_others: tuple[Flag[Any], ...] = (HOSTS, ROLE)
-    for option in of_others:
-        if given[option]:
+    issue_flags: tuple[Flag[Any], ...] = (HOSTS, ROLE)
+    for option in issue_flags:
+        if arguments[option]:
             raise DnslbError(f"pki init does not take --{option.name}\nusage: {USAGE['init']}")
-    directory = given[PKI_DIRECTORY]
-    files = create_ca(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
+    directory = arguments[PKI_DIRECTORY]
+    files = create_ca(directory, arguments[VALID_DAYS] or CA_DAYS, wall_s())
     print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")
     print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
-    print(f"This CA is valid until {files.ends:%Y-%m-%d}. Next, for each instance:")
-    where = "" if directory == DEFAULT_PKI_DIRECTORY else f" --dir {directory}"
-    print(f"  dnslb pki issue INSTANCE-ID --role member --host HOST{where}")
+    print(f"This CA is valid until {files.expires_at:%Y-%m-%d}. Next, for each instance:")
+    dir_option = "" if directory == DEFAULT_PKI_DIRECTORY else f" --dir {directory}"
+    print(f"  dnslb pki issue INSTANCE-ID --role member --host HOST{dir_option}")
 
 
-def _issue(given: Arguments) -> None:
-    request = _build_request(given, given.single_positional("name", USAGE["issue"]))
-    directory = given[PKI_DIRECTORY]
+def _issue(arguments: Arguments) -> None:
+    request = _build_request(arguments, arguments.single_positional("name", USAGE["issue"]))
+    directory = arguments[PKI_DIRECTORY]
     authority = CertificateAuthority(directory, wall_s())
     if is_world_readable(directory / "ca.key"):
         print(f"dnslb: warning: {world_readable_warning(directory / 'ca.key')}", file=sys.stderr)
@@ -83,8 +83,8 @@ def _issue(given: Arguments) -> None:
     print("\n".join(_next_steps(request, files, directory / "ca.crt")))
 
 
-def _build_request(given: Arguments, name: str) -> CertificateRequest:
-    role = given[ROLE]
+def _build_request(arguments: Arguments, name: str) -> CertificateRequest:
+    role = arguments[ROLE]
     if role is None:
         raise DnslbError(f"--role is missing: expected {ROLE.kind.expected}")
     try:
@@ -95,7 +95,7 @@ def _build_request(given: Arguments, name: str) -> CertificateRequest:
         ) from None
     if name.lower() == "ca":
         raise DnslbError(f"the name {name!r} is reserved for the CA's own files; choose another")
-    hosts = tuple(host.rstrip(".") for host in given[HOSTS])
+    hosts = tuple(host.rstrip(".") for host in arguments[HOSTS])
     if len(hosts) > _HOSTS_MAX:
         raise DnslbError(f"--host is given {len(hosts)} times; the limit is {_HOSTS_MAX}")
     if role == "member" and not hosts:
@@ -105,13 +105,13 @@ def _build_request(given: Arguments, name: str) -> CertificateRequest:
         )
     if role != "member" and hosts:
         raise DnslbError(f"--host is only for members; omit it for a certificate with role {role}")
-    return CertificateRequest(name, role, hosts, given[VALID_DAYS])
+    return CertificateRequest(name, role, hosts, arguments[VALID_DAYS])
 
 
 def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) -> list[str]:
     lines = [f"Created {files.cert} and {files.key} for {request.role} {request.name}"]
     lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
-    lines[0] += f", valid until {files.ends:%Y-%m-%d}."
+    lines[0] += f", valid until {files.expires_at:%Y-%m-%d}."
     lines.append(
         f"Copy both files and {ca} to the host that will use them. Keep the key private (mode "
         "0600). Usage:"

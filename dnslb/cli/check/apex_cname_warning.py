@@ -10,8 +10,8 @@ import trio
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
 
-LOOK_S_MAX = 3.0
-AT_ONCE_MAX = 20
+LOOKUP_S_MAX = 3.0
+PARALLEL_MAX = 20
 APEX_WARNING = (
     "the name is a zone apex (according to this machine's resolver) and cannot be a CNAME, so "
     'dnslb would not update it; remove record = "CNAME" to publish addresses instead'
@@ -20,7 +20,7 @@ APEX_WARNING = (
 
 async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = None) -> list[str]:
     """Return the names that are the apex of a zone, according to the resolver."""
-    lookups, limit, apexes = resolver or SystemResolver(), trio.Semaphore(AT_ONCE_MAX), set[str]()
+    lookups, limit, apexes = resolver or SystemResolver(), trio.Semaphore(PARALLEL_MAX), set[str]()
 
     async def look_up(name: str) -> None:
         # A failed lookup is no finding: the provider's readiness check refuses an apex anyway.
@@ -29,7 +29,7 @@ async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = No
                 if (await lookups.find_zone(name))[0] == name:
                     apexes.add(name)
 
-    with trio.move_on_after(LOOK_S_MAX):
+    with trio.move_on_after(LOOKUP_S_MAX):
         async with trio.open_nursery() as nursery:
             for name in names:
                 nursery.start_soon(look_up, name)

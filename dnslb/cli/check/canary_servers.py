@@ -22,10 +22,10 @@ from dnslb.verify.dns_query import (
     to_serial,
 )
 
-ANSWER_S_MAX = 2.0
+RESPONSE_S_MAX = 2.0
 POLL_BACKOFF = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _DAY_S = 86400
-_ANSWERED = ("NOERROR", "NXDOMAIN")
+_OK_RCODES = ("NOERROR", "NXDOMAIN")
 
 
 @dataclass(slots=True)
@@ -36,7 +36,7 @@ class _Observation:
     serial_before: int | None = None
     """The zone's serial before the write; None if the server returns no SOA record."""
     serial: int | None = None
-    answer: Records | None = None
+    response: Records | None = None
     """The last usable response."""
     sentence: str = "did not respond"
     """A description of the last response, worded to follow the server's name."""
@@ -69,7 +69,7 @@ class CanaryServers:
     """Whether secondary servers notice a change only by the zone's serial."""
     clock: Clock
     report: Callable[[Level, str], None]
-    stale: tuple[NameServer, ...] = ()
+    stale_servers: tuple[NameServer, ...] = ()
     """The servers that were last seen returning an address that had been removed."""
     _observations: tuple[_Observation, ...] = ()
     _served_ttls: frozenset[tuple[NameServer, int]] = frozenset()
@@ -77,91 +77,91 @@ class CanaryServers:
     async def before_write(self) -> None:
         """Note each server's serial."""
 
-        async def note(one: _Observation) -> None:
-            one.serial_before = await self._serial(one.server)
+        async def record_serial(observation: _Observation) -> None:
+            observation.serial_before = await self._serial(observation.server)
 
         self._observations = tuple(map(_Observation, self.servers))
-        await self._for_each(note)
-        wall = self.clock.now().wall
-        if any(abs((one.serial_before or 0) - wall) < _DAY_S for one in self._observations):
+        await self._for_each(record_serial)
+        now_wall = self.clock.now().wall
+        if any(abs((item.serial_before or 0) - now_wall) < _DAY_S for item in self._observations):
             # A serial that is the Unix time rises once per second. The daemon writes no faster.
             await trio.sleep(1)
 
-    async def published(self, rrset: RRset, began_mono: float) -> list[dict[str, Any]]:
+    async def verify_published(self, rrset: RRset, start_mono: float) -> list[dict[str, Any]]:
         """Compare the servers with the new test record, and return the results for JSON."""
-        late = await self._wait(rrset, began_mono, "returned the test record")
-        for one in late:
+        laggards = await self._wait(rrset, start_mono, "returned the test record")
+        for laggard in laggards:
             self.report(
                 "warning",
-                f"{one.server} did not return the test record within {self.timeout_s:g} s; it "
-                f"{one.sentence}. Check that it serves the data that dnslb writes. If it is a "
+                f"{laggard.server} did not return the test record within {self.timeout_s:g} s; it "
+                f"{laggard.sentence}. Check that it serves the data that dnslb writes. If it is a "
                 "secondary, check NOTIFY and zone transfers to it",
             )
-        if not self.servers and any(one.answer for one in late):
+        if not self.servers and any(laggard.response for laggard in laggards):
             self.report(
                 "error",
                 f"no name server returned the test record within {self.timeout_s:g} s "
                 "(verify-timeout), so a failover would take longer than that to reach clients",
             )
-        return [one.to_json() for one in self._observations]
+        return [observation.to_json() for observation in self._observations]
 
-    async def removed(
-        self, address: str, rrset: RRset | None, began_mono: float
+    async def verify_removed(
+        self, address: str, rrset: RRset | None, start_mono: float
     ) -> list[dict[str, Any]]:
         """Compare the servers with the test record after ``address`` was removed from it.
 
         ``rrset`` is what remains, or None if the record was deleted. Returns the results for JSON.
         """
         what = f"the withdrawn address {address}" if rrset else "the deleted test record"
-        for one in await self._wait(rrset, began_mono, f"dropped {what}"):
-            self.stale += (one.server,)
-            seen = f"{self.timeout_s:g} s after the change, it {one.sentence}"
-            if one.answer is None:
-                self.report("warning", f"cannot tell whether {one.server} dropped {what}: {seen}")
-            elif rrset and address not in one.answer.values:
-                self.report("error", f"{one.server} dropped more than {what}: {seen}")
-            elif ahead := self._server_ahead_of(one):
+        for one in await self._wait(rrset, start_mono, f"dropped {what}"):
+            self.stale_servers += (one.server,)
+            detail = f"{self.timeout_s:g} s after the change, it {one.sentence}"
+            if one.response is None:
+                self.report("warning", f"cannot tell whether {one.server} dropped {what}: {detail}")
+            elif rrset and address not in one.response.values:
+                self.report("error", f"{one.server} dropped more than {what}: {detail}")
+            elif peer := self._server_ahead_of(one):
                 self.report(
                     "warning",
-                    f"{one.server} lags behind {ahead.server} (serial {one.serial} instead of "
-                    f"{ahead.serial}): {seen}. Check NOTIFY and zone transfers to it",
+                    f"{one.server} lags behind {peer.server} (serial {one.serial} instead of "
+                    f"{peer.serial}): {detail}. Check NOTIFY and zone transfers to it",
                 )
             else:
                 self.report(
                     "error",
                     f"{one.server} did not drop {what}, so a failover would not reach its "
-                    f"clients: {seen}. Check that it replaces its records instead of adding to "
+                    f"clients: {detail}. Check that it replaces its records instead of adding to "
                     "them. If it is a secondary, check the primary's serial, NOTIFY and zone "
                     "transfers",
                 )
-        return [one.to_json() for one in self._observations]
+        return [observation.to_json() for observation in self._observations]
 
-    def _server_ahead_of(self, late: _Observation) -> _Observation | None:
-        """Return a server that has the change in a newer version of the zone than ``late`` has."""
-        for one in self._observations:
-            if one.took_s is None or one.serial is None or late.serial is None:
+    def _server_ahead_of(self, laggard: _Observation) -> _Observation | None:
+        """Return a server that has the change in a newer version of the zone than ``laggard`` has."""
+        for observation in self._observations:
+            if observation.took_s is None or observation.serial is None or laggard.serial is None:
                 continue
-            if is_newer_serial(one.serial, late.serial):
-                return one
+            if is_newer_serial(observation.serial, laggard.serial):
+                return observation
         return None
 
-    async def _wait(self, rrset: RRset | None, began_mono: float, done: str) -> list[_Observation]:
+    async def _wait(self, rrset: RRset | None, start_mono: float, event: str) -> list[_Observation]:
         """Wait until the servers return ``rrset``, report those that do, and return the others."""
 
-        async def wait(one: _Observation) -> None:
+        async def poll_server(entry: _Observation) -> None:
             attempt = 0
             with trio.move_on_after(self.timeout_s):
-                while not await self._has_change(one, rrset, began_mono):
+                while not await self._has_change(entry, rrset, start_mono):
                     attempt += 1
                     await trio.sleep(POLL_BACKOFF.delay_s(attempt, 0.0))
-            if one.took_s is not None:
-                self.report("ok", f"{one.server} {done} after {format_ms(one.took_s)}")
-                self._compare_ttl(one, rrset)
+            if entry.took_s is not None:
+                self.report("ok", f"{entry.server} {event} after {format_ms(entry.took_s)}")
+                self._compare_ttl(entry, rrset)
 
-        await self._for_each(wait)
-        current = [one for one in self._observations if one.took_s is not None]
-        self.servers = tuple(one.server for one in current)
-        if self.is_transferred and current and all(one.is_serial_unchanged for one in current):
+        await self._for_each(poll_server)
+        current = [entry for entry in self._observations if entry.took_s is not None]
+        self.servers = tuple(observation.server for observation in current)
+        if self.is_transferred and current and all(item.is_serial_unchanged for item in current):
             self.is_transferred = False  # One error is enough.
             self.report(
                 "error",
@@ -169,55 +169,61 @@ class CanaryServers:
                 f"{current[0].serial} at {current[0].server}), so secondary servers would not get "
                 "a failover; make the primary increase it with every change",
             )
-        return [one for one in self._observations if one.took_s is None]
+        return [observation for observation in self._observations if observation.took_s is None]
 
-    async def _has_change(self, one: _Observation, rrset: RRset | None, began_mono: float) -> bool:
+    async def _has_change(
+        self, observation: _Observation, rrset: RRset | None, start_mono: float
+    ) -> bool:
         """Query a server once; return whether it has the change, and any new serial it needs."""
-        if one.took_s is None:
-            answer = await self.client.ask(one.server, Question(*self.key), ANSWER_S_MAX)
-            one.sentence = str(answer)
-            if isinstance(answer, QueryFailure) and not rrset and answer.rcode in _ANSWERED:
+        if observation.took_s is None:
+            response = await self.client.query(
+                observation.server, Question(*self.key), RESPONSE_S_MAX
+            )
+            observation.sentence = str(response)
+            if isinstance(response, QueryFailure) and not rrset and response.rcode in _OK_RCODES:
                 # dnsmasq responds authoritatively only while it has a record for the name.
-                answer, one.sentence = Records(), "no longer has the name"
-            if isinstance(answer, Records):
-                one.answer = answer
-                if await self._is_expected(one.server, answer, rrset):
-                    one.took_s = self.clock.now().mono - began_mono
-        if one.serial_before is not None:
-            one.serial = await self._serial(one.server)
+                response, observation.sentence = Records(), "no longer has the name"
+            if isinstance(response, Records):
+                observation.response = response
+                if await self._is_expected(observation.server, response, rrset):
+                    observation.took_s = self.clock.now().mono - start_mono
+        if observation.serial_before is not None:
+            observation.serial = await self._serial(observation.server)
         # A server's cache may keep the SOA record for longer than the addresses.
-        return one.took_s is not None and not (self.is_transferred and one.is_serial_unchanged)
+        return observation.took_s is not None and not (
+            self.is_transferred and observation.is_serial_unchanged
+        )
 
-    async def _is_expected(self, server: NameServer, answer: Records, rrset: RRset | None) -> bool:
-        if rrset is not None or not answer.values:
-            return set(answer.values) == set(rrset.values if rrset else ())
+    async def _is_expected(self, server: NameServer, records: Records, rrset: RRset | None) -> bool:
+        if rrset is not None or not records.values:
+            return set(records.values) == set(rrset.values if rrset else ())
         # A wildcard answers for the deleted name, just as for any other unused name beside it.
-        unused = f"{secrets.token_hex(8)}.{self.key.name.partition('.')[2]}"
-        wildcard = await self.client.ask(server, Question(unused, "A"), ANSWER_S_MAX)
-        return isinstance(wildcard, Records) and set(wildcard.values) == set(answer.values)
+        random_name = f"{secrets.token_hex(8)}.{self.key.name.partition('.')[2]}"
+        wildcard = await self.client.query(server, Question(random_name, "A"), RESPONSE_S_MAX)
+        return isinstance(wildcard, Records) and set(wildcard.values) == set(records.values)
 
     def _compare_ttl(self, one: _Observation, rrset: RRset | None) -> None:
-        if rrset is None or one.answer is None or one.answer.ttl == rrset.ttl:
+        if rrset is None or one.response is None or one.response.ttl == rrset.ttl:
             return
-        if (one.server, one.answer.ttl) not in self._served_ttls:
-            self._served_ttls |= {(one.server, one.answer.ttl)}
+        if (one.server, one.response.ttl) not in self._served_ttls:
+            self._served_ttls |= {(one.server, one.response.ttl)}
             self.report(
                 "warning",
-                f"{one.server} serves the test record with a TTL of {one.answer.ttl} s, but the "
+                f"{one.server} serves the test record with a TTL of {one.response.ttl} s, but the "
                 f"provider reports {rrset.ttl} s. Clients use the served TTL, so check that it "
                 "equals your ttl setting",
             )
 
     async def _serial(self, server: NameServer) -> int | None:
         question = Question(self.zone, "SOA")
-        response = await self.client.exchange(server, question, ANSWER_S_MAX)
+        response = await self.client.exchange(server, question, RESPONSE_S_MAX)
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         return None if isinstance(serial, QueryFailure) else serial
 
     async def _for_each(self, query: Callable[[_Observation], Awaitable[None]]) -> None:
         async with trio.open_nursery() as nursery:
-            for one in self._observations:
-                nursery.start_soon(query, one)
+            for observation in self._observations:
+                nursery.start_soon(query, observation)
 
 
 def format_ms(seconds: float) -> str:

@@ -8,7 +8,7 @@ from functools import partial
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.endpoints.name_capacity import Released
+from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_reader import read_names_once
 from dnslb.model.balancers.discovered_names import discovered_loadbalancers
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
@@ -21,14 +21,14 @@ def with_declared_names(config: Config) -> tuple[Config, list[str]]:
     """
     settings = config.to_settings()
     kubeconfigs = KubeconfigChoice(config.kubernetes.kubeconfig if config.kubernetes else None)
-    released: Released = {} if config.kubernetes else None
-    read = partial(read_names_once, settings, factory.make_resolver, kubeconfigs, released)
-    found, problems = run_async(read)
+    released_names: ReleasedRRsets = {} if config.kubernetes else None
+    reader = partial(read_names_once, settings, factory.make_resolver, kubeconfigs, released_names)
+    declarations, problems = run_async(reader)
 
-    def expanded(one: Config) -> Config:
-        lbs = discovered_loadbalancers(one.name_tables, found, settings.plain_names, {})
-        providers = tuple(map(expanded, one.providers))
-        return replace(one, loadbalancers=(*one.loadbalancers, *lbs), providers=providers)
+    def expand_config(original: Config) -> Config:
+        lbs = discovered_loadbalancers(original.name_tables, declarations, settings.plain_names, {})
+        providers = tuple(map(expand_config, original.providers))
+        return replace(original, loadbalancers=(*original.loadbalancers, *lbs), providers=providers)
 
-    warnings = [f"{one.sentence}; {one.step}" for one in problems if one.severity != "info"]
-    return expanded(config), warnings
+    warnings = [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
+    return expand_config(config), warnings

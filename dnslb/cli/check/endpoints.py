@@ -47,8 +47,8 @@ from dnslb.sources.prober.request_pacer import WAIT_S_MAX, RequestPacer
 from dnslb.sources.prober.result import CheckResult
 
 ENDPOINTS_MAX = 2_000
-AT_ONCE_MAX = 100
-TRY_S_MAX = PAGE_S + 2.0
+CONCURRENCY_MAX = 100
+CHECK_S_MAX = PAGE_S + 2.0
 """The time limit for all checks. It allows an auto-detected check of a hung server to time out."""
 
 
@@ -70,7 +70,7 @@ class EndpointFailure(NamedTuple):
 class EndpointCheckSummary(NamedTuple):
     """The result of checking the endpoints once. Endpoints that share a check count as one."""
 
-    failed: tuple[EndpointFailure, ...]
+    failures: tuple[EndpointFailure, ...]
     healthy: int
     tried: int
     total: int
@@ -94,23 +94,23 @@ class _Attempt(NamedTuple):
     name: str
     endpoint: str
     checks: tuple[Endpoint, ...]
-    is_visit: bool = False
+    is_auto: bool = False
 
 
 def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
-    known: set[Monitor] = set()
+    seen_monitors: set[Monitor] = set()
     for lb in loadbalancers:
         servers = frozenset(lb.visits.servers)
-        for one in lb.as_written:
-            monitor = one.monitor
-            if one in servers:
-                checks = detection_checks([one])
+        for e in lb.as_written:
+            monitor = e.monitor
+            if e in servers:
+                checks = detection_checks([e])
                 if path := lb.visits.options_path:
-                    checks += tuple(options_endpoint(one, c.monitor.protocol, path) for c in checks)
-                yield _Attempt(lb.name, one.address, checks, is_visit=True)
-            elif monitor not in known and _is_network_check(monitor):
-                known.add(monitor)
-                yield _Attempt(lb.name, monitor.url, (one,))
+                    checks += tuple(options_endpoint(e, c.monitor.protocol, path) for c in checks)
+                yield _Attempt(lb.name, e.address, checks, is_auto=True)
+            elif monitor not in seen_monitors and _is_network_check(monitor):
+                seen_monitors.add(monitor)
+                yield _Attempt(lb.name, monitor.url, (e,))
 
 
 def _is_network_check(monitor: Monitor) -> bool:
@@ -125,7 +125,7 @@ class _NoConnectionReuse:
         self.pacer = RequestPacer()
 
     async def pace(self) -> None:
-        await trio.sleep(self.pacer.take_turn(self._monitor, mono_s()))
+        await trio.sleep(self.pacer.reserve_slot(self._monitor, mono_s()))
 
     def begin(self, port: int) -> bool:
         return False
@@ -152,23 +152,23 @@ class _NoConnectionReuse:
 async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> EndpointCheckSummary:
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
     attempts = list(_attempts(loadbalancers))
-    chosen = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
+    sample = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
     listed = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
     responses: dict[Monitor, http.HttpSuccess | None] = {}
     advice: dict[Monitor, str] = {}
     started: set[Monitor] = set()
-    trust = http.TrustStore()
+    trust_store = http.TrustStore()
     pacer = RequestPacer()
-    limit = trio.CapacityLimiter(AT_ONCE_MAX)
+    limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
-    async def attempt(name: str, monitor: Monitor, connections: _NoConnectionReuse) -> None:
+    async def run_check(name: str, monitor: Monitor, connections: _NoConnectionReuse) -> None:
         # An OPTIONS check is not in the monitor list until auto-detection has chosen it. It needs
         # no names, because they only matter for redirects, which it never follows.
         names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
-        async with limit:
+        async with limiter:
             started.add(monitor)
-            context = CheckContext(trust, names, connections)
+            context = CheckContext(trust_store, names, connections)
             # Store the result now, because the time limit may cancel the diagnosis below.
             result = results[monitor] = await check_once(monitor, context)
             if result.reason.may_be_rate_limit:
@@ -176,67 +176,67 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
                 pacer.note_failure(monitor, result.reason, mono_s())
                 paced = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
                 result = results[monitor] = await check_once(paced, context)
-            results[monitor] = await with_cause(monitor, result, trust)
+            results[monitor] = await with_cause(monitor, result, trust_store)
             responses[monitor] = await accepted_response(monitor, result, context)
             advice[monitor] = await _server_name_advice(name, monitor, result, context)
 
-    with trio.move_on_after(TRY_S_MAX):
-        monitors = {check.monitor: one.name for one in chosen for check in one.checks}
+    with trio.move_on_after(CHECK_S_MAX):
+        monitors = {check.monitor: attempt.name for attempt in sample for check in attempt.checks}
         if any(check_type_of(monitor).needs_trust for monitor in monitors):
-            await trust.prepare()
-        async with trio.open_nursery() as processes:
-            searcher = RegexSearcher(processes)
+            await trust_store.prepare()
+        async with trio.open_nursery() as process_nursery:
+            searcher = RegexSearcher(process_nursery)
             try:
                 async with trio.open_nursery() as nursery:
                     for monitor, name in monitors.items():
                         nursery.start_soon(
-                            attempt, name, monitor, _NoConnectionReuse(searcher, monitor)
+                            run_check, name, monitor, _NoConnectionReuse(searcher, monitor)
                         )
             finally:
                 searcher.close()
-    tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
-    failures = list(_collect_failures(tried, results, advice))
-    failed = [*(failure for failure, _ in failures), *_unfinished(chosen, started - results.keys())]
-    explicit = {one.checks[0].monitor: one for one in tried if not one.is_visit}
+    completed = [a for a in sample if all(check.monitor in results for check in a.checks)]
+    failures = list(_collect_failures(completed, results, advice))
+    errors = [*(failure for failure, _ in failures), *_unfinished(sample, started - results.keys())]
+    explicit = {attempt.checks[0].monitor: attempt for attempt in completed if not attempt.is_auto}
     notices = await service_notices({monitor: results[monitor] for monitor in explicit})
-    connect_only = sum(results[monitor].reason.kind == "connect-only" for monitor in explicit)
+    connect_only_count = sum(results[monitor].reason.kind == "connect-only" for monitor in explicit)
     return EndpointCheckSummary(
-        tuple(failed),
-        len(tried) - sum(n for _, n in failures) - connect_only,
-        len(tried),
+        tuple(errors),
+        len(completed) - sum(n for _, n in failures) - connect_only_count,
+        len(completed),
         len(attempts),
-        tuple(_origins(tried, results, responses)),
+        tuple(_origin_findings(completed, results, responses)),
         (
             *(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
-            *_expiring_client_certificates(trust, monitors),
+            *_expiring_client_certificates(trust_store, monitors),
         ),
-        connect_only,
+        connect_only_count,
     )
 
 
 def _expiring_client_certificates(
-    trust: http.TrustStore, names: dict[Monitor, str]
+    trust_store: http.TrustStore, names: dict[Monitor, str]
 ) -> Iterable[EndpointFailure]:
     """Return one warning for each client certificate that expires soon."""
     return {
-        one.path: EndpointFailure(
-            names[monitor], "", client_certificate_expiry(str(one.path), one.expires_wall)
+        client.path: EndpointFailure(
+            names[monitor], "", client_certificate_expiry(str(client.path), client.expires_wall)
         )
-        for monitor, one in trust.expiring_clients.items()
+        for monitor, client in trust_store.expiring_clients.items()
         if monitor in names
     }.values()
 
 
 def _unfinished(attempts: Iterable[_Attempt], waiting: set[Monitor]) -> Iterator[EndpointFailure]:
     """Yield a warning for each endpoint with a check that was still waiting at the time limit."""
-    sentence = f"did not respond within {TRY_S_MAX:g} s, the time limit of dnslb check"
-    for one in attempts:
-        if any(check.monitor in waiting for check in one.checks):
-            yield EndpointFailure(one.name, one.endpoint, sentence)
+    sentence = f"did not respond within {CHECK_S_MAX:g} s, the time limit of dnslb check"
+    for attempt in attempts:
+        if any(check.monitor in waiting for check in attempt.checks):
+            yield EndpointFailure(attempt.name, attempt.endpoint, sentence)
 
 
-def _origins(
-    tried: Iterable[_Attempt],
+def _origin_findings(
+    finished_attempts: Iterable[_Attempt],
     results: dict[Monitor, CheckResult],
     responses: dict[Monitor, http.HttpSuccess | None],
 ) -> Iterator[tuple[str, OriginNote, str]]:
@@ -244,22 +244,22 @@ def _origins(
     as when a cache responds.
     """
     by_name: dict[str, list[_Attempt]] = {}
-    for one in tried:
-        by_name.setdefault(one.name, []).append(one)
+    for attempt in finished_attempts:
+        by_name.setdefault(attempt.name, []).append(attempt)
     for name, attempts in by_name.items():
         checks = _checks_in_effect(attempts, results)
-        passing: list[PassingCheck] = [
+        passing_checks: list[PassingCheck] = [
             passing_check(check, response)
             for check in checks
             if (response := responses.get(check.monitor)) is not None
         ]
         # A failing options-path check shows that the application is checked.
-        passing += [
+        passing_checks += [
             PassingCheck(check.address, check.monitor, None)
             for check in checks
             if is_options_check(check.monitor) and responses.get(check.monitor) is None
         ]
-        for note, sentence in summarize_origins(unreached_applications(passing)):
+        for note, sentence in summarize_origins(unreached_applications(passing_checks)):
             yield name, note, sentence
 
 
@@ -267,19 +267,19 @@ def _checks_in_effect(
     attempts: list[_Attempt], results: dict[Monitor, CheckResult]
 ) -> list[Endpoint]:
     """Return a load balancer's explicit checks, and those that auto-detection would select."""
-    checks = [check for one in attempts if not one.is_visit for check in one.checks]
-    detecting = [check for one in attempts if one.is_visit for check in one.checks]
-    seen = [
+    checks = [check for attempt in attempts if not attempt.is_auto for check in attempt.checks]
+    auto_checks = [check for attempt in attempts if attempt.is_auto for check in attempt.checks]
+    detections = [
         detection_result(check, results[check.monitor].failure)
-        for check in detecting
+        for check in auto_checks
         if not is_options_check(check.monitor)
     ]
-    if (detected := detect_check(seen)) is not None:
-        hosts = {one.host for one in healthy_results(detected.protocol, seen)}
+    if (detected_check := detect_check(detections)) is not None:
+        hosts = {result.host for result in healthy_results(detected_check.protocol, detections)}
         checks += [
             check
-            for check in detecting
-            if check.monitor.protocol == detected.protocol and check.monitor.host in hosts
+            for check in auto_checks
+            if check.monitor.protocol == detected_check.protocol and check.monitor.host in hosts
         ]
     return checks
 
@@ -289,19 +289,19 @@ def _collect_failures(
 ) -> Iterator[tuple[EndpointFailure, int]]:
     """Yield each failure with the number of endpoints that it covers."""
     attempts: dict[str, list[_Attempt]] = {}
-    for one in tried:
-        if one.is_visit:
-            attempts.setdefault(one.name, []).append(one)
-        elif not (result := results[one.checks[0].monitor]).healthy:
-            advice = name_advice.get(one.checks[0].monitor, "")
+    for entry in tried:
+        if entry.is_auto:
+            attempts.setdefault(entry.name, []).append(entry)
+        elif not (result := results[entry.checks[0].monitor]).healthy:
+            advice = name_advice.get(entry.checks[0].monitor, "")
             if (cause := result.reason.cause) is not None:
                 advice = f"; {cause_advice(cause)}"
-            elif result.reason.status and not one.checks[0].monitor.path:
+            elif result.reason.status and not entry.checks[0].monitor.path:
                 advice = f"; dnslb requested {DEFAULT_PATH}, because the URL has no path"
             is_open = result.reason.kind == "not-checked"
-            yield EndpointFailure(one.name, one.endpoint, result.message + advice, is_open), 1
+            yield EndpointFailure(entry.name, entry.endpoint, result.message + advice, is_open), 1
     for name, servers in attempts.items():
-        seen = {
+        detections = {
             server.endpoint: [
                 detection_result(check, results[check.monitor].failure)
                 for check in server.checks
@@ -310,11 +310,11 @@ def _collect_failures(
             for server in servers
         }
         failed_options = {
-            (one.host, one.protocol): f"OPTIONS {one.path}: {results[one].message}"
-            for one in (check.monitor for server in servers for check in server.checks)
-            if is_options_check(one) and not results[one].healthy
+            (monitor.host, monitor.protocol): f"OPTIONS {monitor.path}: {results[monitor].message}"
+            for monitor in (check.monitor for server in servers for check in server.checks)
+            if is_options_check(monitor) and not results[monitor].healthy
         }
-        yield from _auto_detection_failures(name, seen, failed_options)
+        yield from _auto_detection_failures(name, detections, failed_options)
 
 
 async def _server_name_advice(
@@ -339,26 +339,26 @@ async def _server_name_advice(
 
 def _auto_detection_failures(
     name: str,
-    seen: dict[str, list[DetectionResult]],
+    detections: dict[str, list[DetectionResult]],
     failed_options: dict[tuple[str, Protocol], str],
 ) -> Iterator[tuple[EndpointFailure, int]]:
-    every = [one for group in seen.values() for one in group]
-    detected = detect_check(every)
-    if detected is None or detected.protocol == "tcp":
+    results = [result for group in detections.values() for result in group]
+    detected_check = detect_check(results)
+    if detected_check is None or detected_check.protocol == "tcp":
         yield (
             EndpointFailure(
                 name,
                 "",
-                f"{describe_detection_failure(name, every)}; {detection_failure_advice(every)}",
+                f"{describe_detection_failure(name, results)}; {detection_failure_advice(results)}",
             ),
-            len(seen),
+            len(detections),
         )
         return
-    for address, answers in seen.items():
-        for one in answers:
-            if one.protocol == detected.protocol and not one.is_working:
-                yield EndpointFailure(name, address, str(one)), 1
+    for address, address_results in detections.items():
+        for result in address_results:
+            if result.protocol == detected_check.protocol and not result.is_working:
+                yield EndpointFailure(name, address, str(result)), 1
                 break
         else:
-            if failure := failed_options.get((address, detected.protocol)):
+            if failure := failed_options.get((address, detected_check.protocol)):
                 yield EndpointFailure(name, address, failure), 1

@@ -16,11 +16,11 @@ from dnslb.sources.prober.checks.web.http import HttpSuccess, TrustStore
 from dnslb.sources.prober.result import CheckResult
 
 
-async def with_cause(monitor: Monitor, result: CheckResult, trust: TrustStore) -> CheckResult:
+async def with_cause(monitor: Monitor, result: CheckResult, trust_store: TrustStore) -> CheckResult:
     """Return ``result``, or a more exact one if the server expects another protocol."""
     if result.healthy is False and monitor.protocol in HTTP_PROTOCOLS and monitor.cname is None:
         return CheckResult(
-            False, await find_mismatch(monitor, trust, result.reason) or result.reason
+            False, await find_mismatch(monitor, trust_store, result.reason) or result.reason
         )
     return result
 

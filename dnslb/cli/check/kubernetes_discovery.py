@@ -14,7 +14,7 @@ from dnslb.model.balancers.loadbalancer import KUBERNETES_ADDRESSES_MAX, LoadBal
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from dnslb.net.kubernetes.session import is_installed
 
-AT_ONCE_MAX = 10
+CONCURRENCY_MAX = 10
 
 
 async def read_sources_once(
@@ -28,21 +28,21 @@ async def read_sources_once(
         return {}, []  # `find_startup_problems` reports the missing package as an error.
     kubeconfigs = KubeconfigChoice(kubeconfig)
     watches = {source: SourceWatch(read_place(source), kubeconfigs) for source in sources}
-    limiter = trio.CapacityLimiter(AT_ONCE_MAX)
+    limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
-    async def read(watch: SourceWatch) -> None:
-        watch.set_users(lbs)
+    async def read_source(watch: SourceWatch) -> None:
+        watch.set_loadbalancers(lbs)
         async with limiter:
             await watch.read_once()
 
     async with trio.open_nursery() as nursery:
         for watch in watches.values():
-            nursery.start_soon(read, watch)
+            nursery.start_soon(read_source, watch)
     summaries, warnings = {}, []
     for source, watch in watches.items():
-        count, used = len(watch.listing.rows), watch.effective
+        count, used = len(watch.listing.rows), watch.effective_source
         problems = [watch.problem] if watch.problem else watch.warnings(watches)
-        warnings += [f"{one.sentence}; {one.step}" for one in problems if one.severity != "info"]
+        warnings += [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
         if count > KUBERNETES_ADDRESSES_MAX:
             warnings.append(
                 f"{source} lists {count} endpoints, above the limit of {KUBERNETES_ADDRESSES_MAX}, "
@@ -50,8 +50,6 @@ async def read_sources_once(
             )
         parts = [plural(count, "endpoint")] if count else []
         parts += [f"context {used.context} of {used.kubeconfig}"] if used.context else []
-        parts += [
-            one.sentence.removeprefix(f"{source}: ") for one in problems if one.severity == "info"
-        ]
+        parts += [p.sentence.removeprefix(f"{source}: ") for p in problems if p.severity == "info"]
         summaries[source] = "; ".join(parts)
     return summaries, warnings

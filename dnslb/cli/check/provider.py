@@ -23,7 +23,7 @@ from dnslb.cli.framework.provider_access import (
     with_provider,
 )
 from dnslb.config.config import Config
-from dnslb.config.syntax.arguments import asks_for_help
+from dnslb.config.syntax.arguments import requests_help
 from dnslb.config.syntax.flag_types import SWITCH, TEXT, Flag
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
@@ -35,7 +35,7 @@ CANARY: Flag[str | None] = Flag(
 )
 JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
 USAGE = "dnslb check provider --config FILE [--canary NAME] [--json] [daemon flags]"
-LOOK_S_MAX = 1800.0
+CHECK_S_MAX = 1800.0
 """The time limit per provider.
 
 It is long because commands may make only one AutoDNS call every two seconds, to leave the rest of
@@ -48,16 +48,16 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
     Raises `DnslbError`.
     """
-    if asks_for_help(argv):
+    if requests_help(argv):
         print(f"usage: {USAGE}")
         return 0
-    wanted = parse_arguments(argv, (CANARY, JSON), USAGE)
-    if wanted.words:
-        raise DnslbError(f"unexpected argument {wanted.words[0]!r}\nusage: {USAGE}")
-    canary = wanted[CANARY]
+    arguments = parse_arguments(argv, (CANARY, JSON), USAGE)
+    if arguments.args:
+        raise DnslbError(f"unexpected argument {arguments.args[0]!r}\nusage: {USAGE}")
+    canary = arguments[CANARY]
     name = None if canary is None else _parse_canary_name(canary)
-    config = load_command_config(wanted.flags, environ)
-    as_json = wanted[JSON]
+    config = load_command_config(arguments.flags, environ)
+    as_json = arguments[JSON]
     findings: list[ProviderFinding] = []
 
     def report(finding: ProviderFinding) -> None:
@@ -66,30 +66,30 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             print(f"{finding.level:9}{finding}", flush=True)
 
     if config.name_tables:
-        config, of_names = with_declared_names(config)
-        for sentence in of_names:
+        config, name_warnings = with_declared_names(config)
+        for sentence in name_warnings:
             report(ProviderFinding("warning", "discover", sentence))
-    measured = None
-    selected = provider_configs(config) if name is None else provider_configs_for(config, name)
-    for one in selected:
+    measurements = None
+    configs = provider_configs(config) if name is None else provider_configs_for(config, name)
+    for provider in configs:
         try:
-            found = with_provider(
-                one, partial(_check_provider, one, name, report), limit_s=LOOK_S_MAX
+            result = with_provider(
+                provider, partial(_check_provider, provider, name, report), limit_s=CHECK_S_MAX
             )
-            measured = measured or found
+            measurements = measurements or result
         except DnslbError as error:
-            if not as_json and len(selected) == 1:
+            if not as_json and len(configs) == 1:
                 raise
-            report(ProviderFinding("error", name or one.provider_text, str(error)))
+            report(ProviderFinding("error", name or provider.provider_text, str(error)))
     errors = sum(finding.level == "error" for finding in findings)
     if as_json:
-        shown = {
+        output = {
             "ok": not errors,
             "provider": config.provider_text,
             "findings": [finding._asdict() for finding in findings],
-            "canary": measured,
+            "canary": measurements,
         }
-        print(json.dumps(shown, indent=2))
+        print(json.dumps(output, indent=2))
     elif errors:
         warnings = sum(finding.level == "warning" for finding in findings)
         print(f"{plural(errors, 'error')}, {plural(warnings, 'warning')}", file=sys.stderr)
@@ -107,7 +107,7 @@ async def _check_provider(
         await canary.run()
     except ProviderError as error:
         report(ProviderFinding("error", name, str(error)))
-    return canary.measured
+    return canary.measurements
 
 
 def _parse_canary_name(text: str) -> str:

@@ -33,28 +33,28 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
-from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken
+from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.providers import features
 from dnslb.verify.servers import ZoneServers
 
-ADDRESS, ANOTHER, WITHDRAWN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+ADDRESS, OTHER_IP, WITHDRAWN = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 """Documentation addresses (RFC 5737), which reach no host.
 
-The test publishes `ADDRESS` and `WITHDRAWN`. `ANOTHER` is only written with a wrong fencing token,
+The test publishes `ADDRESS` and `WITHDRAWN`. `OTHER_IP` is only written with a wrong fencing token,
 and so should never appear in DNS.
 """
-_OWN_ADDRESSES = frozenset({ADDRESS, ANOTHER, WITHDRAWN})
+_OWN_ADDRESSES = frozenset({ADDRESS, OTHER_IP, WITHDRAWN})
 TTL_S, TTL_S_USUAL = 1, 60
 """The TTL to try first, and the fallback if the provider rejects it."""
 READABLE_S_MAX = 60.0
-CLEAN_S_MAX = 90.0
+CLEANUP_S_MAX = 90.0
 CLOSE_S_MAX = 1.0
 SETTLE_S = 1.0
 """The minimum time to wait for a write with an unknown outcome to take effect."""
-_AGAIN = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
+_RETRY_BACKOFF = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
 
 
 class CanaryTest:
@@ -84,7 +84,7 @@ class CanaryTest:
         self._key = RRsetKey(name, "A")
         self._zone = ""
         self._report_finding = report
-        self._token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
+        self._token = FencingToken(config.owner_id or "", UNOWNED_EPOCH, 0, secrets.token_hex(8))
         # The ownership marker that this test created and must remove, if any.
         self._created_marker: FencingToken | None = None
         # Whether the test record may exist.
@@ -103,7 +103,7 @@ class CanaryTest:
         self._work_scope = trio.CancelScope()
         self._cleanup_scope = trio.CancelScope(shield=True)
         # The results for the JSON output; times are in seconds.
-        self.measured: dict[str, Any] = {"name": name, "left": None}
+        self.measurements: dict[str, Any] = {"name": name, "left": None}
 
     async def run(self) -> None:
         """Run the test, and clean up. Raises `DnslbError` if the name cannot be used as a canary.
@@ -120,9 +120,9 @@ class CanaryTest:
             except DnslbError as error:
                 self._report("error", str(error))
             finally:
-                self._cleanup_scope.deadline = self._mono() + CLEAN_S_MAX
+                self._cleanup_scope.deadline = self._now_mono() + CLEANUP_S_MAX
                 with self._cleanup_scope:
-                    await self._clean()
+                    await self._clean_up()
                 self._report_cleanup()
             nursery.cancel_scope.cancel()
         if self._work_scope.cancelled_caught:
@@ -170,7 +170,7 @@ class CanaryTest:
             if any(_OWN_ADDRESSES.issuperset(rrset.values) for rrset in reading.rrsets.values()):
                 hint = " (it may be left over from a killed canary test; remove it manually)"
             raise DnslbError(f"--canary: {name} already exists; choose an unused name{hint}")
-        self.measured["zone"] = zone
+        self.measurements["zone"] = zone
         return zone
 
     async def _take_token(self) -> None:
@@ -182,39 +182,39 @@ class CanaryTest:
         fence = self._bundle.fence
         if fence is None:
             return
-        held = await fence.read(self._zone)
-        if held is None:
+        marker = await fence.read(self._zone)
+        if marker is None:
             self._created_marker = self._token
             await fence.take(self._zone, self._token)
-        elif held.owner_id != self._config.owner_id:
+        elif marker.owner_id != self._config.owner_id:
             raise DnslbError(
-                f"--canary: {self._zone} belongs to owner id {held.owner_id!r} (another "
+                f"--canary: {self._zone} belongs to owner id {marker.owner_id!r} (another "
                 "installation), so the test record was not written"
             )
         else:
-            self._token = held
+            self._token = marker
 
     # ------------------------------------------------------------------------------- measuring
 
     async def _find_servers(self) -> CanaryServers:
         """Return the name servers that dnslb verifies, which may be none."""
         client, finder = factory.make_dns_clients(self._config, self._bundle)
-        found = ZoneServers(())
+        zone_servers = ZoneServers(())
         if not self._config.verify.enabled:
             self._report("ok", "name servers were not queried, since verify-servers is off")
         else:
             try:
-                found = await finder.find(self._zone)
-            except NameServersUnknown as why:
+                zone_servers = await finder.find(self._zone)
+            except NameServersUnknown as error:
                 self._report(
                     "warning",
-                    f"cannot check whether the name servers return the test record: {why}",
+                    f"cannot check whether the name servers return the test record: {error}",
                 )
-        for sentence in found.left_out:
+        for sentence in zone_servers.skip_reasons:
             self._report("warning", f"skipped a name server: {sentence}")
         return CanaryServers(
             client=client,
-            servers=found.servers,
+            servers=zone_servers.servers,
             zone=self._zone,
             key=self._key,
             timeout_s=self._config.verify.timeout_s,
@@ -227,33 +227,33 @@ class CanaryTest:
         await self._publish(servers)
         await self._withdraw(servers)
         await self._try_fence()
-        await self._try_condition()
+        await self._test_conditional_write()
         await servers.before_write()
-        took_s, began_mono = await self._delete(), self._mono()
+        took_s, start_mono = await self._delete(), self._now_mono()
         self._record_result("delete_seconds", took_s, f"test record deleted in {format_ms(took_s)}")
-        self.measured["deleted"] = await servers.removed(ADDRESS, None, began_mono)
-        self._stale_servers = tuple(map(str, servers.stale))
+        self.measurements["deleted"] = await servers.verify_removed(ADDRESS, None, start_mono)
+        self._stale_servers = tuple(map(str, servers.stale_servers))
 
     async def _publish(self, servers: CanaryServers) -> None:
         await servers.before_write()
-        took_s, began_mono = await self._create(), self._mono()
+        took_s, start_mono = await self._create(), self._now_mono()
         self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
         rrset = await self._wait_readable(ADDRESS, WITHDRAWN)
         assert rrset is not None
-        took_s = self._mono() - began_mono
+        took_s = self._now_mono() - start_mono
         sentence = f"test record read back after {format_ms(took_s)}"
         self._record_result("readable_seconds", took_s, sentence)
-        requested = self.measured["ttl_asked"]
-        sentence = f"requested a TTL of {requested} s; the provider stored {rrset.ttl} s"
-        level: Level = "ok" if rrset.ttl == requested else "warning"
+        requested_ttl = self.measurements["ttl_asked"]
+        sentence = f"requested a TTL of {requested_ttl} s; the provider stored {rrset.ttl} s"
+        level: Level = "ok" if rrset.ttl == requested_ttl else "warning"
         self._record_result("ttl_stands", rrset.ttl, sentence, level)
-        self.measured["served"] = await servers.published(rrset, began_mono)
+        self.measurements["served"] = await servers.verify_published(rrset, start_mono)
 
     async def _withdraw(self, servers: CanaryServers) -> None:
         await servers.before_write()
         try:
-            took_s = await self._write(self._canary_rrset(self.measured["ttl_asked"], ADDRESS))
-            began_mono, rrset = self._mono(), await self._wait_readable(ADDRESS)
+            took_s = await self._write(self._canary_rrset(self.measurements["ttl_asked"], ADDRESS))
+            start_mono, rrset = self._now_mono(), await self._wait_readable(ADDRESS)
         except ProviderError as error:
             raise DnslbError(
                 f"withdrawing {WITHDRAWN} from the test record failed, and a failover makes the "
@@ -261,9 +261,9 @@ class CanaryTest:
             ) from error
         sentence = f"{WITHDRAWN} withdrawn from the test record in {format_ms(took_s)}"
         self._record_result("withdraw_seconds", took_s, sentence)
-        if rrset is not None and rrset.ttl != self.measured["ttl_stands"]:
+        if rrset is not None and rrset.ttl != self.measurements["ttl_stands"]:
             self._report("warning", f"the withdrawal changed the stored TTL to {rrset.ttl} s")
-        self.measured["withdrawn"] = await servers.removed(WITHDRAWN, rrset, began_mono)
+        self.measurements["withdrawn"] = await servers.verify_removed(WITHDRAWN, rrset, start_mono)
 
     async def _create(self) -> float:
         ttl = max(TTL_S, self._provider.capabilities.ttl_min)
@@ -274,13 +274,13 @@ class CanaryTest:
                 raise
             refusal = error
         # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
-        took_s = await self._write(self._canary_rrset(TTL_S_USUAL, ADDRESS, WITHDRAWN))
+        elapsed_s = await self._write(self._canary_rrset(TTL_S_USUAL, ADDRESS, WITHDRAWN))
         self._report(
             "warning",
             f"the provider accepted the test record only with a TTL of {TTL_S_USUAL} s; a TTL of "
             f"{ttl} s was refused: {refusal}",
         )
-        return took_s
+        return elapsed_s
 
     async def _wait_readable(self, *addresses: str) -> RRset | None:
         """Return the test record once it has exactly these addresses; None once it is gone."""
@@ -312,7 +312,7 @@ class CanaryTest:
             return
         foreign = self._token._replace(nonce=secrets.token_hex(8))
         try:
-            await self._write(self._canary_rrset(self.measured["ttl_asked"], ANOTHER), foreign)
+            await self._write(self._canary_rrset(self.measurements["ttl_asked"], OTHER_IP), foreign)
         except FenceLost:
             self._report_refused_write()
         except ProviderError as error:
@@ -345,7 +345,7 @@ class CanaryTest:
         )
         self._record_result("fence", "compared", sentence, "warning")
 
-    async def _try_condition(self) -> None:
+    async def _test_conditional_write(self) -> None:
         """Report whether the service itself would refuse the write of a former leader."""
         probe = self._condition_probe
         if probe is None:
@@ -363,7 +363,7 @@ class CanaryTest:
     # ------------------------------------------------------------------------ reads and writes
 
     def _canary_rrset(self, ttl: int, *addresses: str) -> RRset:
-        self.measured["ttl_asked"] = ttl
+        self.measurements["ttl_asked"] = ttl
         return RRset(self._key, ttl, addresses)
 
     async def _read(self) -> RRset | None:
@@ -373,12 +373,12 @@ class CanaryTest:
         return rrset
 
     async def _delete(self) -> float:
-        took_s = await self._write(None)
+        elapsed_s = await self._write(None)
         await self._wait_readable()
         self._record_may_exist = self._is_outcome_unknown = False
-        return took_s
+        return elapsed_s
 
-    async def _write(self, wanted: RRset | None, token: FencingToken | None = None) -> float:
+    async def _write(self, new_rrset: RRset | None, token: FencingToken | None = None) -> float:
         """Create, replace or delete (None) the test record, and return how many seconds the write
         took.
 
@@ -386,22 +386,22 @@ class CanaryTest:
         """
         token = token or self._token
         reading = await self._provider.read(self._zone, frozenset({self._name}))
-        before = reading.rrsets.get(self._key)
-        if before is not None and not _OWN_ADDRESSES.issuperset(before.values):
+        old_rrset = reading.rrsets.get(self._key)
+        if old_rrset is not None and not _OWN_ADDRESSES.issuperset(old_rrset.values):
             raise ProviderConflict(f"another writer changed {self._key}")
-        if before is None and wanted is None:
+        if old_rrset is None and new_rrset is None:
             raise ProviderConflict(f"another writer removed {self._key}")
-        why = "the canary is over" if wanted is None else None
-        change = Change(self._key, before, wanted, "a canary", "operator", why, proxied=False)
+        why = "the canary is over" if new_rrset is None else None
+        change = Change(self._key, old_rrset, new_rrset, "a canary", "operator", why, proxied=False)
         plan = Plan(self._zone, (change,), token.term, reading.basis)
-        began_mono = self._mono()
-        prepared = await self._provider.prepare(plan, token)
+        start_mono = self._now_mono()
+        prepared_write = await self._provider.prepare(plan, token)
         try:
-            with self._sending():
-                receipt = await prepared.send()
+            with self._tracking_write():
+                receipt = await prepared_write.send()
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
-                await prepared.aclose()
+                await prepared_write.aclose()
         for notice in receipt.notices:
             if notice in self._notices:
                 continue
@@ -409,10 +409,10 @@ class CanaryTest:
             # A notice is normally a warning. With zone files it is an error, because it means that
             # the reload command failed.
             self._report("warning" if self._config.file is None else "error", notice)
-        return self._mono() - began_mono
+        return self._now_mono() - start_mono
 
     @contextmanager
-    def _sending(self) -> Iterator[None]:
+    def _tracking_write(self) -> Iterator[None]:
         """Wrap a write of the test record.
 
         From now on the record may exist, so cleanup must look for it.
@@ -427,7 +427,7 @@ class CanaryTest:
 
     # -------------------------------------------------------------------------------- cleaning
 
-    async def _clean(self) -> None:
+    async def _clean_up(self) -> None:
         """Remove the test record and any marker that the test created, retrying until done or
         cancelled.
         """
@@ -436,12 +436,12 @@ class CanaryTest:
             try:
                 if self._record_may_exist:
                     await self._remove()
-                await self._remove_text()
+                await self._remove_txt_record()
                 await self._remove_own_marker()
             except ProviderError as error:
                 self._cleanup_error = str(error)
                 attempt += 1
-                await trio.sleep(_AGAIN.delay_s(attempt, 0.0))
+                await trio.sleep(_RETRY_BACKOFF.delay_s(attempt, 0.0))
 
     async def _remove(self) -> None:
         if (rrset := await self._read()) is None and self._is_outcome_unknown:
@@ -454,12 +454,12 @@ class CanaryTest:
         if self._bundle.fence is not None:
             # Reread the ownership marker and use its token, because a daemon with our owner id may
             # have taken over the zone during the test.
-            held = await self._bundle.fence.read(self._zone)
-            if held is not None and held.owner_id == self._config.owner_id:
-                self._token = held
+            marker = await self._bundle.fence.read(self._zone)
+            if marker is not None and marker.owner_id == self._config.owner_id:
+                self._token = marker
         await self._delete()
 
-    async def _remove_text(self) -> None:
+    async def _remove_txt_record(self) -> None:
         probe = self._condition_probe
         if probe is not None and self._txt_may_exist:
             await probe.clean(self._zone, self._name)
@@ -482,7 +482,7 @@ class CanaryTest:
 
     def _report_cleanup(self) -> None:
         if self._record_may_exist:
-            self.measured["left"] = self._name
+            self.measurements["left"] = self._name
             self._report(
                 "error",
                 f"the test record could not be removed ({self._cleanup_error}), so {self._key} "
@@ -490,7 +490,7 @@ class CanaryTest:
                 "manually",
             )
         if self._txt_may_exist:
-            self.measured["left"] = self._name
+            self.measurements["left"] = self._name
             self._report(
                 "error",
                 f"the cleanup failed ({self._cleanup_error}), so a TXT record that starts with "
@@ -499,25 +499,25 @@ class CanaryTest:
         if self._created_marker is not None:
             self._report(
                 "error",
-                f"the canary's ownership marker (epoch {NOBODYS_EPOCH}) may be left in "
+                f"the canary's ownership marker (epoch {UNOWNED_EPOCH}) may be left in "
                 f"{self._zone}. A running dnslb replaces it automatically. To remove it "
                 f"yourself, run 'dnslb fence reset {self._zone} --config FILE'",
             )
         if not self._record_may_exist and not self._txt_may_exist and self._created_marker is None:
-            where = ""
+            caveat = ""
             if self._stale_servers:
-                stale = ", ".join(self._stale_servers)
-                where = f" at the provider, but {stale} may still return the test record"
-            self._report("ok", f"the canary test left nothing behind{where}")
+                stale_servers = ", ".join(self._stale_servers)
+                caveat = f" at the provider, but {stale_servers} may still return the test record"
+            self._report("ok", f"the canary test left nothing behind{caveat}")
 
     # -------------------------------------------------------------------------------- telling
 
     def _record_result(self, key: str, value: object, sentence: str, level: Level = "ok") -> None:
-        self.measured[key] = value
+        self.measurements[key] = value
         self._report(level, sentence)
 
     def _report(self, level: Level, sentence: str) -> None:
         self._report_finding(ProviderFinding(level, self._name, sentence))
 
-    def _mono(self) -> float:
+    def _now_mono(self) -> float:
         return self._clock.now().mono

@@ -28,7 +28,7 @@ SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
 _PLACEHOLDER_NAME = "canary.invalid"
 """The name to look up if none is configured. It is in no zone (RFC 6761 6.4)."""
-_NO_ZONE = "the provider has no zone that contains"
+_NO_ZONE_MSG = "the provider has no zone that contains"
 
 
 class ProviderFinding(NamedTuple):
@@ -96,19 +96,19 @@ class ReadOnlyProviderCheck:
                 by_problem.setdefault(str(error), []).append(name)
                 continue
             if zone is None:
-                by_problem.setdefault(_NO_ZONE, []).append(name)
+                by_problem.setdefault(_NO_ZONE_MSG, []).append(name)
             else:
                 zones.setdefault(zone, []).append(name)
-        for sentence, affected in by_problem.items():
-            if names and sentence == _NO_ZONE:
-                step = missing_zone_next_step(affected[0], self._config.provider)
-                which = "this name" if len(affected) == 1 else "these names"
+        for sentence, lb_names in by_problem.items():
+            if names and sentence == _NO_ZONE_MSG:
+                step = missing_zone_next_step(lb_names[0], self._config.provider)
+                phrase = "this name" if len(lb_names) == 1 else "these names"
                 self._report_finding(
-                    ProviderFinding("error", _subject(affected), f"{_NO_ZONE} {which}; {step}")
+                    ProviderFinding("error", _subject(lb_names), f"{_NO_ZONE_MSG} {phrase}; {step}")
                 )
             elif names:
-                self._report_finding(ProviderFinding("error", _subject(affected), sentence))
-            elif sentence != _NO_ZONE:
+                self._report_finding(ProviderFinding("error", _subject(lb_names), sentence))
+            elif sentence != _NO_ZONE_MSG:
                 self._report_finding(ProviderFinding("error", self._config.provider_text, sentence))
         if not names:
             sentence = "no load balancer is configured, so there are no zones to check"
@@ -142,9 +142,9 @@ class ReadOnlyProviderCheck:
         # A template stands for the names yet to be declared: it needs permission, but no records.
         templates = [name for name in names if name not in self._policies]
         names = [name for name in names if name in self._policies]
-        configured = frozenset(key for name in names for key in self._rrsets.get(name, ()))
+        configured_keys = frozenset(key for name in names for key in self._rrsets.get(name, ()))
         try:
-            reading = await self._provider.read(zone, frozenset(names), configured=configured)
+            reading = await self._provider.read(zone, frozenset(names), configured=configured_keys)
         except ProviderError as error:
             sentence = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
             self._report_finding(ProviderFinding("error", zone, sentence))
@@ -164,36 +164,36 @@ class ReadOnlyProviderCheck:
 
     def _report_names(self, reading: ZoneReading, names: list[str]) -> list[str]:
         """Report the findings about each name, and return the names that can fail over."""
-        blocked: set[str] = set()
-        proxied = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
-        blockers = {**proxy_blockers(proxied), **reading.blockers}
+        all_blocked_names: set[str] = set()
+        proxied_lbs = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
+        blockers = {**proxy_blockers(proxied_lbs), **reading.blockers}
         for blocker, blocked_names in names_by_blocker(blockers, reading.names).items():
-            blocked.update(blocked_names)
+            all_blocked_names.update(blocked_names)
             for name in blocked_names:
                 self._report_finding(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
-        names = [name for name in names if name not in blocked]
+        names = [name for name in names if name not in all_blocked_names]
         for name in names:
             self._report_existing_records(reading, name)
             self._report_underscore(reading, name)
             self._report_long_ttl(reading, name)
             if self._config.has_proxy and (
-                found := proxy_finding(reading, name, self._policies[name])
+                finding := proxy_finding(reading, name, self._policies[name])
             ):
-                self._report_finding(ProviderFinding(found[0], name, found[1]))
+                self._report_finding(ProviderFinding(finding[0], name, finding[1]))
         return names
 
     async def _validate(self, zone: str) -> None:
         if isinstance(provider := self._bundle.unwrapped, features.ZoneFiles):
-            valid = ProviderFinding("ok", zone, "the zone file is valid")
-            self._report_finding(await _caveat_finding(provider.validate, zone) or valid)
+            ok_finding = ProviderFinding("ok", zone, "the zone file is valid")
+            self._report_finding(await _caveat_finding(provider.validate, zone) or ok_finding)
 
     async def _check_write_permission(
         self, zone: str, names: list[str], *, has_canary: bool
     ) -> None:
         if not isinstance(self._bundle.unwrapped, features.PermissionCheck):
-            is_marked = self._bundle.fence is not None
+            uses_marker = self._bundle.fence is not None
             self._report_finding(
-                _write_untested_finding(zone, is_marked=is_marked, has_canary=has_canary)
+                _write_untested_finding(zone, uses_marker=uses_marker, has_canary=has_canary)
             )
             return
         try:
@@ -210,8 +210,8 @@ class ReadOnlyProviderCheck:
 
     def _report_existing_records(self, reading: ZoneReading, name: str) -> None:
         wildcard = reading.wildcards.get(name)
-        created = [key.rtype for key in self._rrsets.get(name, ())]
-        if wildcard and self._config.adopt_existing and wildcard.is_adoptable(name, created):
+        created_rtypes = [key.rtype for key in self._rrsets.get(name, ())]
+        if wildcard and self._config.adopt_existing and wildcard.is_adoptable(name, created_rtypes):
             sentence = (
                 f"currently answered by the wildcard {wildcard.owner}. With adopt-existing, dnslb "
                 "creates its own record, and names below it stop resolving"
@@ -235,8 +235,8 @@ class ReadOnlyProviderCheck:
         rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
-        if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
-            sentence = f"{slow.sentence.removeprefix(f'{name} ')}; {slow.next_step}"
+        if notice := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
+            sentence = f"{notice.sentence.removeprefix(f'{name} ')}; {notice.next_step}"
             self._report_finding(ProviderFinding("info", name, sentence))
 
     def _report_clock_skew(self, skew_s: float) -> None:
@@ -276,33 +276,33 @@ async def _caveat_finding(
 async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> ProviderFinding:
     """Read a zone's ownership marker, and return a finding that says who owns the zone."""
     try:
-        held = await fence.read(zone)
+        marker = await fence.read(zone)
     except ProviderError as error:
         return ProviderFinding("error", zone, str(error))
-    if held is None:
+    if marker is None:
         sentence = "has no ownership marker yet; dnslb creates one if it can write to the zone"
         return ProviderFinding("ok", zone, sentence)
-    if held.owner_id == owner_id:
-        sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
+    if marker.owner_id == owner_id:
+        sentence = f"the ownership marker is ours (epoch {marker.epoch}, term {marker.term})"
         return ProviderFinding("ok", zone, sentence)
     sentence = (
-        f"belongs to owner id {held.owner_id!r}, but this configuration uses {owner_id!r}, so "
+        f"belongs to owner id {marker.owner_id!r}, but this configuration uses {owner_id!r}, so "
         "dnslb will not update the zone. If this is the same installation, set owner-id = "
-        f"{held.owner_id!r}; if the other one has stopped, run 'dnslb adopt {zone} --config FILE'"
+        f"{marker.owner_id!r}; if the other one has stopped, run 'dnslb adopt {zone} --config FILE'"
     )
     return _PredicateFinding("error", zone, sentence)
 
 
-def _write_untested_finding(zone: str, *, is_marked: bool, has_canary: bool) -> ProviderFinding:
+def _write_untested_finding(zone: str, *, uses_marker: bool, has_canary: bool) -> ProviderFinding:
     """Return the finding that write permission cannot be tested without writing."""
-    untested = "write permission was not tested (add --canary NAME to test it)"
+    untested_note = "write permission was not tested (add --canary NAME to test it)"
     if has_canary:
-        untested = "write permission is tested only for the canary name"
-    if is_marked:
-        later = "a running dnslb tests this zone when it writes the ownership marker"
-        return ProviderFinding("ok", zone, f"the zone is readable, but {untested}; {later}")
+        untested_note = "write permission is tested only for the canary name"
+    if uses_marker:
+        hint = "a running dnslb tests this zone when it writes the ownership marker"
+        return ProviderFinding("ok", zone, f"the zone is readable, but {untested_note}; {hint}")
     sentence = (
-        f"{untested}; ownership markers are not in use, so a missing permission would go "
+        f"{untested_note}; ownership markers are not in use, so a missing permission would go "
         "unnoticed until the first DNS update"
     )
     return ProviderFinding("warning", zone, sentence)
@@ -322,15 +322,15 @@ def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]
-    shown = " and ".join(
+    records_text = " and ".join(
         f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset
     )
-    absent = "no CNAME record yet" if is_cname else "no A or AAAA records yet"
-    return ProviderFinding("ok", name, f"has {shown or absent} in zone {reading.zone}")
+    absent_text = "no CNAME record yet" if is_cname else "no A or AAAA records yet"
+    return ProviderFinding("ok", name, f"has {records_text or absent_text} in zone {reading.zone}")
 
 
 def _subject(names: Iterable[str]) -> str:
-    first, *others = names
-    if len(others) > 1:
-        return f"{first} and {len(others)} other names"
-    return " and ".join([first, *others])
+    first_name, *other_names = names
+    if len(other_names) > 1:
+        return f"{first_name} and {len(other_names)} other names"
+    return " and ".join([first_name, *other_names])

@@ -6,15 +6,15 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER
+from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER_ADVICE
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.checks.diagnosis.service_detection import ask_server, sample_response
+from dnslb.sources.prober.checks.diagnosis.service_detection import query_server, sample_response
 from dnslb.sources.prober.checks.services import mysql, postgres
 from dnslb.sources.prober.result import CheckResult
 
-GREETING_S = 0.25
-LOOK_S_MAX = 3.0
-AT_ONCE_MAX = 100
+GREETING_TIMEOUT_S = 0.25
+PROBE_S_MAX = 3.0
+CONCURRENCY_MAX = 100
 MYSQL_PORT = 3306
 
 
@@ -23,11 +23,11 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
     its server.
     """
     notices: dict[Monitor, str] = {}
-    limit = trio.CapacityLimiter(AT_ONCE_MAX)
+    limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
-    async def look_for_mysql(monitor: Monitor) -> None:
-        async with limit:
-            sample = await sample_response(monitor, b"", GREETING_S)
+    async def detect_mysql(monitor: Monitor) -> None:
+        async with limiter:
+            sample = await sample_response(monitor, b"", GREETING_TIMEOUT_S)
         greeting = sample and sample.data
         # MySQL greets late if its reverse lookup of the client's address is slow.
         if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
@@ -37,12 +37,12 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                 f"so use mysql://{monitor.host_port}"
             )
 
-    async def look_for_pooler(monitor: Monitor) -> None:
-        async with limit:
-            if await ask_server(monitor, postgres.is_pooler, LOOK_S_MAX):
-                notices[monitor] = POSTGRES_POOLER
+    async def detect_pooler(monitor: Monitor) -> None:
+        async with limiter:
+            if await query_server(monitor, postgres.is_pooler, PROBE_S_MAX):
+                notices[monitor] = POSTGRES_POOLER_ADVICE
 
-    with trio.move_on_after(LOOK_S_MAX):
+    with trio.move_on_after(PROBE_S_MAX):
         async with trio.open_nursery() as nursery:
             for monitor, result in results.items():
                 if result.reason.kind == "connect-only":
@@ -61,7 +61,7 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                 elif result.reason.kind == "service-error":
                     notices[monitor] = result.message
                 elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
-                    nursery.start_soon(look_for_mysql, monitor)
+                    nursery.start_soon(detect_mysql, monitor)
                 elif result.healthy and monitor.kind == "postgres" and monitor.cname is None:
-                    nursery.start_soon(look_for_pooler, monitor)
+                    nursery.start_soon(detect_pooler, monitor)
     return [(monitor, notices[monitor]) for monitor in results if monitor in notices]

@@ -27,12 +27,12 @@ LOOPBACK = "127.0.0.1"
 
 def find_startup_problems(config: Config) -> Iterator[Problem]:
     """Yield each problem that would make the daemon exit at startup, or disable a feature."""
-    for flag, work in _STARTUP_CHECKS:
+    for flag, check in _STARTUP_CHECKS:
         try:
-            work(config)
+            check(config)
         except DnslbError as error:
             yield Problem(f"--{_flag_of_file(error, config) or flag.name}", str(error))
-    yield from _kubernetes_discovery(config)
+    yield from _kubernetes_discovery_problems(config)
 
 
 def _flag_of_file(error: DnslbError, config: Config) -> str | None:
@@ -52,18 +52,18 @@ def _state_directory(config: Config) -> None:
         check_usable(config.state_dir)
 
 
-def _control_group(config: Config) -> None:
+def _check_control_group(config: Config) -> None:
     if config.control_group is not None:
         from dnslb.net.listeners import group_id  # noqa: PLC0415 - lazy: start-up cost
 
         group_id(config.control_group)
 
 
-def _metrics_host(config: Config) -> None:
+def _check_metrics_host(config: Config) -> None:
     _check_can_listen(config.listen)
 
 
-def _healthd_host(config: Config) -> None:
+def _check_healthd_host(config: Config) -> None:
     if config.healthd is not None:
         _check_can_listen(config.healthd.listen.host)
 
@@ -86,7 +86,7 @@ def _check_can_listen(host: str) -> None:
     run_async(listen)
 
 
-def _healthd_files(config: Config) -> None:
+def _check_healthd_files(config: Config) -> None:
     if (healthd := config.healthd) is not None:
         from dnslb.net.tls import TlsFiles, server_context  # noqa: PLC0415 - lazy: start-up cost
 
@@ -109,17 +109,17 @@ def _raft_files(config: Config) -> None:
         RaftTls(config.raft, config.instance_id).load_certificates()
 
 
-def _kubernetes_library(config: Config) -> None:
+def _check_kubernetes_library(config: Config) -> None:
     if config.kubernetes is not None:
         from dnslb.net.kubernetes.session import connector  # noqa: PLC0415 - lazy: start-up
 
         connector(None)
 
 
-def _kubernetes_discovery(config: Config) -> Iterator[Problem]:
+def _kubernetes_discovery_problems(config: Config) -> Iterator[Problem]:
     """Yield an error if ``k8s://`` sources cannot work because their library is missing."""
-    users = (lb for lb in config.with_templates if any(p.startswith(K8S) for p in lb.places))
-    if (lb := next(users, None)) is not None:
+    k8s_lbs = (lb for lb in config.with_templates if any(p.startswith(K8S) for p in lb.places))
+    if (lb := next(k8s_lbs, None)) is not None:
         from dnslb.net.kubernetes.session import require_package  # noqa: PLC0415 - lazy: start-up
 
         try:
@@ -149,20 +149,20 @@ def _provider(config: Config) -> None:
         from dnslb.daemon.factory import make_provider_bundle  # noqa: PLC0415 - lazy: start-up cost
         from dnslb.net.clock import Clock  # noqa: PLC0415 - lazy: start-up cost
 
-        for one in config.provider_configs:
-            make_provider_bundle(one, Clock())
+        for provider_config in config.provider_configs:
+            make_provider_bundle(provider_config, Clock())
 
 
 _STARTUP_CHECKS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (
     (Config.state_dir, _state_directory),
-    (Config.control_group, _control_group),
-    (Config.listen, _metrics_host),
-    (HealthdConfig.listen, _healthd_host),
-    (HealthdConfig.crt, _healthd_files),
+    (Config.control_group, _check_control_group),
+    (Config.listen, _check_metrics_host),
+    (HealthdConfig.listen, _check_healthd_host),
+    (HealthdConfig.crt, _check_healthd_files),
     (EtcdConfig.urls, _etcd_files),
     (RaftConfig.bind, _raft_host),
     (RaftConfig.crt, _raft_files),
-    (Config.election, _kubernetes_library),
+    (Config.election, _check_kubernetes_library),
     (KubernetesConfig.kubeconfig, _kubeconfig),
     (Config.provider, _provider),
 )

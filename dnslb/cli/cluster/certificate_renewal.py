@@ -30,90 +30,90 @@ _FIRST_MEMBERS = "raft-first-members"
 class InstallPlan(NamedTuple):
     """The files that ``join`` installs or keeps, by path in the configuration directory."""
 
-    install: Mapping[str, bytes]
-    kept: tuple[str, ...] = ()
+    to_install: Mapping[str, bytes]
+    kept_files: tuple[str, ...] = ()
     """Installed files that differ from the host file's version, and are left unchanged."""
 
 
 def trusts_cluster_ca(ca_file: Path, file: HostFile) -> bool:
     """Return whether ``ca_file``, which may be a bundle, contains the host file's CA."""
-    wanted = b"".join(file.files[CA_FILES[file.role]].split())
-    return wanted in b"".join((read_installed(ca_file) or b"").split())
+    cluster_ca = b"".join(file.files[CA_FILES[file.role]].split())
+    return cluster_ca in b"".join((read_installed(ca_file) or b"").split())
 
 
-def uses_managed_certificate(settings: Settings, prefix: str, etc: Path) -> bool:
+def uses_managed_certificate(settings: Settings, prefix: str, etc_dir: Path) -> bool:
     """Return whether the ``PREFIX-crt`` and ``PREFIX-key`` settings point to the files that
     ``dnslb cluster join`` installs.
     """
     return all(
-        Path(str(settings.get(f"{prefix}-{end}"))).resolve()
-        == (etc / SECRETS / f"{prefix}.{end}").resolve()
-        for end in ("crt", "key")
+        Path(str(settings.get(f"{prefix}-{extension}"))).resolve()
+        == (etc_dir / SECRETS / f"{prefix}.{extension}").resolve()
+        for extension in ("crt", "key")
     )
 
 
-def agent_flags(etc: Path) -> str:
+def agent_flags(etc_dir: Path) -> str:
     """Return the flags in the installed ``agent.env``; empty if there are none."""
-    text = (read_installed(etc / AGENT_ENV) or b"").decode(errors="replace")
+    text = (read_installed(etc_dir / AGENT_ENV) or b"").decode(errors="replace")
     values: list[str] = re.findall(r"(?m)^\s*AGENT_FLAGS=(.*)", text.replace("\\\n", " "))
     return values[-1].strip().strip("\"'") if values else ""
 
 
-def is_agent_set_up(file: HostFile, etc: Path) -> bool:
+def is_agent_set_up(file: HostFile, etc_dir: Path) -> bool:
     """Return whether the host has a certificate of this agent, and trusts this cluster."""
-    if not trusts_cluster_ca(etc / CA_FILES["agent"], file):
+    if not trusts_cluster_ca(etc_dir / CA_FILES["agent"], file):
         return False
-    installed = read_installed(etc / AGENT / "agent.crt") or b""
-    return have_same_subject(installed, file.files[f"{AGENT}/agent.crt"])
+    installed_cert = read_installed(etc_dir / AGENT / "agent.crt") or b""
+    return have_same_subject(installed_cert, file.files[f"{AGENT}/agent.crt"])
 
 
-def plan_agent_renewal(file: HostFile, etc: Path) -> InstallPlan:
+def plan_agent_renewal(file: HostFile, etc_dir: Path) -> InstallPlan:
     """Return the files to install in order to renew an agent's certificate."""
-    return _plan_install(file, file.files, etc, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
+    return _plan_install(file, file.files, etc_dir, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
 
 
-def plan_member_renewal(file: HostFile, etc: Path, text: str) -> InstallPlan:
+def plan_member_renewal(file: HostFile, etc_dir: Path, text: str) -> InstallPlan:
     """Return the files to install in order to renew a member whose configuration will be ``text``.
 
     Raises `DnslbError` if the new certificate does not match that configuration.
     """
     settings = tomllib.loads(text)
-    _check_certificate(file, settings, etc)
-    renewed = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
-    if uses_managed_certificate(settings, "healthd", etc):
+    _check_certificate(file, settings, etc_dir)
+    renewed_files = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
+    if uses_managed_certificate(settings, "healthd", etc_dir):
         ca_file = Path(str(settings.get("healthd-ca")))
         # Also renew the certificate of the listener for agents, unless the operator has switched it
         # to another CA.
         if not ca_file.exists() or trusts_cluster_ca(ca_file, file):
-            renewed |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
+            renewed_files |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
     # Do not restore a missing secret that the configuration no longer uses.
-    used = {
+    used_files = {
         name: content
         for name, content in file.files.items()
-        if name != SETTINGS and (name in renewed or name in text)
+        if name != SETTINGS and (name in renewed_files or name in text)
     }
-    update = _plan_install(file, used, etc, renewed)
+    update = _plan_install(file, used_files, etc_dir, renewed_files)
     if settings != tomllib.loads(file.files[SETTINGS].decode()):
-        update = update._replace(kept=(SETTINGS, *update.kept))
-    installed = read_installed(etc / SETTINGS)
-    if installed is None or decode_text(installed) != text:
-        update = update._replace(install={**update.install, SETTINGS: text.encode()})
+        update = update._replace(kept_files=(SETTINGS, *update.kept_files))
+    installed_config = read_installed(etc_dir / SETTINGS)
+    if installed_config is None or decode_text(installed_config) != text:
+        update = update._replace(to_install={**update.to_install, SETTINGS: text.encode()})
     return update
 
 
 def _plan_install(
-    file: HostFile, files: Mapping[str, bytes], etc: Path, renewed: set[str]
+    file: HostFile, files: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
 ) -> InstallPlan:
-    install, kept = {}, []
+    to_install, kept_files = {}, []
     for name, content in files.items():
-        installed = read_installed(etc / name)
-        if installed is None or name in renewed:
-            install[name] = content
-        elif installed != content and not (
-            name.endswith("ca.crt") and trusts_cluster_ca(etc / name, file)
+        installed_content = read_installed(etc_dir / name)
+        if installed_content is None or name in renewed_files:
+            to_install[name] = content
+        elif installed_content != content and not (
+            name.endswith("ca.crt") and trusts_cluster_ca(etc_dir / name, file)
         ):
-            kept.append(name)
-    return InstallPlan(install, tuple(kept))
+            kept_files.append(name)
+    return InstallPlan(to_install, tuple(kept_files))
 
 
 def has_moved(file: HostFile, settings: Settings) -> bool:
@@ -127,24 +127,24 @@ def with_updated_addresses(file: HostFile, text: str, *, has_state: bool) -> str
     ``has_state`` means that the member already belongs to a cluster, so its list of bootstrap
     members is not updated. Raises `DnslbError`.
     """
-    old, new = tomllib.loads(text), tomllib.loads(file.files[SETTINGS].decode())
+    prev, new = tomllib.loads(text), tomllib.loads(file.files[SETTINGS].decode())
     own: dict[str, object] = {
         key: new[key] for key in ("raft-address", "raft-listen") if key in new
     }
     if _FIRST_MEMBERS in new and not has_state:
         own[_FIRST_MEMBERS] = new[_FIRST_MEMBERS]
-    if "healthd-listen" in old:
-        reports = _address(old, "healthd-listen")
+    if "healthd-listen" in prev:
+        healthd_address = _address(prev, "healthd-listen")
         key = "raft-listen" if "raft-listen" in own else "raft-address"
-        own_hosts = {_address(old, one).host for one in ("raft-address", key) if one in old}
-        if reports.host in own_hosts:
-            own["healthd-listen"] = str(Address(_address(own, key).host, reports.port))
-    changed = {key: value for key, value in own.items() if old.get(key) != value}
-    dropped = [_FIRST_MEMBERS] if _FIRST_MEMBERS in old and _FIRST_MEMBERS not in own else []
-    return override_settings(text, changed, dropped) if changed or dropped else text
+        own_hosts = {_address(prev, k).host for k in ("raft-address", key) if k in prev}
+        if healthd_address.host in own_hosts:
+            own["healthd-listen"] = str(Address(_address(own, key).host, healthd_address.port))
+    changes = {key: value for key, value in own.items() if prev.get(key) != value}
+    dropped_keys = [_FIRST_MEMBERS] if _FIRST_MEMBERS in prev and _FIRST_MEMBERS not in own else []
+    return override_settings(text, changes, dropped_keys) if changes or dropped_keys else text
 
 
-def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
+def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> None:
     """Test the new certificate against the configuration, as the daemon does at startup."""
     address = _address(settings, "raft-address")
     with tempfile.TemporaryDirectory() as directory:
@@ -152,21 +152,21 @@ def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
         for name, path in paths.items():
             path.write_bytes(file.files[f"{SECRETS}/{name}"])
         try:
-            own = read_own_certificate(TlsFiles(*paths.values()), address.host)
+            own_cert = read_own_certificate(TlsFiles(*paths.values()), address.host)
         except OwnCertificateRejected as error:
             raise DnslbError(
-                f"the new certificate is for {file.address}, but {etc / SETTINGS} has "
+                f"the new certificate is for {file.address}, but {etc_dir / SETTINGS} has "
                 f"raft-address {address}. Check that this is the newest host file of "
                 f"{file.id}. If you changed raft-address by hand, create a matching host file "
                 f"with dnslb cluster move {file.id}={address}. Nothing was changed."
             ) from error
         except TlsError as error:
-            why = str(error).replace(f"{directory}/", "")
-            raise DnslbError(f"unusable host file: {why}. Nothing was changed.") from error
-    if why_not := own.names.why_not_member(str(settings.get("instance-identifier", file.id))):
+            detail = str(error).replace(f"{directory}/", "")
+            raise DnslbError(f"unusable host file: {detail}. Nothing was changed.") from error
+    if reason := own_cert.names.why_not_member(str(settings.get("instance-identifier", file.id))):
         raise DnslbError(
-            f"the new certificate does not match instance-identifier in {etc / SETTINGS}: "
-            f"{why_not}. Nothing was changed."
+            f"the new certificate does not match instance-identifier in {etc_dir / SETTINGS}: "
+            f"{reason}. Nothing was changed."
         )
 
 

@@ -71,9 +71,9 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
                 "installed in one directory: rename one of them"
             )
         files[name] = content
-        installed = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
+        installed_path = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
-            text = text.replace(f"{quote}{prefix}{value}{quote}", installed)
+            text = text.replace(f"{quote}{prefix}{value}{quote}", installed_path)
     if any(
         _is_outside_secrets_directory(value) for value, _ in _secret_references(tomllib.loads(text))
     ):
@@ -84,21 +84,21 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     return text, files
 
 
-def validate_shared_config(path: Path, ours: Settings, members: Iterable[str]) -> None:
-    """Validate the shared configuration together with one member's own settings, ``ours``.
+def validate_shared_config(path: Path, overrides: Settings, members: Iterable[str]) -> None:
+    """Validate the shared configuration together with one member's own settings, ``overrides``.
 
     Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents`` names an agent that
     could not report to any member.
     """
     flags = [f"-cfg={path}", "-raft-insecure", "-election=raft"]
-    flags += [f"-raft-dir={STATE}", f"-instance-id={ours['instance-identifier']}"]
-    flags += [f"-raft-address={ours['raft-address']}"]
-    flags += [f"-agent={one}" for one in ours.get("agents", ())]
+    flags += [f"-raft-dir={STATE}", f"-instance-id={overrides['instance-identifier']}"]
+    flags += [f"-raft-address={overrides['raft-address']}"]
+    flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
     document = tomllib.loads(decode_text(_read(path)))
     names = {value for value, prefix in _secret_references(document) if prefix == ENV}
     config = load_config(flags, {name: os.environ[name] for name in names})
     non_members = set(config.agents).difference(members)
-    if non_members and not ours.get("agents") and config.healthd is None:
+    if non_members and not overrides.get("agents") and config.healthd is None:
         raise DnslbError(
             f"{path}: the agents key lists {min(non_members)}, which is not a member of this "
             "cluster and has no way to send its votes. Remove the agents key to let all "
@@ -152,40 +152,40 @@ def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
     The prefix is "file:", "env:", or "" for a plain path.
     """
     if isinstance(value, dict):
-        for name, one in value.items():
-            yield from _secret_references(one, name)
+        for name, child in value.items():
+            yield from _secret_references(child, name)
     elif isinstance(value, list):
-        for one in value:
-            yield from _secret_references(one)
+        for child in value:
+            yield from _secret_references(child)
     elif isinstance(value, str) and value.startswith((FILE, ENV)):
-        prefix, colon, rest = value.partition(":")
-        yield rest, prefix + colon
+        prefix, colon, reference = value.partition(":")
+        yield reference, prefix + colon
     elif isinstance(value, str) and key in _KEYS:
         yield value, ""
 
 
-def override_settings(text: str, ours: Settings, without: Sequence[str] = ()) -> str:
-    """Return the configuration ``text`` with the settings ``ours`` at the top, replacing old
+def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] = ()) -> str:
+    """Return the configuration ``text`` with the settings ``overrides`` at the top, replacing old
     values.
 
-    The keys in ``without`` are removed. Raises `DnslbError` if the text cannot be rewritten safely.
+    The keys in ``omit_keys`` are removed. Raises `DnslbError` if the text cannot be rewritten safely.
     """
-    removed = ("raft-bootstrap", *without)
+    removed_keys = ("raft-bootstrap", *omit_keys)
     lines = text.splitlines(keepends=True)
-    end = next((i for i, line in enumerate(lines) if _TABLE.match(line)), len(lines))
-    dropped = re.compile(rf"\s*({'|'.join(map(re.escape, (*ours, *removed)))})\s*=")
-    head = "".join(f"{key} = {json.dumps(value)}\n" for key, value in ours.items())
-    kept = [line for line in lines[:end] if not dropped.match(line)]
-    result = f"{head}\n{''.join((*kept, *lines[end:])).lstrip()}"
-    wanted = {**tomllib.loads(text), **ours}
-    for key in removed:
-        wanted.pop(key, None)
+    first_table = next((i for i, line in enumerate(lines) if _TABLE.match(line)), len(lines))
+    drop_pattern = re.compile(rf"\s*({'|'.join(map(re.escape, (*overrides, *removed_keys)))})\s*=")
+    head = "".join(f"{key} = {json.dumps(value)}\n" for key, value in overrides.items())
+    kept_lines = [line for line in lines[:first_table] if not drop_pattern.match(line)]
+    result = f"{head}\n{''.join((*kept_lines, *lines[first_table:])).lstrip()}"
+    expected_settings = {**tomllib.loads(text), **overrides}
+    for key in removed_keys:
+        expected_settings.pop(key, None)
     try:
-        is_intact = tomllib.loads(result) == wanted
+        is_intact = tomllib.loads(result) == expected_settings
     except tomllib.TOMLDecodeError:
         is_intact = False
     if not is_intact:
-        keys = sorted({*ours, *removed} & tomllib.loads(text).keys())
+        keys = sorted({*overrides, *removed_keys} & tomllib.loads(text).keys())
         raise DnslbError(
             f"cannot rewrite the per-host settings in the configuration ({', '.join(keys)}). "
             "Write each on one line, as key = value, with an unquoted key"

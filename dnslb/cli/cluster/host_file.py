@@ -17,7 +17,7 @@ from dnslb.config.syntax.value_parsing import is_world_readable
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import read_file
 
-FORMAT = 1
+FORMAT_VERSION = 1
 FILE_BYTES_MAX = 16 << 20
 SETTINGS, SECRETS = "dnslb.toml", "secrets"
 AGENT_ENV, AGENT = "agent.env", "agent"
@@ -29,7 +29,7 @@ _NAME = re.compile(
 class HostFile(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that one host needs to join a cluster. Later releases may add fields."""
 
-    format: int = FORMAT
+    format: int = FORMAT_VERSION
     id: str
     role: Literal["member", "agent"]
     address: str
@@ -53,8 +53,8 @@ class _ChecksummedContent(msgspec.Struct):
 
 def to_bytes(file: HostFile) -> bytes:
     content = msgspec.json.encode(file, order="deterministic")
-    sealed = msgspec.json.encode(_ChecksummedContent(msgspec.Raw(content), _digest(content)))
-    return sealed + b"\n"
+    envelope = msgspec.json.encode(_ChecksummedContent(msgspec.Raw(content), _digest(content)))
+    return envelope + b"\n"
 
 
 def read(path: Path) -> HostFile:
@@ -67,14 +67,14 @@ def read(path: Path) -> HostFile:
     except OSError as error:
         raise LocalError(cannot_read(path, error.strerror)) from error
     try:
-        sealed = msgspec.json.decode(data, type=_ChecksummedContent)
+        envelope = msgspec.json.decode(data, type=_ChecksummedContent)
     except (msgspec.MsgspecError, ValueError) as error:
         raise DnslbError(
             f"{path} is not a host file, or is truncated; use a complete copy of the file "
             "ID.dnslb that dnslb cluster created for this host"
         ) from error
-    content = bytes(sealed.content)
-    if _digest(content) != sealed.digest:
+    content = bytes(envelope.content)
+    if _digest(content) != envelope.digest:
         raise DnslbError(f"{path} is corrupt: copy it again")
     try:
         file = msgspec.json.decode(content, type=HostFile)
@@ -82,7 +82,7 @@ def read(path: Path) -> HostFile:
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: {error}"
         ) from error
-    if file.format != FORMAT or not all(map(_NAME.fullmatch, file.files)):
+    if file.format != FORMAT_VERSION or not all(map(_NAME.fullmatch, file.files)):
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: install the same dnslb "
             "version here as on the machine that created the file"

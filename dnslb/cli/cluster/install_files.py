@@ -50,29 +50,29 @@ def replace_files(files: Sequence[NewFile]) -> list[Path]:
     All are written before the first is renamed into place, so that a full disk cannot leave a new
     certificate beside an old key.
     """
-    changed = [one.path for one in files if read_installed(one.path) != one.content]
-    staged = {one.path: one.path.with_name(f".{one.path.name}.new") for one in files}
+    changed_paths = [file.path for file in files if read_installed(file.path) != file.content]
+    staged_paths = {file.path: file.path.with_name(f".{file.path.name}.new") for file in files}
     try:
-        for one in files:
-            _stage(one, staged[one.path])
-        for one in files:
-            staged[one.path].replace(one.path)
-        for one in files:
-            sync_directory(one.path.parent)
+        for file in files:
+            _stage(file, staged_paths[file.path])
+        for file in files:
+            staged_paths[file.path].replace(file.path)
+        for file in files:
+            sync_directory(file.path.parent)
     except OSError as error:
-        for path in staged.values():
+        for path in staged_paths.values():
             with contextlib.suppress(OSError):
                 path.unlink()
-        raise LocalError(f"{one.path} cannot be written: {error.strerror}") from error
-    return changed
+        raise LocalError(f"{file.path} cannot be written: {error.strerror}") from error
+    return changed_paths
 
 
-def _stage(new: NewFile, path: Path) -> None:
+def _stage(new_file: NewFile, path: Path) -> None:
     path.unlink(missing_ok=True)
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
     with open(os.open(path, flags, 0o600), "wb") as file:
-        file.write(new.content)
-        os.fchown(file.fileno(), new.owner, new.group)
-        os.fchmod(file.fileno(), new.mode)
+        file.write(new_file.content)
+        os.fchown(file.fileno(), new_file.owner, new_file.group)
+        os.fchmod(file.fileno(), new_file.mode)
         file.flush()
         os.fsync(file.fileno())

@@ -19,8 +19,8 @@ from dnslb.net.system.file_io_timeouts import read_file
 
 RAFT_PORT = 3648
 HOSTS_NAME = "cluster.json"
-LIST_BYTES_MAX = 1 << 20
-UNSPECIFIED = "0.0.0.0", "::"
+INVENTORY_BYTES_MAX = 1 << 20
+UNSPECIFIED_ADDRESSES = "0.0.0.0", "::"
 T = TypeVar("T")
 
 
@@ -48,15 +48,15 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         """Return self. Raises `DnslbError` for too many members, or a duplicate id or address."""
         if len(self.members) > MEMBERS_MAX:
             raise DnslbError(f"a cluster has at most {MEMBERS_MAX} members")
-        if in_both := self.members.keys() & self.agents.keys():
+        if overlap := self.members.keys() & self.agents.keys():
             raise DnslbError(
-                f"{min(in_both)} is given as a member and as an agent; each host can have only one "
+                f"{min(overlap)} is given as a member and as an agent; each host can have only one "
                 "role"
             )
         owners: dict[str, str] = {}
         for name, address in self.members.items():
-            if (other := owners.setdefault(address, name)) != name:
-                raise DnslbError(f"{other} and {name} have the same address, {address}")
+            if (owner := owners.setdefault(address, name)) != name:
+                raise DnslbError(f"{owner} and {name} have the same address, {address}")
         return self
 
     def require_known(self, names: Iterable[str]) -> None:
@@ -78,8 +78,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         """
         former = dict(self.former_addresses)
         for name, address in members.items():
-            earlier = dict.fromkeys((*former.get(name, ()), self.members[name]))
-            former[name] = tuple(one for one in earlier if one != address)
+            history = dict.fromkeys((*former.get(name, ()), self.members[name]))
+            former[name] = tuple(old_address for old_address in history if old_address != address)
         return msgspec.structs.replace(
             self,
             members={**self.members, **members},
@@ -87,13 +87,13 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
             former_addresses=former,
         ).validated()
 
-    def without(self, names: Collection[str]) -> Self:
+    def without_hosts(self, names: Collection[str]) -> Self:
         """Return a copy without some hosts. Raises `DnslbError` if no member would remain."""
 
-        def others(by_name: Mapping[str, T]) -> dict[str, T]:
+        def omit_hosts(by_name: Mapping[str, T]) -> dict[str, T]:
             return {name: value for name, value in by_name.items() if name not in names}
 
-        members, agents = others(self.members), others(self.agents)
+        members, agents = omit_hosts(self.members), omit_hosts(self.agents)
         if not members:
             raise DnslbError(
                 "a cluster needs at least one member: run dnslb cluster add before you remove the "
@@ -101,16 +101,16 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
             )
         # If the last voting host is removed, let all remaining hosts vote. An empty `voting` would
         # make the members stop accepting reports from agents.
-        voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
+        voting_ids = tuple(name for name in self.voting if name not in names) or (*members, *agents)
         return msgspec.structs.replace(
             self,
             members=members,
             agents=agents,
             # Drop the whole bootstrap list if one of its members is removed. With a shortened list,
             # members that lost their disks could bootstrap a second cluster.
-            first=self.first if all(one in members for one in self.first) else (),
-            voting=voting if self.voting else (),
-            former_addresses=others(self.former_addresses),
+            first=self.first if all(name in members for name in self.first) else (),
+            voting=voting_ids if self.voting else (),
+            former_addresses=omit_hosts(self.former_addresses),
         )
 
     @classmethod
@@ -121,7 +121,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         """
         path = directory / HOSTS_NAME
         try:
-            return msgspec.json.decode(read_file(path, LIST_BYTES_MAX), type=cls)
+            return msgspec.json.decode(read_file(path, INVENTORY_BYTES_MAX), type=cls)
         except FileNotFoundError as error:
             raise DnslbError(
                 f"the cluster's host list {path} does not exist: change to the directory where "
@@ -137,11 +137,11 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         replace_files([NewFile(directory / HOSTS_NAME, content + b"\n", 0o600)])
 
 
-def parse_members(words: Sequence[str]) -> dict[str, str]:
+def parse_members(specs: Sequence[str]) -> dict[str, str]:
     """Parse ``ID=HOST[:PORT]`` arguments into addresses by id. Raises `DnslbError` if invalid."""
-    members = _parse_id_pairs(words, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
+    members = _parse_id_pairs(specs, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
     for name, address in members.items():
-        if not address.port or address.host in UNSPECIFIED:
+        if not address.port or address.host in UNSPECIFIED_ADDRESSES:
             raise DnslbError(
                 f"invalid address {address} for {name}: give a specific host address and a "
                 "non-zero port that the other members can reach"
@@ -149,21 +149,21 @@ def parse_members(words: Sequence[str]) -> dict[str, str]:
     return {name: str(address) for name, address in members.items()}
 
 
-def parse_agents(words: Sequence[str]) -> dict[str, str]:
+def parse_agents(specs: Sequence[str]) -> dict[str, str]:
     """Parse ``ID[=HOST]`` arguments into hosts by id. Raises `DnslbError` if invalid."""
-    named = [word if "=" in word else f"{word}=" for word in words]
-    return _parse_id_pairs(named, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
+    id_pairs = [spec if "=" in spec else f"{spec}=" for spec in specs]
+    return _parse_id_pairs(id_pairs, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
 
 
-def _parse_id_pairs(words: Sequence[str], read: Callable[[str], T], example: str) -> dict[str, T]:
+def _parse_id_pairs(specs: Sequence[str], parse: Callable[[str], T], example: str) -> dict[str, T]:
     addresses: dict[str, T] = {}
-    for word in words:
-        name, _, text = word.partition("=")
+    for spec in specs:
+        name, _, text = spec.partition("=")
         try:
-            name, address = NAME.read(name), read(text)
+            name, address = NAME.read(name), parse(text)
         except ValueError:
             raise DnslbError(
-                f"expected ID=HOST, such as {example}, {describe_found(word)}"
+                f"expected ID=HOST, such as {example}, {describe_found(spec)}"
             ) from None
         if name in addresses:
             raise DnslbError(f"the host id {name!r} is given twice")

@@ -46,7 +46,7 @@ from dnslb.net.listeners import join_address, split_address
 from dnslb.net.system.file_io_timeouts import check_can_create, decode_text
 
 CLOCK_S_MAX = 60.0
-ANSWER_S_MAX, LOOK_S = 10.0, 0.2
+RESPONSE_S_MAX, POLL_INTERVAL_S = 10.0, 0.2
 SECRET_MODE, SETTINGS_MODE = 0o600, 0o640
 AGENT_FILES = {"ca": "ca.crt", "crt": "agent.crt", "key": "agent.key"}
 
@@ -78,7 +78,7 @@ def join(path: Path, directory: Path | None, listen: str | None) -> None:
     _check_clock(file, path)
     _check_writable(target.etc)
     if file.role == "member":
-        _join_member(_relocated(file, target.etc), target)
+        _join_member(_with_relocated_paths(file, target.etc), target)
     else:
         _join_agent(file, target)
     print(f"Delete {path} from this host now: it contains private keys.")
@@ -102,13 +102,13 @@ def _check_clock(file: HostFile, path: Path) -> None:
         )
 
 
-def _check_writable(etc: Path) -> None:
+def _check_writable(etc_dir: Path) -> None:
     try:
-        check_can_create(etc)
+        check_can_create(etc_dir)
     except PermissionError as error:
-        raise LocalError(f"permission denied for {etc}: run the command with sudo") from error
+        raise LocalError(f"permission denied for {etc_dir}: run the command with sudo") from error
     except OSError as error:
-        raise LocalError(f"{etc} cannot be used: {error.strerror}") from error
+        raise LocalError(f"{etc_dir} cannot be used: {error.strerror}") from error
 
 
 def _with_listen_address(file: HostFile, listen: str) -> HostFile:
@@ -126,29 +126,29 @@ def _with_listen_address(file: HostFile, listen: str) -> HostFile:
     if not is_member:  # An agent opens no port.
         return msgspec.structs.replace(file, address=bind_address.host)
     text = file.files[SETTINGS].decode()
-    own: dict[str, object] = {"raft-listen": str(bind_address)}
+    overrides: dict[str, object] = {"raft-listen": str(bind_address)}
     if "healthd-listen" in tomllib.loads(text):
-        own["healthd-listen"] = str(Address(bind_address.host, REPORT_PORT))
-    files = {**file.files, SETTINGS: override_settings(text, own).encode()}
+        overrides["healthd-listen"] = str(Address(bind_address.host, REPORT_PORT))
+    files = {**file.files, SETTINGS: override_settings(text, overrides).encode()}
     return msgspec.structs.replace(file, files=files)
 
 
 def _check_addresses(file: HostFile, settings: Settings, roots: set[Path]) -> None:
     """Raise `DnslbError` unless a member with these settings can listen on this host."""
-    listens = [settings.get("raft-listen", settings["raft-address"])]
-    listens += [settings["healthd-listen"]] if "healthd-listen" in settings else []
-    is_running = any(is_in_use(one) for root in roots for one in root.glob("*/"))
-    for address in listens:
+    listen_addresses = [settings.get("raft-listen", settings["raft-address"])]
+    listen_addresses += [settings["healthd-listen"]] if "healthd-listen" in settings else []
+    is_running = any(is_in_use(path) for root in roots for path in root.glob("*/"))
+    for address in listen_addresses:
         systemd_and_address_checks.check_bindable(str(address), file.id, port_is_ours=is_running)
 
 
 def _check_no_other_member(file: HostFile, siblings: dict[str, SiblingMember]) -> None:
     """Raise `DnslbError` if this host has the state of another member."""
-    if others := siblings.keys() - {file.id}:
-        other = siblings[min(others)]
+    if other_ids := siblings.keys() - {file.id}:
+        sibling = siblings[min(other_ids)]
         raise DnslbError(
-            f"{other.directory} contains the Raft state of {other.id}, but the host file is "
-            f"for {file.id}. If {other.id} is permanently gone, move that directory away. "
+            f"{sibling.directory} contains the Raft state of {sibling.id}, but the host file is "
+            f"for {file.id}. If {sibling.id} is permanently gone, move that directory away. "
             "Nothing was changed."
         )
 
@@ -164,9 +164,9 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
         return False
     ca_file = Path(str(settings["raft-ca"]))
     is_trusted = certificate_renewal.trusts_cluster_ca(ca_file, file)
-    is_ours = certificate_renewal.uses_managed_certificate(settings, "raft", etc)
+    is_managed = certificate_renewal.uses_managed_certificate(settings, "raft", etc)
     if state is None:
-        return is_trusted and is_ours and settings.get("instance-identifier") == file.id
+        return is_trusted and is_managed and settings.get("instance-identifier") == file.id
     if not ca_file.exists():
         raise DnslbError(
             f"{ca_file} does not exist: copy ca.crt there from the cluster's CA directory. "
@@ -178,7 +178,7 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
             "differs from the CA in the host file. If the old cluster is permanently gone, "
             f"stop dnslb here and move {state.directory} away. Nothing was changed."
         )
-    if not is_ours:
+    if not is_managed:
         raise DnslbError(
             f"{etc / SETTINGS} uses certificate files that dnslb cluster does not manage: "
             "renew them by hand (docs/operations/security.md). Nothing was changed."
@@ -186,21 +186,21 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
     return True
 
 
-def _validate_config(file: HostFile, etc: Path) -> None:
+def _validate_config(file: HostFile, etc_dir: Path) -> None:
     """Validate the host file's configuration in a temporary directory.
 
     Raises `DnslbError` if invalid.
     """
     with tempfile.TemporaryDirectory() as name:
         text = file.files[SETTINGS].replace(
-            f"{etc / SECRETS}/".encode(), f"{name}/{SECRETS}/".encode()
+            f"{etc_dir / SECRETS}/".encode(), f"{name}/{SECRETS}/".encode()
         )
         _install_files(InstallPlan({**file.files, SETTINGS: text}), Path(name), FileOwnership())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
         except ConfigProblems as problems:
             raise DnslbError(
-                f"{str(problems).replace(name, str(etc))}\nNothing was changed."
+                f"{str(problems).replace(name, str(etc_dir))}\nNothing was changed."
             ) from problems
 
 
@@ -212,7 +212,7 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     text, settings = _read_settings(file, etc)
     # A member that was set up by hand may have its Raft directory elsewhere.
     roots = {target.state, Path(str(settings.get("raft-dir", target.state)))}
-    siblings = {one.id: one for root in roots for one in sibling_members(root)}
+    siblings = {sibling.id: sibling for root in roots for sibling in sibling_members(root)}
     has_state = file.id in siblings
     is_set_up = _is_set_up(file, etc, settings, siblings.get(file.id))
     has_moved = is_set_up and has_state and certificate_renewal.has_moved(file, settings)
@@ -240,9 +240,9 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
         print(f"Warning: this host was set up as member {old}; it now becomes member {file.id}.")
     if not is_renewal:
         _back_up_replaced_files(update, etc)
-    changed = _install_files(update, etc, service.file_ownership() if service else FileOwnership())
-    _print_installed_files(changed, update, etc)
-    _start_member(file.id, target, changed)
+    paths = _install_files(update, etc, service.file_ownership() if service else FileOwnership())
+    _print_installed_files(paths, update, etc)
+    _start_member(file.id, target, paths)
     if has_moved:
         print(
             f"Then give the cluster this member's new address: dnslbctl raft add-voter {file.id} "
@@ -250,84 +250,84 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
         )
 
 
-def _start_member(member_id: str, target: InstallTarget, changed: list[Path]) -> None:
+def _start_member(member_id: str, target: InstallTarget, changed_paths: list[Path]) -> None:
     """Start or restart the service, or print how to start the daemon if there is no service."""
     service, path = target.service, target.etc / SETTINGS
     if service is None:
         is_running = is_in_use(target.state / member_id)
-        if is_running and path in changed:
+        if is_running and path in changed_paths:
             print(f"{member_id} is already running. Restart it to load {path}.")
         elif is_running:
             print(f"{member_id} is already running. It picks up new certificates within a minute.")
         else:
             print(f"Next, start it: dnslb run --config {path}")
         return
-    if changed or not service.is_running:
+    if changed_paths or not service.is_running:
         service.start()
         print(f"Started {service.unit}, and enabled it at boot.")
     _print_cluster_state(member_id)
 
 
-def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
+def _read_settings(file: HostFile, etc_dir: Path) -> tuple[str, Settings]:
     """Return the configuration file that is installed on this host, as text and as parsed values.
 
     Both are empty if the file is missing or invalid. If the host already belongs to this cluster,
     an invalid file raises `DnslbError` instead, so that it is not overwritten.
     """
     try:
-        text = decode_text(read_installed(etc / SETTINGS) or b"")
+        text = decode_text(read_installed(etc_dir / SETTINGS) or b"")
         return text, tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        if certificate_renewal.trusts_cluster_ca(etc / CA_FILES["member"], file):
+        if certificate_renewal.trusts_cluster_ca(etc_dir / CA_FILES["member"], file):
             raise DnslbError(
-                f"{etc / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
+                f"{etc_dir / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
                 "install the one in the host file. Nothing was changed."
             ) from error
         return "", {}
 
 
-def _back_up_replaced_files(update: InstallPlan, etc: Path) -> None:
+def _back_up_replaced_files(update: InstallPlan, etc_dir: Path) -> None:
     """Keep a copy of each file that a first join is about to replace."""
-    for name, content in update.install.items():
-        path = etc / name
+    for name, content in update.to_install.items():
+        path = etc_dir / name
         if read_installed(path) in (None, content) or (
             name == SETTINGS and has_only_comments(path)
         ):
             continue
-        number, kept = 1, path.with_name(f"{path.name}.before")
-        while kept.exists():
-            number += 1
-            kept = path.with_name(f"{path.name}.before-{number}")
+        backup_number, backup_path = 1, path.with_name(f"{path.name}.before")
+        while backup_path.exists():
+            backup_number += 1
+            backup_path = path.with_name(f"{path.name}.before-{backup_number}")
         try:
-            kept.hardlink_to(path)
+            backup_path.hardlink_to(path)
         except OSError as error:
-            raise LocalError(f"cannot create {kept}: {error.strerror}") from error
-        print(f"Saved the previous {path.name} as {kept}.")
+            raise LocalError(f"cannot create {backup_path}: {error.strerror}") from error
+        print(f"Saved the previous {path.name} as {backup_path}.")
 
 
-def _install_files(update: InstallPlan, etc: Path, readers: FileOwnership) -> list[Path]:
+def _install_files(update: InstallPlan, etc_dir: Path, ownership: FileOwnership) -> list[Path]:
     """Install the files of an update, and return those that changed. Raises `LocalError`."""
     files = []
-    for name, content in update.install.items():
-        path = etc / name
-        if path.parent == etc:
-            _ensure_directory(etc, 0o755)
-            files.append(NewFile(path, content, SETTINGS_MODE, group=readers.group))
+    for name, content in update.to_install.items():
+        path = etc_dir / name
+        if path.parent == etc_dir:
+            _ensure_directory(etc_dir, 0o755)
+            files.append(NewFile(path, content, SETTINGS_MODE, group=ownership.group))
         else:
-            owner = readers.owner_of(path)
+            owner = ownership.owner_of(path)
             _ensure_directory(path.parent, 0o700 if owner < 0 else 0o711)
             files.append(NewFile(path, content, SECRET_MODE, owner=owner))
     return replace_files(files)
 
 
-def _relocated(file: HostFile, etc: Path) -> HostFile:
+def _with_relocated_paths(file: HostFile, etc_dir: Path) -> HostFile:
     """Return a member's host file with the paths in its configuration rewritten to lie under
-    ``etc``.
+    ``etc_dir``.
     """
-    if etc == Path(ETC):
+    if etc_dir == Path(ETC):
         return file
-    text = file.files[SETTINGS].replace(f"{ETC}/".encode(), f"{etc}/".encode())
-    text = text.replace(f'"{STATE}"'.encode(), f'"{etc / "state"}"'.encode())
+    text = file.files[SETTINGS].replace(f"{ETC}/".encode(), f"{etc_dir}/".encode())
+    text = text.replace(f'"{STATE}"'.encode(), f'"{etc_dir / "state"}"'.encode())
     return msgspec.structs.replace(file, files={**file.files, SETTINGS: text})
 
 
@@ -335,8 +335,8 @@ def _ensure_directory(directory: Path, mode: int) -> None:
     """Create a directory if needed, and ensure that it has at least the permissions in ``mode``."""
     try:
         directory.mkdir(mode=mode, parents=True, exist_ok=True)
-        if (before := directory.stat().st_mode & 0o777) | mode != before:
-            directory.chmod(before | mode)
+        if (old_mode := directory.stat().st_mode & 0o777) | mode != old_mode:
+            directory.chmod(old_mode | mode)
     except OSError as error:
         raise LocalError(f"cannot create {directory}: {error.strerror}") from error
 
@@ -354,14 +354,14 @@ def _join_agent(file: HostFile, target: InstallTarget) -> None:
             )
         update = InstallPlan(file.files)
         _back_up_replaced_files(update, target.etc)
-    changed = _install_files(update, target.etc, FileOwnership())
-    _print_installed_files(changed, update, target.etc)
+    changed_paths = _install_files(update, target.etc, FileOwnership())
+    _print_installed_files(changed_paths, update, target.etc)
     service = target.service
     if service is None:
         flags = " ".join(f"--{one} {target.etc}/agent/{name}" for one, name in AGENT_FILES.items())
-        words = re.sub(r"(?<!\S)-(?=[a-z]{2})", "--", certificate_renewal.agent_flags(target.etc))
-        print(f"Next, start it: dnslb agent {flags} {words}")
-    elif changed or not service.is_running:
+        args = re.sub(r"(?<!\S)-(?=[a-z]{2})", "--", certificate_renewal.agent_flags(target.etc))
+        print(f"Next, start it: dnslb agent {flags} {args}")
+    elif changed_paths or not service.is_running:
         service.start()
         print(f"Started {service.unit}, and enabled it at boot.")
 
@@ -369,16 +369,16 @@ def _join_agent(file: HostFile, target: InstallTarget) -> None:
 # ------------------------------------------------------------------------------------- sentences
 
 
-def _print_installed_files(changed: list[Path], update: InstallPlan, etc: Path) -> None:
-    if changed:
-        names = ", ".join(str(path.relative_to(etc)) for path in changed)
-        print(f"Installed in {etc}: {names}.")
+def _print_installed_files(changed_paths: list[Path], update: InstallPlan, etc_dir: Path) -> None:
+    if changed_paths:
+        names = ", ".join(str(path.relative_to(etc_dir)) for path in changed_paths)
+        print(f"Installed in {etc_dir}: {names}.")
     else:
-        print(f"All files in {etc} are already up to date.")
-    if update.kept:
+        print(f"All files in {etc_dir} are already up to date.")
+    if update.kept_files:
         print(
             "These existing files differ from the versions in the host file, and were not "
-            f"replaced: {', '.join(update.kept)}."
+            f"replaced: {', '.join(update.kept_files)}."
         )
         print("To install the host file's version, move the existing file away and run join again.")
 
@@ -391,12 +391,12 @@ def _print_cluster_state(member_id: str) -> None:
     status = trio.run(_wait_for_status, socket)
     leader = status["leader"]
     if leader is not None:
-        others = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
-        print(f"{member_id} {others}is the leader.")
-    for row in status["attention"]:
-        if row["kind"] == Kind.RAFT_WAITING:
-            print(f"{row['sentence']}.")
-            print(f"Next: {row['next']}")
+        note = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
+        print(f"{member_id} {note}is the leader.")
+    for alert in status["attention"]:
+        if alert["kind"] == Kind.RAFT_WAITING:
+            print(f"{alert['sentence']}.")
+            print(f"Next: {alert['next']}")
 
 
 async def _wait_for_status(socket: Path) -> Status:
@@ -405,10 +405,10 @@ async def _wait_for_status(socket: Path) -> Status:
     Raises `LocalError` if the daemon does not respond.
     """
     status: Status = (await call_control_api(socket, "/status")).value
-    with trio.move_on_after(ANSWER_S_MAX):
+    with trio.move_on_after(RESPONSE_S_MAX):
         while not status["leader"]:
-            if any(one["kind"] == Kind.RAFT_WAITING for one in status["attention"]):
+            if any(alert["kind"] == Kind.RAFT_WAITING for alert in status["attention"]):
                 break
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_INTERVAL_S)
             status = (await call_control_api(socket, "/status")).value
     return status

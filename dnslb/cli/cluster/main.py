@@ -40,22 +40,22 @@ def run(argv: Sequence[str]) -> int:
     return 0
 
 
-def _run_subcommand(action: str, given: Arguments, usage: str) -> None:
-    settings, agents = given[SHARED_CONFIG], given[AGENTS]
-    directory = given[CLUSTER_DIRECTORY]
+def _run_subcommand(action: str, args: Arguments, usage: str) -> None:
+    settings, agents = args[SHARED_CONFIG], args[AGENTS]
+    directory = args[CLUSTER_DIRECTORY]
     if action == "join":
-        join(Path(given.single_positional("file", usage)), given[INSTALL_DIRECTORY], given[LISTEN])
+        join(Path(args.single_positional("file", usage)), args[INSTALL_DIRECTORY], args[LISTEN])
     elif action == "renew":
-        manage_hosts.renew(given.words, settings, directory)
+        manage_hosts.renew(args.args, settings, directory)
     elif action == "move":
-        manage_hosts.move(given.words, settings, directory)
+        manage_hosts.move(args.args, settings, directory)
     elif action == "remove":
-        manage_hosts.remove(given.words, directory)
+        manage_hosts.remove(args.args, directory)
     elif action == "add":
-        manage_hosts.add(given.words, agents, settings, directory)
+        manage_hosts.add(args.args, agents, settings, directory)
     elif settings is None:
         raise DnslbError(
             f"--config FILE is required (the configuration that all members share)\nusage: {usage}"
         )
     else:
-        manage_hosts.create_cluster(given.words, agents, settings, directory)
+        manage_hosts.create_cluster(args.args, agents, settings, directory)

@@ -44,19 +44,19 @@ HEALTHD_FILES = {
 
 
 def create_cluster(
-    words: Sequence[str], agents: Sequence[str], settings: Path, directory: Path
+    member_specs: Sequence[str], agents: Sequence[str], settings: Path, directory: Path
 ) -> None:
     """Create the CA, the inventory and the host files of a new cluster.
 
     Raises `DnslbError` on failure, leaving no host file behind.
     """
     if (directory / HOSTS_NAME).exists():
-        existing = ", ".join(ClusterInventory.read(directory).members)
+        ids = ", ".join(ClusterInventory.read(directory).members)
         raise DnslbError(
-            f"{directory} already belongs to a cluster ({existing}): use dnslb cluster add to add "
+            f"{directory} already belongs to a cluster ({ids}): use dnslb cluster add to add "
             "a host, or --dir to create a separate cluster"
         )
-    members, more = parse_members(words), parse_agents(agents)
+    members, more = parse_members(member_specs), parse_agents(agents)
     if not members:
         raise DnslbError("no host was given: expected ID=HOST for each, such as fra-1=10.0.0.1")
     hosts = ClusterInventory(
@@ -72,7 +72,7 @@ def create_cluster(
         create_ca(directory, CA_DAYS, wall_s())
     builder.write_new(hosts.names)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
-    if more and len({one.rpartition(":")[0] for one in members.values()}) < len(members):
+    if more and len({address.rpartition(":")[0] for address in members.values()}) < len(members):
         print(
             f"Warning: members on the same host cannot all listen for agents on port {REPORT_PORT}"
             ". After joining, change healthd-listen on them, and --upstream on the agents."
@@ -86,48 +86,48 @@ def create_cluster(
 
 
 def add(
-    words: Sequence[str], agents: Sequence[str], settings: Path | None, directory: Path
+    member_specs: Sequence[str], agents: Sequence[str], settings: Path | None, directory: Path
 ) -> None:
     """Add members or agents to the inventory, and create their host files.
 
     Raises `DnslbError` on failure, without creating or changing any file.
     """
-    before = ClusterInventory.read(directory)
-    members, more = parse_members(words), parse_agents(agents)
-    if not members and not more:
+    old_hosts = ClusterInventory.read(directory)
+    members, new_agents = parse_members(member_specs), parse_agents(agents)
+    if not members and not new_agents:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
-    if known := set(before.names) & {*members, *more}:
-        name = min(known)
+    if duplicate_ids := set(old_hosts.names) & {*members, *new_agents}:
+        name = min(duplicate_ids)
         raise DnslbError(
             f"{name} is already in the cluster. To recreate its host file, run dnslb cluster "
             f"renew {name}. To change its address, run dnslb cluster move {name}=HOST"
         )
-    for other, address in before.members.items():
-        if name := next((one for one in members if members[one] == address), ""):
+    for other, address in old_hosts.members.items():
+        if name := next((new_id for new_id in members if members[new_id] == address), ""):
             raise DnslbError(
                 f"{other} and {name} have the same address, {address}: if {name} replaces {other}, "
                 f"first run dnslb cluster remove {other}"
             )
-    if more and not before.voting:
+    if new_agents and not old_hosts.voting:
         raise DnslbError(
             "this cluster's members do not accept reports from agents; see docs/guides/agents.md "
             "to enable that"
         )
     hosts = replace(
-        before,
-        members={**before.members, **members},
-        agents={**before.agents, **more},
-        settings=str(settings.absolute()) if settings else before.settings,
+        old_hosts,
+        members={**old_hosts.members, **members},
+        agents={**old_hosts.agents, **new_agents},
+        settings=str(settings.absolute()) if settings else old_hosts.settings,
     ).validated()
     builder = _HostFileBuilder(hosts, directory)
-    builder.check((*members, *more))
-    builder.write_new((*members, *more))
-    for one, address in members.items():
-        print(f"Then, on another member: dnslbctl raft add-voter {one} {address}")
-    if before.voting:
-        names = " and ".join((*members, *more))
-        who = "the new host" if len(members) + len(more) == 1 else "the new hosts"
-        print(f"To let {who} vote on endpoint health, add {names} to `agents` on all members.")
+    builder.check((*members, *new_agents))
+    builder.write_new((*members, *new_agents))
+    for member_id, address in members.items():
+        print(f"Then, on another member: dnslbctl raft add-voter {member_id} {address}")
+    if old_hosts.voting:
+        names = " and ".join((*members, *new_agents))
+        subject = "the new host" if len(members) + len(new_agents) == 1 else "the new hosts"
+        print(f"To let {subject} vote on endpoint health, add {names} to `agents` on all members.")
     if members:
         _print_agent_update_steps(hosts)
 
@@ -141,28 +141,28 @@ def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
     print("On a host that is already set up, dnslb cluster join replaces only the certificates.")
 
 
-def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
+def move(specs: Sequence[str], settings: Path | None, directory: Path) -> None:
     """Record new addresses for hosts, and recreate their host files. Raises `DnslbError`."""
-    before = ClusterInventory.read(directory)
-    if not words:
+    old_hosts = ClusterInventory.read(directory)
+    if not specs:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
-    of_agents = [word for word in words if word.partition("=")[0] in before.agents]
-    members = parse_members([word for word in words if word not in of_agents])
-    agents = parse_agents(of_agents)
-    before.require_known(members)
-    hosts = before.with_new_addresses(members, agents)
+    agent_specs = [spec for spec in specs if spec.partition("=")[0] in old_hosts.agents]
+    members = parse_members([spec for spec in specs if spec not in agent_specs])
+    agents = parse_agents(agent_specs)
+    old_hosts.require_known(members)
+    hosts = old_hosts.with_new_addresses(members, agents)
     _recreate_host_files(hosts, (*members, *agents), settings, directory)
-    old = before.members
-    moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
-    if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
+    old = old_hosts.members
+    moves = [f"{old[name]}={address}" for name, address in members.items() if old[name] != address]
+    if len(old_hosts.members) > 1 and 2 * len(moves) >= len(old_hosts.members):
         print(
             "Moving these members at the same time breaks the quorum. To restore it, add this line"
         )
         print("to the top of dnslb.toml on every member, and restart all members:")
         print(f"  raft-moved = {json.dumps(moves)}")
-    for one, address in members.items():
+    for member_id, address in members.items():
         print(
-            f"Then, on any member that can reach the leader: dnslbctl raft add-voter {one} "
+            f"Then, on any member that can reach the leader: dnslbctl raft add-voter {member_id} "
             f"{address}"
         )
     if moves:
@@ -173,19 +173,19 @@ def remove(names: Sequence[str], directory: Path) -> None:
     """Remove hosts from the inventory, and print the steps that remove them from the running
     cluster.
     """
-    before = ClusterInventory.read(directory)
+    old_hosts = ClusterInventory.read(directory)
     if not names:
         raise DnslbError("no host was given: expected its ID, such as fra-3")
-    before.require_known(names)
-    hosts = before.without(names)
+    old_hosts.require_known(names)
+    hosts = old_hosts.without_hosts(names)
     hosts.write(directory)
     print(
         f"Updated the host list {directory / HOSTS_NAME}. The running cluster is unchanged. Next:"
     )
     for name in dict.fromkeys(names):
-        if name in before.members:
+        if name in old_hosts.members:
             print(f"  on another member: dnslbctl raft remove-server {name}")
-        if before.voting:
+        if old_hosts.voting:
             print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
         if _host_file_path(name).exists():
@@ -194,7 +194,7 @@ def remove(names: Sequence[str], directory: Path) -> None:
         "A removed host's certificate stays valid until it expires. If its key may have "
         "leaked, see docs/operations/security.md."
     )
-    if hosts.members != before.members:
+    if hosts.members != old_hosts.members:
         _print_agent_update_steps(hosts)
 
 
@@ -237,9 +237,9 @@ class _HostFileBuilder:
         for name in names:
             if (path := _host_file_path(name)).exists() or path.is_symlink():
                 raise DnslbError(f"{path} already exists: move it away first")
-        own = self._member_settings(next(iter(self._hosts.members)))
-        validate_shared_config(Path(self._hosts.settings), own, self._hosts.members)
-        override_settings(self._text, own)
+        member_settings = self._member_settings(next(iter(self._hosts.members)))
+        validate_shared_config(Path(self._hosts.settings), member_settings, self._hosts.members)
+        override_settings(self._text, member_settings)
 
     def write_new(self, names: Sequence[str]) -> None:
         """Create all of the host files or none, then save the inventory. Raises `DnslbError`."""
@@ -267,8 +267,8 @@ class _HostFileBuilder:
         print(f"Created {files}, valid until {self._certificate_expires:%F}:")
         for path in host_files:
             name = path.stem
-            where = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
-            print(f"  {path}  for {name} at {where}")
+            address = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
+            print(f"  {path}  for {name} at {address}")
         print("A host file contains the host's configuration, certificate and private keys.")
         if len(host_files) == 1:
             [path] = host_files
@@ -280,23 +280,23 @@ class _HostFileBuilder:
         address = self._hosts.members[name]
         host, _, _ = address.rpartition(":")
         pair = authority.issue_in_memory(CertificateRequest(name, "member", (host.strip("[]"),)))
-        self._certificate_expires = pair.ends
-        files = {f"{SECRETS}/{one}": content for one, content in self._keys.items()}
+        self._certificate_expires = pair.expires_at
+        files = {f"{SECRETS}/{filename}": content for filename, content in self._keys.items()}
         files[f"{SECRETS}/ca.crt"] = authority.certificate
         files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
         if self._hosts.voting:
             # The listener for agents gets its own copies of the TLS files. A systemd drop-in may
             # pass the originals to the service only as the credentials of the Raft port.
-            for one, copy in HEALTHD_FILES.items():
-                files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
+            for source_name, copy_name in HEALTHD_FILES.items():
+                files[f"{SECRETS}/{copy_name}"] = files[f"{SECRETS}/{source_name}"]
         files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()
-        file = _to_file(name, "member", address, pair.ends, files)
+        file = _to_file(name, "member", address, pair.expires_at, files)
         return replace(file, former_addresses=self._hosts.former_addresses.get(name, ()))
 
     def _member_settings(self, name: str) -> dict[str, object]:
         """Return the member-specific settings that are added to the shared configuration."""
         hosts, secrets = self._hosts, f"{ETC}/{SECRETS}"
-        own: dict[str, object] = {
+        settings: dict[str, object] = {
             "election": "raft",
             "instance-identifier": name,
             "raft-address": hosts.members[name],
@@ -306,18 +306,18 @@ class _HostFileBuilder:
             "raft-key": f"{secrets}/raft.key",
         }
         if hosts.may_bootstrap(name):
-            own["raft-first-members"] = [f"{one}={hosts.members[one]}" for one in hosts.first]
+            settings["raft-first-members"] = [f"{id_}={hosts.members[id_]}" for id_ in hosts.first]
         if hosts.voting:
             host, _, _ = hosts.members[name].rpartition(":")
-            own["agents"] = list(hosts.voting)
-            own["healthd-listen"] = f"{host}:{REPORT_PORT}"
+            settings["agents"] = list(hosts.voting)
+            settings["healthd-listen"] = f"{host}:{REPORT_PORT}"
             names = zip(("ca", "crt", "key"), HEALTHD_FILES.values(), strict=True)
-            own.update({f"healthd-{end}": f"{secrets}/{name}" for end, name in names})
-        return own
+            settings.update({f"healthd-{suffix}": f"{secrets}/{name}" for suffix, name in names})
+        return settings
 
     def _agent_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         pair = authority.issue_in_memory(CertificateRequest(name, "agent"))
-        self._certificate_expires = pair.ends
+        self._certificate_expires = pair.expires_at
         hosts = (address.rpartition(":")[0] for address in self._hosts.members.values())
         upstream = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hosts)
         files = {
@@ -326,7 +326,7 @@ class _HostFileBuilder:
             f"{AGENT}/agent.crt": pair.cert,
             f"{AGENT}/agent.key": pair.key,
         }
-        return _to_file(name, "agent", self._hosts.agents[name], pair.ends, files)
+        return _to_file(name, "agent", self._hosts.agents[name], pair.expires_at, files)
 
 
 def _host_file_path(name: str) -> Path:
@@ -337,7 +337,7 @@ def _to_file(
     name: str,
     role: Literal["member", "agent"],
     address: str,
-    ends: datetime,
+    expires_at: datetime,
     files: Mapping[str, bytes],
 ) -> HostFile:
     return HostFile(
@@ -345,6 +345,6 @@ def _to_file(
         role=role,
         address=address,
         made_wall=wall_s(),
-        ends_wall=ends.timestamp(),
+        ends_wall=expires_at.timestamp(),
         files=files,
     )

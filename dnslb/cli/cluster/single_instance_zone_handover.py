@@ -39,12 +39,12 @@ def release_zones(settings: Path, state: Path, service: SystemdService | None) -
             )
         service.stop()
     try:
-        done = _remove_markers(settings)
+        released_zones = _remove_markers(settings)
     except BaseException:
         if was_running and service is not None:
             service.start()
         raise
-    zones = f", and the cluster can now claim {', '.join(done)}" if done else ""
+    zones = f", and the cluster can now claim {', '.join(released_zones)}" if released_zones else ""
     print(
         f"The single instance on this host is stopped{zones}. There is no failover until the "
         "cluster has a leader."
@@ -58,25 +58,25 @@ def _remove_markers(settings: Path) -> list[str]:
     """
     config = load_command_config((f"-cfg={settings}",))
     owner_id = config.owner_id or config.instance_id
-    survey = ZoneMarkers()
-    for one in config.provider_configs:
-        with_provider(one, partial(_collect_markers, one, survey), limit_s=WORK_S_MAX)
-    ours = {
-        zone: held for zone, held in survey.with_owner(owner_id.__eq__).items() if not held.term
+    markers = ZoneMarkers()
+    for provider in config.provider_configs:
+        with_provider(provider, partial(_collect_markers, provider, markers), limit_s=WORK_S_MAX)
+    own_markers = {
+        zone: token for zone, token in markers.with_owner(owner_id.__eq__).items() if not token.term
     }
-    done = apply_to_zones(config, ours, remove_marker) if ours else 0
-    if survey.problems or done < len(ours):
-        why = "; ".join(survey.problems) or "some ownership markers could not be removed"
+    removed_count = apply_to_zones(config, own_markers, remove_marker) if own_markers else 0
+    if markers.problems or removed_count < len(own_markers):
+        reason = "; ".join(markers.problems) or "some ownership markers could not be removed"
         raise DnslbError(
-            f"cannot hand the single instance's zones over to the cluster: {why}. The single "
+            f"cannot hand the single instance's zones over to the cluster: {reason}. The single "
             "instance remains in charge, and the host file was not installed."
         )
-    return sorted(ours)
+    return sorted(own_markers)
 
 
 async def _collect_markers(
-    config: Config, survey: ZoneMarkers, bundle: ProviderBundle, clock: Clock
+    config: Config, markers: ZoneMarkers, bundle: ProviderBundle, clock: Clock
 ) -> None:
     if bundle.fence is not None:
         names = [lb.name for lb in config.with_templates]
-        await collect_markers(config, names, survey, bundle, clock)
+        await collect_markers(config, names, markers, bundle, clock)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.listeners import split_address
 
-SYSTEMD = Path("/run/systemd/system")
+SYSTEMD_RUN_DIR = Path("/run/systemd/system")
 SYSTEMCTL_S_MAX = 120.0
 """The timeout for systemctl. The unit allows up to a minute for startup."""
 
@@ -25,12 +25,12 @@ def check_bindable(address: str, name: str, *, port_is_ours: bool) -> None:
     """
     host, port = split_address(address)
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError as error:
         raise DnslbError(
             f"cannot resolve {host}, the address of {name}: {error.strerror}"
         ) from None
-    for family, kind, protocol, _, sockaddr in found:
+    for family, kind, protocol, _, sockaddr in address_infos:
         with socket.socket(family, kind, protocol) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
@@ -76,7 +76,7 @@ class SystemdService:
 
     def __init__(self, unit: str) -> None:
         self.unit = unit
-        has_systemd = SYSTEMD.is_dir() and shutil.which("systemctl") is not None
+        has_systemd = SYSTEMD_RUN_DIR.is_dir() and shutil.which("systemctl") is not None
         self.exists = has_systemd and self._systemctl("cat").returncode == 0
 
     @property
@@ -89,8 +89,8 @@ class SystemdService:
             entry = pwd.getpwnam(user)
         except KeyError:
             return FileOwnership()
-        shown = self._systemctl("show", "--property=LoadCredential", "--value").stdout.split()
-        credentials = frozenset(Path(one.partition(":")[2]) for one in shown)
+        entries = self._systemctl("show", "--property=LoadCredential", "--value").stdout.split()
+        credentials = frozenset(Path(entry.partition(":")[2]) for entry in entries)
         return FileOwnership(entry.pw_uid, entry.pw_gid, credentials)
 
     def stop(self) -> None:
@@ -105,16 +105,16 @@ class SystemdService:
         self._systemctl_checked("enable")
         self._systemctl_checked("restart")
 
-    def _systemctl_checked(self, verb: str) -> None:
-        done = self._systemctl(verb)
-        if done.returncode != 0:
+    def _systemctl_checked(self, action: str) -> None:
+        proc = self._systemctl(action)
+        if proc.returncode != 0:
             raise LocalError(
-                f"systemctl {verb} {self.unit} failed: {done.stderr.strip() or done.returncode}. "
+                f"systemctl {action} {self.unit} failed: {proc.stderr.strip() or proc.returncode}. "
                 f"See 'journalctl -u {self.unit}'."
             )
 
-    def _systemctl(self, verb: str, *options: str) -> subprocess.CompletedProcess[str]:
-        command = ["systemctl", "--quiet", verb, *options, self.unit]
+    def _systemctl(self, action: str, *options: str) -> subprocess.CompletedProcess[str]:
+        command = ["systemctl", "--quiet", action, *options, self.unit]
         try:
             return subprocess.run(
                 command,
@@ -125,5 +125,5 @@ class SystemdService:
                 timeout=SYSTEMCTL_S_MAX,
             )
         except (OSError, subprocess.TimeoutExpired) as error:
-            why = error.strerror if isinstance(error, OSError) else "timed out"
-            raise LocalError(f"systemctl {verb} {self.unit}: {why}") from error
+            reason = error.strerror if isinstance(error, OSError) else "timed out"
+            raise LocalError(f"systemctl {action} {self.unit}: {reason}") from error

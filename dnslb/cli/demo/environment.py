@@ -44,7 +44,7 @@ class DemoWebServer:
 
     address: str
     port: int
-    unreached_by: set[int] = field(default_factory=set)
+    blocked_agents: set[int] = field(default_factory=set)
     """The numbers of the agents with a simulated network failure.
 
     The server drops their connections.
@@ -69,7 +69,7 @@ class DemoWebServer:
             with contextlib.suppress(trio.BrokenResourceError):
                 # One read is enough, because a health check's request is short.
                 request = await stream.receive_some()
-                if not any(b"X-Agent: %d\r" % number in request for number in self.unreached_by):
+                if not any(b"X-Agent: %d\r" % agent in request for agent in self.blocked_agents):
                     await stream.send_all(_PAGE)
 
 
@@ -90,12 +90,12 @@ class DemoFiles:
 
 def loadbalancer_toml(endpoints: Sequence[DemoWebServer], max_withdraw: str) -> str:
     """Return the TOML table that configures the demo's load balancer."""
-    rows = "\n".join(
-        f'  {{ monitor = "http://{LOOPBACK}:{e.port}", address = "{e.address}" }},'
-        for e in endpoints
+    entries = "\n".join(
+        f'  {{ monitor = "http://{LOOPBACK}:{endpoint.port}", address = "{endpoint.address}" }},'
+        for endpoint in endpoints
     )
     return (
-        f'[lb."{NAME}"]\nendpoints = [\n{rows}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
+        f'[lb."{NAME}"]\nendpoints = [\n{entries}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
         f'headers = {{ X-Agent = "env:{AGENT_VARIABLE}" }}\n'
         f'max-withdraw = "{max_withdraw}"   # more needs approval\n'
     )
@@ -111,34 +111,34 @@ class DemoOutput:
     ``elapsed_s`` returns the seconds since the demo started.
     """
 
-    def __init__(self, elapsed_s: Callable[[], float], plain: bool, out: TextIO) -> None:
+    def __init__(self, elapsed_s: Callable[[], float], is_plain: bool, stream: TextIO) -> None:
         self._elapsed_s = elapsed_s
-        self._out = out
-        self._plain = plain
-        use_unicode = not plain and (out.encoding or "").lower().startswith("utf")
+        self._stream = stream
+        self._is_plain = is_plain
+        use_unicode = not is_plain and (stream.encoding or "").lower().startswith("utf")
         self._action_mark, self._result_mark = ("▶", "→") if use_unicode else (">", "->")
         columns = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
-        self._width = sys.maxsize if plain else max(40, columns)  # plain output is not wrapped
+        self._width = sys.maxsize if is_plain else max(40, columns)  # plain output is not wrapped
 
     def _paint(self, text: str, colour: str) -> str:
-        return text if self._plain else f"\033[{colour}m{text}\033[0m"
+        return text if self._is_plain else f"\033[{colour}m{text}\033[0m"
 
     def _print(self, text: str = "") -> None:
-        print(text, file=self._out, flush=True)
+        print(text, file=self._stream, flush=True)
 
     def _print_timed(self, text: str, colour: str, mark: str = " ") -> None:
-        head = f"{self._elapsed_s():6.1f} s  {mark} "
-        room = self._width - len(head)
-        for i, part in enumerate(textwrap.wrap(text, room) or [""]):
-            start = head if i == 0 else " " * len(head)
+        prefix = f"{self._elapsed_s():6.1f} s  {mark} "
+        text_width = self._width - len(prefix)
+        for i, part in enumerate(textwrap.wrap(text, text_width) or [""]):
+            start = prefix if i == 0 else " " * len(prefix)
             self._print(self._paint(start, _DIM) + self._paint(part, colour))
 
     def print_intro(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
         """Print the introduction, with the dnslbctl command for the addresses in ``members``."""
         self._print(self._paint("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
         self._print("To watch it in the console, run in another terminal:")
-        where = f"--leader multi:///{','.join(members)}"
-        self._print(self._paint(f"  {_program_command('dnslbctl')} {where}", _BLUE))
+        leader_flag = f"--leader multi:///{','.join(members)}"
+        self._print(self._paint(f"  {_program_command('dnslbctl')} {leader_flag}", _BLUE))
         self._print(advice)
         self._print()
         self._print(
@@ -153,10 +153,10 @@ class DemoOutput:
         self._print()
         self._print_timed(title, _BOLD, self._action_mark)
 
-    def print_log_event(self, who: str, kind: str, message: str) -> None:
+    def print_log_event(self, member_name: str, kind: str, message: str) -> None:
         """Print a log message from a member."""
         colour = {"held": _YELLOW, "applied": _BLUE}.get(kind, _DIM)
-        self._print_timed(f"[{who}] {message}", colour)
+        self._print_timed(f"[{member_name}] {message}", colour)
 
     def print_result(self, *sentences: str) -> None:
         """Print the result of a scenario step or of an operator's command."""
@@ -165,15 +165,15 @@ class DemoOutput:
 
     def print_dns_answer(self, addresses: tuple[str, ...], after_s: float | None) -> None:
         """Print the addresses now in the zone file, and how long the change took."""
-        shown = "  ".join(addresses) or "nothing"
-        late = f"   ({after_s:.1f} s after the event)" if after_s is not None else ""
+        text = "  ".join(addresses) or "nothing"
+        delay = f"   ({after_s:.1f} s after the event)" if after_s is not None else ""
         self._print_timed(
-            f"zone file: {NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._result_mark
+            f"zone file: {NAME} A  {text}{delay}", _GREEN if addresses else _RED, self._result_mark
         )
 
-    def print_summary(self, writes: int) -> None:
+    def print_summary(self, write_count: int) -> None:
         self._print()
-        self._print(f"Demo finished: {plural(writes, 'write')} to the zone file.")
+        self._print(f"Demo finished: {plural(write_count, 'write')} to the zone file.")
         self._print("To try it with your own zone, see docs/getting-started.md")
 
 

@@ -41,35 +41,35 @@ from dnslb.cli.demo.scenario import (
 )
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
-from dnslb.cli.framework.help_pages import DEMO
-from dnslb.cli.framework.options import CLUSTER, DURATION_S, PLAIN
-from dnslb.config.syntax.arguments import asks_for_help, expand_abbreviations
-from dnslb.decide.status.explanations import NO_MAJORITY
+from dnslb.cli.framework.help_pages import DEMO_PAGE
+from dnslb.cli.framework.options import CLUSTER, DURATION_S, PLAIN_FLAG
+from dnslb.config.syntax.arguments import expand_abbreviations, requests_help
+from dnslb.decide.status.explanations import NO_MAJORITY_PREFIX
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 
 _POLL_INTERVAL_S = 0.02
-REMOVALS_MAX = 40
+REMOVAL_ATTEMPTS_MAX = 40
 _ALL_MEMBER_EVENTS = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
 _FIRST_MEMBER_EVENTS = frozenset({"verdict", "agent"})
 """The kinds of log events that are printed for the first member only; those in `_ALL_MEMBER_EVENTS`
 are printed for every member.
 """
-USAGE = DEMO.usage
+USAGE = DEMO_PAGE.usage
 
 
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb demo``, and return 0 when it finishes or is interrupted. Raises `DnslbError`."""
     # Accept abbreviated options, since releases up to 0.2.0 parsed this one command with argparse.
-    argv = expand_abbreviations(argv, ["help", *(option.name for option in DEMO.options)])
-    if asks_for_help(argv):
-        print(DEMO.render())
+    argv = expand_abbreviations(argv, ["help", *(option.name for option in DEMO_PAGE.options)])
+    if requests_help(argv):
+        print(DEMO_PAGE.render())
         return 0
-    given = parse_arguments(argv, DEMO.options, USAGE, of_daemon=False)
-    if given.words:
-        raise DnslbError(f"demo: unexpected argument {given.words[0][:80]!r}\nusage: {USAGE}")
-    script = CLUSTER_SCENARIO if given[CLUSTER] else ENDPOINT_SCENARIO
-    duration_s, plain = given[DURATION_S], given[PLAIN] or not sys.stdout.isatty()
+    arguments = parse_arguments(argv, DEMO_PAGE.options, USAGE, of_daemon=False)
+    if arguments.args:
+        raise DnslbError(f"demo: unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
+    script = CLUSTER_SCENARIO if arguments[CLUSTER] else ENDPOINT_SCENARIO
+    duration_s, is_plain = arguments[DURATION_S], arguments[PLAIN_FLAG] or not sys.stdout.isatty()
     ports = iter(free_ports(len(ADDRESSES) + len(AGENTS)))
     endpoints = [DemoWebServer(address, next(ports)) for address in ADDRESSES]
     text = loadbalancer_toml(endpoints, script.max_withdraw)
@@ -77,7 +77,7 @@ def run(argv: Sequence[str]) -> int:
         files = DemoFiles(directory)
         files.write_zone()
         with running_cluster(files, ports, text) as cluster:
-            run_async(partial(_run_demo, files, cluster, endpoints, script, duration_s, plain))
+            run_async(partial(_run_demo, files, cluster, endpoints, script, duration_s, is_plain))
     return 0
 
 
@@ -88,7 +88,7 @@ def temporary_directory() -> Iterator[Path]:
     Removal is retried, since a thread may still write to the journal after the daemon has stopped.
     """
     path = Path(tempfile.mkdtemp(prefix="dnslb-demo-"))
-    before = {"TMPDIR": os.environ["TMPDIR"]} if "TMPDIR" in os.environ else {}
+    saved_environ = {"TMPDIR": os.environ["TMPDIR"]} if "TMPDIR" in os.environ else {}
     try:
         # A killed member cannot delete its temporary files, so keep them in this directory.
         tempfile.tempdir = os.environ["TMPDIR"] = str(path)
@@ -96,8 +96,8 @@ def temporary_directory() -> Iterator[Path]:
     finally:
         tempfile.tempdir = None
         os.environ.pop("TMPDIR", None)
-        os.environ.update(before)
-        for _ in range(REMOVALS_MAX):
+        os.environ.update(saved_environ)
+        for _ in range(REMOVAL_ATTEMPTS_MAX):
             shutil.rmtree(path, ignore_errors=True)
             if not path.exists():
                 break
@@ -110,29 +110,29 @@ async def _run_demo(
     endpoints: list[DemoWebServer],
     script: DemoScenario,
     duration_s: float,
-    plain: bool,
+    is_plain: bool,
 ) -> None:
-    began = mono_s()
-    screen = DemoOutput(lambda: mono_s() - began, plain, sys.stdout)
+    start_mono = mono_s()
+    output = DemoOutput(lambda: mono_s() - start_mono, is_plain, sys.stdout)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_cancel_on_signal, nursery.cancel_scope)
         for endpoint in endpoints:
             await endpoint.start(nursery)
-        demo = DemoState(cluster, endpoints, nursery, screen, files.zone, noted_mono=began)
-        audience = _DemoObserver(demo)
+        demo = DemoState(cluster, endpoints, nursery, output, files.zone, event_mono=start_mono)
+        observer = _DemoObserver(demo)
         # The introduction offers a dnslbctl command, which fails until a member is listening.
-        await cluster.all[0].wait_ready()
-        addresses = [member.address for member in cluster.all]
-        screen.print_intro(addresses, script.advice, cluster.all[0].config, files.zone)
-        screen.print_step(
+        await cluster.members[0].wait_ready()
+        addresses = [member.address for member in cluster.members]
+        output.print_intro(addresses, script.advice, cluster.members[0].config, files.zone)
+        output.print_step(
             "all four endpoints are up; one member bootstraps the cluster, and two join"
         )
-        nursery.start_soon(audience.watch_zone)
-        for member in cluster.all:
-            nursery.start_soon(audience.follow_log, member)
+        nursery.start_soon(observer.watch_zone)
+        for member in cluster.members:
+            nursery.start_soon(observer.follow_log, member)
         with trio.move_on_after(duration_s):
             await run_scenario(demo, script)
-        screen.print_summary(audience.writes)
+        output.print_summary(observer.write_count)
         nursery.cancel_scope.cancel()
 
 
@@ -148,24 +148,24 @@ class _DemoObserver:
     def __init__(self, demo: DemoState) -> None:
         self._demo = demo
         self._zone_version = _file_version(demo.zone)
-        self.writes = 0
+        self.write_count = 0
 
     async def watch_zone(self) -> None:
-        answered: tuple[str, ...] = ()
+        last_addresses: tuple[str, ...] = ()
         while True:
             await trio.sleep(_POLL_INTERVAL_S)
             if (version := _file_version(self._demo.zone)) == self._zone_version:
                 continue
             self._zone_version = version
-            self.writes += 1
+            self.write_count += 1
             addresses = _published_addresses(self._demo.zone)
-            if addresses != answered:
-                answered = addresses
+            if addresses != last_addresses:
+                last_addresses = addresses
                 if addresses:
-                    self._demo.published.set()
-                noted, self._demo.noted_mono = self._demo.noted_mono, None
-                self._demo.screen.print_dns_answer(
-                    addresses, None if noted is None else mono_s() - noted
+                    self._demo.first_publish.set()
+                event_mono, self._demo.event_mono = self._demo.event_mono, None
+                self._demo.output.print_dns_answer(
+                    addresses, None if event_mono is None else mono_s() - event_mono
                 )
 
     async def follow_log(self, member: DemoMember) -> None:
@@ -175,7 +175,7 @@ class _DemoObserver:
         """
         text = (
             _ALL_MEMBER_EVENTS | _FIRST_MEMBER_EVENTS
-            if member is self._demo.members.all[0]
+            if member is self._demo.members.members[0]
             else _ALL_MEMBER_EVENTS
         )
         async for entry in member.follow_log():
@@ -183,10 +183,10 @@ class _DemoObserver:
             message = str(entry.get("msg"))
             # Skip "no majority" messages, which appear for every endpoint until a new agent has
             # reported.
-            if not isinstance(fields, dict) or NO_MAJORITY in message:
+            if not isinstance(fields, dict) or NO_MAJORITY_PREFIX in message:
                 continue
             if (kind := fields.get("event")) in text:
-                self._demo.screen.print_log_event(member.name, str(kind), message)
+                self._demo.output.print_log_event(member.name, str(kind), message)
 
 
 def _file_version(path: Path) -> tuple[int, int]:

@@ -18,14 +18,18 @@ _PR_SET_PDEATHSIG = 1
 
 
 def run_daemon(
-    parent: int, argv: Sequence[str], environ: Mapping[str, str], log: Path, after: Path | None
+    parent_pid: int,
+    argv: Sequence[str],
+    environ: Mapping[str, str],
+    log: Path,
+    wait_for: Path | None,
 ) -> None:
     """Run the daemon in this child process, logging to ``log``.
 
-    ``parent`` is the demo's process id. ``environ`` is added to the environment after all dnslb
-    settings are removed from it. If ``after`` is given, startup waits until that file exists.
+    ``parent_pid`` is the demo's process id. ``environ`` is added to the environment after all dnslb
+    settings are removed from it. If ``wait_for`` is given, startup waits until that file exists.
     """
-    _die_with_parent(parent)
+    _die_with_parent(parent_pid)
     os.setsid()  # Keep Ctrl-C from reaching this member; the demo stops its members itself.
     gc.enable()
     devnull = os.open(os.devnull, os.O_RDWR)
@@ -35,17 +39,17 @@ def run_daemon(
     for flag in FLAGS:
         os.environ.pop(flag.variable, None)
     os.environ.update(environ)
-    while after is not None and not after.exists():
+    while wait_for is not None and not wait_for.exists():
         time.sleep(0.05)
     sys.exit(run(argv))
 
 
-def _die_with_parent(parent: int) -> None:
+def _die_with_parent(parent_pid: int) -> None:
     """Have the kernel kill this process when the parent thread exits (prctl(2)).
 
     Watching a pipe to the demo would not work, since a frozen member could not notice it closing.
     """
     if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl")
-    if os.getppid() != parent:  # the parent exited before the prctl call
+    if os.getppid() != parent_pid:  # the parent exited before the prctl call
         os._exit(1)

@@ -52,10 +52,10 @@ it.
 class DemoMember:
     """One daemon of the demo. Its files survive a restart of its process."""
 
-    def __init__(self, files: DemoFiles, name: str, port: int, number: int = 1) -> None:
+    def __init__(self, files: DemoFiles, name: str, port: int, agent_number: int = 1) -> None:
         self.name = name
         # Identifies this member's health checks to the demo's web servers.
-        self.number = number
+        self.agent_number = agent_number
         self.address = f"{LOOPBACK}:{port}"
         self.config = files.directory / f"{name}.toml"
         self.socket = files.directory / f"{name}.sock"
@@ -71,22 +71,22 @@ class DemoMember:
         )
 
     def start(
-        self, *flags: str, by: ForkContext | SpawnContext = SPAWN, after: Path | None = None
+        self, *flags: str, context: ForkContext | SpawnContext = SPAWN, wait_for: Path | None = None
     ) -> None:
         """Start the daemon's process.
 
         Never call this in a worker thread: the kernel kills the process when that thread exits.
 
         `FORK` inherits the imported `PRELOADED_MODULES`, but is only safe before trio runs.
-        ``after`` delays startup until that file exists, so that the first member has the CPU to
+        ``wait_for`` delays startup until that file exists, so that the first member has the CPU to
         itself.
         """
         argv = ("-cfg", str(self.config), "-json-logging", *flags)
         # Skip the system's CA certificates: nothing needs them, and loading them would double the
         # startup time.
-        environ = {AGENT_VARIABLE: str(self.number), "SSL_CERT_FILE": os.devnull}
-        self._process = by.Process(
-            target=run_daemon, args=(os.getpid(), argv, environ, self._log, after), daemon=True
+        environ = {AGENT_VARIABLE: str(self.agent_number), "SSL_CERT_FILE": os.devnull}
+        self._process = context.Process(
+            target=run_daemon, args=(os.getpid(), argv, environ, self._log, wait_for), daemon=True
         )
         self._process.start()
 
@@ -94,9 +94,9 @@ class DemoMember:
     def is_running(self) -> bool:
         return self._process is not None and self._process.is_alive()
 
-    def send_signal(self, number: int) -> None:
+    def send_signal(self, signum: int) -> None:
         if self._process is not None and self._process.pid is not None:
-            os.kill(self._process.pid, number)
+            os.kill(self._process.pid, signum)
 
     def kill(self) -> None:
         if self._process is not None:
@@ -106,12 +106,12 @@ class DemoMember:
 
     async def follow_log(self) -> AsyncIterator[dict[str, Any]]:
         """Yield the member's log entries from the beginning, following the log across restarts."""
-        read = 0
+        offset = 0
         while True:
-            data = self._log.read_bytes()[read:] if self._log.exists() else b""
-            whole = data[: data.rfind(b"\n") + 1]
-            read += len(whole)
-            for line in whole.splitlines():
+            data = self._log.read_bytes()[offset:] if self._log.exists() else b""
+            complete_lines = data[: data.rfind(b"\n") + 1]
+            offset += len(complete_lines)
+            for line in complete_lines.splitlines():
                 if entry := _parse_log_line(line):
                     yield entry
             await trio.sleep(0.02)
@@ -166,27 +166,27 @@ class DemoCluster:
     """The demo's cluster of members."""
 
     def __init__(self, members: list[DemoMember]) -> None:
-        self.all = members
+        self.members = members
 
     async def add_other_members(self) -> None:
         """Add the other members as voters to the cluster that the first member bootstrapped."""
-        first, *others = self.all
-        for member in others:
+        first_member, *other_members = self.members
+        for member in other_members:
             await member.wait_ready()
-            await self.run_raft_command(first, "add_voter", member.name, member.address, "0")
+            await self.run_raft_command(first_member, "add_voter", member.name, member.address, "0")
 
-    async def run_raft_command(self, member: DemoMember, *words: str) -> dict[str, object]:
+    async def run_raft_command(self, member: DemoMember, *argv: str) -> dict[str, object]:
         """Run a Raft command on a member, and return the values of its reply."""
-        command, *arguments = words
+        command, *arguments = argv
         reply = await member.call_api("/raft", {"command": command, "arguments": arguments})
         return dict(reply["values"])
 
-    async def wait_for_leader(self, but: DemoMember | None = None) -> DemoMember:
-        """Wait until a member other than ``but`` reports that it is the leader, and return it."""
+    async def wait_for_leader(self, skip: DemoMember | None = None) -> DemoMember:
+        """Wait until a member other than ``skip`` reports that it is the leader, and return it."""
         with trio.fail_after(START_S_MAX):
             while True:
-                for member in self.all:
-                    if member.is_running and member is not but and await member.role() == "leader":
+                for member in self.members:
+                    if member.is_running and member is not skip and await member.role() == "leader":
                         return member
                 await trio.sleep(0.02)
 
@@ -199,27 +199,27 @@ def running_cluster(
 
     ``loadbalancer`` is the TOML text that all of them share.
     """
-    created = [
-        DemoMember(files, name, port, number)
-        for number, (name, port) in enumerate(zip(AGENTS, ports, strict=True), 1)
+    members = [
+        DemoMember(files, name, port, agent_number)
+        for agent_number, (name, port) in enumerate(zip(AGENTS, ports, strict=True), 1)
     ]
     # Disable garbage collection until all members are forked, as the gc.freeze documentation
     # advises.
     gc.disable()
-    for part in PRELOADED_MODULES:
-        import_module(part)
+    for module_name in PRELOADED_MODULES:
+        import_module(module_name)
     gc.freeze()
     try:
-        for member in created:
+        for member in members:
             member.write_config(files, loadbalancer)
-            if member is created[0]:
-                member.start("-raft-bootstrap", by=FORK)
+            if member is members[0]:
+                member.start("-raft-bootstrap", context=FORK)
             else:
-                member.start(by=FORK, after=created[0].socket)
+                member.start(context=FORK, wait_for=members[0].socket)
         gc.enable()
-        yield DemoCluster(created)
+        yield DemoCluster(members)
     finally:
-        for member in created:
+        for member in members:
             member.kill()
 
 
@@ -228,10 +228,10 @@ def free_ports(count: int) -> list[int]:
 
     Raises `DnslbError` if there are too few.
     """
-    found: list[int] = []
+    ports: list[int] = []
     for port in random.sample(_PORTS, len(_PORTS)):
         with contextlib.suppress(OSError), socket.create_server((LOOPBACK, port)):
-            found.append(port)
-        if len(found) == count:
-            return found
+            ports.append(port)
+        if len(ports) == count:
+            return ports
     raise DnslbError(f"demo: not enough free ports between {_PORTS[0]} and {_PORTS[-1]}")

@@ -27,14 +27,14 @@ class DemoState:
     members: DemoCluster
     endpoints: list[DemoWebServer]
     nursery: trio.Nursery
-    screen: DemoOutput
+    output: DemoOutput
     zone: Path
-    noted_mono: float | None = None
+    event_mono: float | None = None
     """The monotonic time of the last event that should change DNS, for measuring the failover time.
     """
-    gone: DemoMember | None = None
+    killed_member: DemoMember | None = None
     """The member that was killed, until it is restarted."""
-    published: trio.Event = field(default_factory=trio.Event)
+    first_publish: trio.Event = field(default_factory=trio.Event)
     """Set once the zone has its first address."""
 
     def crash_endpoints(self, title: str, *endpoints: DemoWebServer) -> None:
@@ -49,46 +49,46 @@ class DemoState:
 
     def announce_change(self, title: str) -> None:
         """Announce an event that should change DNS, and start measuring how long that takes."""
-        self.screen.print_step(title)
-        self.noted_mono = mono_s()
+        self.output.print_step(title)
+        self.event_mono = mono_s()
 
     async def send_command(self, title: str, kind: str, *subjects: str, reason: str = "") -> None:
         """Send an operator's command to the leader, and print the response."""
-        self.screen.print_step(title)
+        self.output.print_step(title)
         command = {"kind": kind, "subjects": subjects, "reason": reason}
         leader = await self.members.wait_for_leader()
         try:
-            self.screen.print_result(*(await leader.call_api("/commands", command))["sentences"])
+            self.output.print_result(*(await leader.call_api("/commands", command))["sentences"])
         except DnslbError as refusal:
-            self.screen.print_result(f"refused: {refusal}")
+            self.output.print_result(f"refused: {refusal}")
 
 
 # ----------------------------------------------------------------------------- endpoints and agents
 
 
-async def crash(demo: DemoState) -> None:
-    victim = demo.endpoints[1]
-    demo.crash_endpoints(f"{victim.address} crashes", victim)
+async def crash_endpoint(demo: DemoState) -> None:
+    endpoint = demo.endpoints[1]
+    demo.crash_endpoints(f"{endpoint.address} crashes", endpoint)
 
 
-async def recover(demo: DemoState) -> None:
-    victim = demo.endpoints[1]
-    await demo.start_endpoints(f"{victim.address} is restarted", victim)
+async def recover_endpoint(demo: DemoState) -> None:
+    endpoint = demo.endpoints[1]
+    await demo.start_endpoints(f"{endpoint.address} is restarted", endpoint)
 
 
 async def break_agent_network(demo: DemoState) -> None:
-    far = demo.members.all[2]
-    demo.screen.print_step(f"agent {far.name} loses its network, and sees all endpoints as down")
+    member = demo.members.members[2]
+    demo.output.print_step(f"agent {member.name} loses its network, and sees all endpoints as down")
     for endpoint in demo.endpoints:
-        endpoint.unreached_by.add(far.number)
+        endpoint.blocked_agents.add(member.agent_number)
     await trio.sleep(2)
-    demo.screen.print_result("the other two agents outvote it: DNS does not change")
+    demo.output.print_result("the other two agents outvote it: DNS does not change")
 
 
 async def restore_agent_network(demo: DemoState) -> None:
-    demo.screen.print_step(f"the network of {demo.members.all[2].name} is restored")
+    demo.output.print_step(f"the network of {demo.members.members[2].name} is restored")
     for endpoint in demo.endpoints:
-        endpoint.unreached_by.clear()
+        endpoint.blocked_agents.clear()
 
 
 async def drain(demo: DemoState) -> None:
@@ -97,7 +97,7 @@ async def drain(demo: DemoState) -> None:
     await demo.send_command(title, "drain", address, reason="new disk")
 
 
-async def clear(demo: DemoState) -> None:
+async def clear_drain(demo: DemoState) -> None:
     address = demo.endpoints[0].address
     await demo.send_command(f"the operator runs: dnslbctl clear {address}", "clear", address)
 
@@ -123,14 +123,14 @@ async def restore_power(demo: DemoState) -> None:
 
 
 async def kill_leader(demo: DemoState) -> None:
-    leader, victim = await demo.members.wait_for_leader(), demo.endpoints[2]
+    leader, endpoint = await demo.members.wait_for_leader(), demo.endpoints[2]
     demo.crash_endpoints(
-        f"the leader, {leader.name}, is killed (kill -9), and {victim.address} crashes", victim
+        f"the leader, {leader.name}, is killed (kill -9), and {endpoint.address} crashes", endpoint
     )
     leader.kill()
-    demo.gone = leader
+    demo.killed_member = leader
     successor = await demo.members.wait_for_leader()
-    demo.screen.print_result(f"{successor.name} is the new leader")
+    demo.output.print_result(f"{successor.name} is the new leader")
 
 
 async def restart_endpoints(demo: DemoState) -> None:
@@ -138,41 +138,41 @@ async def restart_endpoints(demo: DemoState) -> None:
 
 
 async def restart_killed_member(demo: DemoState) -> None:
-    if (gone := demo.gone) is not None:
-        demo.screen.print_step(f"{gone.name} is restarted")
-        gone.start()
-        demo.screen.print_result(f"{gone.name} is a {await gone.wait_ready()}")
-        demo.gone = None
+    if (member := demo.killed_member) is not None:
+        demo.output.print_step(f"{member.name} is restarted")
+        member.start()
+        demo.output.print_result(f"{member.name} is a {await member.wait_ready()}")
+        demo.killed_member = None
 
 
 async def freeze_leader(demo: DemoState) -> None:
     """Freeze the leader while an endpoint fails, and show that it writes no stale records on
     resuming.
     """
-    leader, victim = await demo.members.wait_for_leader(), demo.endpoints[3]
+    leader, endpoint = await demo.members.wait_for_leader(), demo.endpoints[3]
     demo.crash_endpoints(
-        f"the leader, {leader.name}, freezes (SIGSTOP), and {victim.address} crashes", victim
+        f"the leader, {leader.name}, freezes (SIGSTOP), and {endpoint.address} crashes", endpoint
     )
     leader.send_signal(signal.SIGSTOP)
-    successor = await demo.members.wait_for_leader(but=leader)
-    demo.screen.print_result(f"{successor.name} is the new leader")
+    successor = await demo.members.wait_for_leader(skip=leader)
+    demo.output.print_result(f"{successor.name} is the new leader")
     await trio.sleep(6)
-    demo.screen.print_step(f"{leader.name} resumes, unaware that it is no longer the leader")
-    before = demo.zone.read_bytes()
+    demo.output.print_step(f"{leader.name} resumes, unaware that it is no longer the leader")
+    zone_before = demo.zone.read_bytes()
     leader.send_signal(signal.SIGCONT)
     await trio.sleep(1)
-    wrote = "nothing" if demo.zone.read_bytes() == before else "to the zone, which is a bug"
-    demo.screen.print_result(
-        f"{leader.name} is a {await leader.wait_ready()} now, and has written {wrote}"
+    outcome = "nothing" if demo.zone.read_bytes() == zone_before else "to the zone, which is a bug"
+    demo.output.print_result(
+        f"{leader.name} is a {await leader.wait_ready()} now, and has written {outcome}"
     )
-    await demo.start_endpoints(f"{victim.address} is restarted", victim)
+    await demo.start_endpoints(f"{endpoint.address} is restarted", endpoint)
 
 
 async def transfer_leadership(demo: DemoState) -> None:
     leader = await demo.members.wait_for_leader()
-    demo.screen.print_step("the operator runs: dnslbctl raft leadership-transfer")
-    new = await demo.members.run_raft_command(leader, "leadership_transfer")
-    demo.screen.print_result(f"{new['id']} is now the leader (term {new['term']})")
+    demo.output.print_step("the operator runs: dnslbctl raft leadership-transfer")
+    reply = await demo.members.run_raft_command(leader, "leadership_transfer")
+    demo.output.print_result(f"{reply['id']} is now the leader (term {reply['term']})")
 
 
 Step = Callable[[DemoState], Awaitable[None]]
@@ -191,12 +191,12 @@ class DemoScenario(NamedTuple):
 
 ENDPOINT_SCENARIO = DemoScenario(
     (
-        (4.0, crash),
-        (8.0, recover),
+        (4.0, crash_endpoint),
+        (8.0, recover_endpoint),
         (15.0, break_agent_network),
         (20.0, restore_agent_network),
         (23.0, drain),
-        (28.0, clear),
+        (28.0, clear_drain),
         (33.0, power_cut),
         (40.0, approve),
         (45.0, restore_power),
@@ -207,7 +207,7 @@ ENDPOINT_SCENARIO = DemoScenario(
 )
 CLUSTER_SCENARIO = DemoScenario(
     (
-        (4.0, crash),
+        (4.0, crash_endpoint),
         (8.0, kill_leader),
         (16.0, restart_endpoints),
         (20.0, restart_killed_member),
@@ -225,7 +225,7 @@ async def _add_members_after_first_record(demo: DemoState) -> None:
 
     New agents have no vote until they report, so adding them earlier would delay the first record.
     """
-    await demo.published.wait()
+    await demo.first_publish.wait()
     await demo.members.add_other_members()
 
 
@@ -235,15 +235,15 @@ async def run_scenario(demo: DemoState, script: DemoScenario) -> None:
     The first step runs while the other members are still joining the cluster; all later steps wait
     until they have joined.
     """
-    began = mono_s()
+    start_mono = mono_s()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_add_members_after_first_record, demo)
-        await trio.sleep_until(began + script.steps[0][0])
+        await trio.sleep_until(start_mono + script.steps[0][0])
         await script.steps[0][1](demo)
     steps = script.steps[1:]
     while True:
-        for at_s, act in steps:
-            await trio.sleep_until(began + at_s)
-            await act(demo)
-        began = max(began + script.round_s, mono_s())
+        for offset_s, action in steps:
+            await trio.sleep_until(start_mono + offset_s)
+            await action(demo)
+        start_mono = max(start_mono + script.round_s, mono_s())
         steps = script.steps

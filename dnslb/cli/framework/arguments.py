@@ -28,38 +28,38 @@ Options = Iterable[Flag[Any]]
 class Arguments:
     """The parsed arguments of a command. ``arguments[OPTION]`` is an option's value or default."""
 
-    words: tuple[str, ...]
+    args: tuple[str, ...]
     """The positional arguments."""
     flags: tuple[str, ...]
     """The daemon's flags as they were typed, to pass on to `load_config`."""
     _values: SettingValues
-    _times: Mapping[str, int]
+    _option_counts: Mapping[str, int]
     """How often each single-valued option was given, by name."""
-    _unknown: tuple[Problem, ...]
+    _unknown_flag_errors: tuple[Problem, ...]
 
     def __getitem__(self, option: Flag[T]) -> T:
         return self._values[option]
 
     def reject_unknown_flags(self) -> None:
         """Raise `ConfigProblems` for the unknown flags that `parse_arguments` left unreported."""
-        if self._unknown:
-            raise ConfigProblems(self._unknown)
+        if self._unknown_flag_errors:
+            raise ConfigProblems(self._unknown_flag_errors)
 
     def reject_repeated_options(self) -> None:
         """Raise `DnslbError` if a single-valued option was given more than once.
 
         Commands that write files call this instead of silently using one of the values.
         """
-        for name, times in self._times.items():
-            if times > 1:
-                raise DnslbError(f"{format_flag(name)} is given {times} times; give it only once")
+        for name, count in self._option_counts.items():
+            if count > 1:
+                raise DnslbError(f"{format_flag(name)} is given {count} times; give it only once")
 
-    def single_positional(self, what: str, usage: str) -> str:
+    def single_positional(self, noun: str, usage: str) -> str:
         """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
-        if len(self.words) != 1:
-            extra = describe_found(self.words[1]) if self.words else "found nothing"
-            raise DnslbError(f"expected one {what}, {extra}\nusage: {usage}")
-        return self.words[0]
+        if len(self.args) != 1:
+            detail = describe_found(self.args[1]) if self.args else "found nothing"
+            raise DnslbError(f"expected one {noun}, {detail}\nusage: {usage}")
+        return self.args[0]
 
 
 def parse_arguments(
@@ -69,7 +69,7 @@ def parse_arguments(
     *,
     of_daemon: bool = True,
     defer_errors: bool = False,
-    takes_empty: bool = False,
+    allow_empty: bool = False,
 ) -> Arguments:
     """Parse the arguments of a command that has these ``options``.
 
@@ -77,18 +77,18 @@ def parse_arguments(
     - ``defer_errors``: do not reject unexpected arguments here. Positional arguments are passed
       on with the daemon's flags for `load_config` to report, and unknown flags are left to
       `Arguments.reject_unknown_flags`.
-    - ``takes_empty``: let ``--option=`` select the default, for compatibility.
+    - ``allow_empty``: let ``--option=`` select the default, for compatibility.
 
     Raises `DnslbError` for invalid arguments.
     """
     own = {option.name: option for option in options}
-    known = {**FLAGS_BY_NAME, **own} if of_daemon else own
-    words, flags = list[str](), list[str]()
-    unknown: list[Problem] = []
+    known_flags = {**FLAGS_BY_NAME, **own} if of_daemon else own
+    positionals, flags = list[str](), list[str]()
+    flag_errors: list[Problem] = []
     texts: dict[str, list[str]] = {}
-    for argument in scan_arguments(argv, known):
+    for argument in scan_arguments(argv, known_flags):
         if argument.name in own:
-            if argument.value == "" and takes_empty:
+            if argument.value == "" and allow_empty:
                 continue
             if not argument.value:
                 raise DnslbError(f"{argument.written_name} needs a value\nusage: {usage}")
@@ -96,14 +96,14 @@ def parse_arguments(
         elif argument.flag is not None or (defer_errors and not argument.name):
             flags += argument.written
         elif not argument.name:
-            words += argument.written
+            positionals += argument.written
         elif defer_errors:
-            unknown.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known)))
+            flag_errors.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known_flags)))
         else:
-            raise DnslbError(unknown_flag_error(argument, known, f"\nusage: {usage}"))
+            raise DnslbError(unknown_flag_error(argument, known_flags, f"\nusage: {usage}"))
     values, findings = SettingValues(), ProblemCollector()
-    for name, given in texts.items():
-        read_value(own[name], RawValue(tuple(given), FromFlag(name)), values, {}, findings)
+    for name, raw_values in texts.items():
+        read_value(own[name], RawValue(tuple(raw_values), FromFlag(name)), values, {}, findings)
     findings.raise_if_fatal()
-    times = {name: len(given) for name, given in texts.items() if own[name].kind.split is None}
-    return Arguments(tuple(words), tuple(flags), values, times, tuple(unknown))
+    counts = {name: len(items) for name, items in texts.items() if own[name].kind.split is None}
+    return Arguments(tuple(positionals), tuple(flags), values, counts, tuple(flag_errors))

@@ -12,14 +12,14 @@ from dnslb.errors import DnslbError, leaf_exceptions
 T = TypeVar("T")
 
 
-def run_async(work: Callable[[], Awaitable[T]]) -> T:
-    """Run ``work`` under trio, and unwrap exception groups that hold only expected errors.
+def run_async(async_fn: Callable[[], Awaitable[T]]) -> T:
+    """Run ``async_fn`` under trio, and unwrap exception groups that hold only expected errors.
 
     A `KeyboardInterrupt` in the group is raised on its own. If all exceptions are `DnslbError` or
     `BrokenPipeError`, the first one is raised.
     """
     try:
-        return trio.run(work)
+        return trio.run(async_fn)
     except BaseExceptionGroup as group:
         leaves = list(leaf_exceptions(group))
         if any(isinstance(leaf, KeyboardInterrupt) for leaf in leaves):

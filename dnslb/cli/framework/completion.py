@@ -37,40 +37,40 @@ def print_candidates(argv: Sequence[str]) -> int:
 
 def candidates(words: Sequence[str]) -> list[str]:
     """Return the completions of the last word, some followed by a tab and a description."""
-    *before, word = words or [""]
-    offered = _offered(before[1:] if before[:1] == ["help"] else before, word)
-    if FILES in offered:
+    *prior_words, word = words or [""]
+    choices = _completions(prior_words[1:] if prior_words[:1] == ["help"] else prior_words, word)
+    if FILES in choices:
         return [FILES]
-    return [f"{one}\t{text}".rstrip() for one, text in offered.items() if one.startswith(word)]
+    return [f"{name}\t{text}".rstrip() for name, text in choices.items() if name.startswith(word)]
 
 
-def _offered(before: Sequence[str], word: str) -> Mapping[str, str]:
-    """Return everything that may follow the words ``before``, with descriptions."""
+def _completions(prior_words: Sequence[str], word: str) -> Mapping[str, str]:
+    """Return everything that may follow the words ``prior_words``, with descriptions."""
     if not word.startswith("-"):
-        if not before:
+        if not prior_words:
             return {page.name.split()[0]: page.summary for page in top_level_pages()}
-        if len(before) == 1 and (below := subcommands(before[0])):
-            offered = {name: page.summary for name, page in below.items()}
-            if before[0] not in PAGES or any(name.startswith(word) for name in offered):
-                return offered
-    page, rest = find_page(before or ["run"])
+        if len(prior_words) == 1 and (subpages := subcommands(prior_words[0])):
+            completions = {name: page.summary for name, page in subpages.items()}
+            if prior_words[0] not in PAGES or any(name.startswith(word) for name in completions):
+                return completions
+    page, page_args = find_page(prior_words or ["run"])
     if page is None:
         return {}
-    given = list(scan_arguments(rest, page.flags))
-    if given and (flag := given[-1].flag) is not None and given[-1].value is None:
+    arguments = list(scan_arguments(page_args, page.flags))
+    if arguments and (flag := arguments[-1].flag) is not None and arguments[-1].value is None:
         return _values(flag, "")
     if word.startswith("-") and "=" in word:
-        [current] = scan_arguments([word], page.flags)
-        return _values(current.flag, word.partition("=")[0] + "=") if current.flag else {}
+        [current_arg] = scan_arguments([word], page.flags)
+        return _values(current_arg.flag, word.partition("=")[0] + "=") if current_arg.flag else {}
     if word.startswith("-"):
         return _flags(page, word)
-    return _arguments(page, rest)
+    return _arguments(page, page_args)
 
 
-def _arguments(page: HelpPage, rest: Sequence[str]) -> dict[str, str]:
+def _arguments(page: HelpPage, page_args: Sequence[str]) -> dict[str, str]:
     """Return the candidates for a command's next positional argument."""
     if page is COMPLETION:
-        return {} if rest else dict.fromkeys(SHELLS, "")
+        return {} if page_args else dict.fromkeys(SHELLS, "")
     # A configuration file may be given without --config.
     takes_file = page.positionals == "files" or (page.positionals == "none" and "cfg" in page.flags)
     return {FILES: ""} if takes_file else {}
@@ -78,11 +78,11 @@ def _arguments(page: HelpPage, rest: Sequence[str]) -> dict[str, str]:
 
 def _flags(page: HelpPage, word: str) -> dict[str, str]:
     """Return the flags of a command, with a single dash if ``word`` was typed that way."""
-    offered = {format_flag(name): flag.meaning.splitlines()[0] for name, flag in page.flags.items()}
-    offered["--help"] = "show the help"
+    choices = {format_flag(name): flag.meaning.splitlines()[0] for name, flag in page.flags.items()}
+    choices["--help"] = "show the help"
     if word == "-" or word.startswith("--"):
-        return offered
-    return {f"-{name.lstrip('-')}": text for name, text in offered.items()}
+        return choices
+    return {f"-{name.lstrip('-')}": text for name, text in choices.items()}
 
 
 def _values(flag: Flag[Any], prefix: str) -> dict[str, str]:

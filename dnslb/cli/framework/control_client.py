@@ -39,14 +39,14 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
     data = b"" if body is None else json.dumps(body).encode()
     method = "GET" if body is None else "POST"
     head = f"{method} {PREFIX}{path} HTTP/1.0\r\nHost: dnslb\r\nContent-Length: {len(data)}\r\n"
-    answer = bytearray()
+    response = bytearray()
     try:
         with trio.fail_after(REQUEST_TIMEOUT_S):
             async with await trio.open_unix_socket(str(socket)) as stream:
                 await stream.send_all(head.encode() + b"\r\n" + data)
-                async for part in stream:
-                    answer += part
-                    if len(answer) > BODY_BYTES_MAX:
+                async for chunk in stream:
+                    response += chunk
+                    if len(response) > BODY_BYTES_MAX:
                         raise LocalError(f"the response from dnslb at {socket} is too large")
     except PermissionError as error:
         raise LocalError(
@@ -64,12 +64,12 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
         cause = error if isinstance(error, OSError) else error.__cause__
         why = (cause.strerror if isinstance(cause, OSError) else None) or str(error)
         raise LocalError(f"the connection to dnslb at {socket} failed ({why.lower()})") from error
-    return _parse_response(bytes(answer), socket)
+    return _parse_response(bytes(response), socket)
 
 
-def _parse_response(answer: bytes, socket: Path) -> ControlResponse:
-    top, _, content = answer.partition(b"\r\n\r\n")
-    status, *lines = top.decode("latin-1").split("\r\n")
+def _parse_response(response: bytes, socket: Path) -> ControlResponse:
+    header_block, _, content = response.partition(b"\r\n\r\n")
+    status, *lines = header_block.decode("latin-1").split("\r\n")
     pairs = (line.partition(":") for line in lines)
     headers = {name.strip().lower(): value.strip() for name, _, value in pairs}
     try:

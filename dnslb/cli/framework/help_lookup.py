@@ -21,9 +21,9 @@ PAGES = {
         pages.CHECK,
         pages.CHECK_PROVIDER,
         pages.PLAN,
-        pages.SIMULATE,
-        pages.REPLAY,
-        pages.DEMO,
+        pages.SIMULATE_PAGE,
+        pages.REPLAY_PAGE,
+        pages.DEMO_PAGE,
         AGENT,
         pages.CLUSTER,
         pages.CLUSTER_NEW,
@@ -35,7 +35,7 @@ PAGES = {
         pages.PKI,
         pages.PKI_INIT,
         pages.PKI_ISSUE,
-        pages.ADOPT,
+        pages.ADOPT_PAGE,
         pages.FENCE_RESET,
         pages.NOTIFY_TEST,
         pages.CONFIG_CONVERT,
@@ -50,7 +50,7 @@ def subcommands(command: str) -> dict[str, HelpPage]:
     """Return the pages below a command, by the name of the subcommand."""
     prefix = f"{command} "
     return {
-        name.removeprefix(prefix): one for name, one in PAGES.items() if name.startswith(prefix)
+        name.removeprefix(prefix): page for name, page in PAGES.items() if name.startswith(prefix)
     }
 
 
@@ -59,18 +59,18 @@ def top_level_pages() -> list[HelpPage]:
 
     A command that has only one subcommand is represented by the page of that subcommand.
     """
-    return [one for name, one in PAGES.items() if " " not in name or name.split()[0] not in PAGES]
+    return [page for name, page in PAGES.items() if " " not in name or name.split()[0] not in PAGES]
 
 
 def find_page(argv: Sequence[str]) -> tuple[HelpPage | None, list[str]]:
     """Return the page of the command that ``argv`` starts with, and the remaining arguments."""
-    command, *rest = argv or [""]
+    command, *arguments = argv or [""]
     if command.startswith("-"):
         return pages.RUN, list(argv)
-    below = subcommands(command)
-    if rest and rest[0] in below:
-        return below[rest[0]], rest[1:]
-    return PAGES.get(command) or next(iter(below.values()), None), rest
+    subpages = subcommands(command)
+    if arguments and arguments[0] in subpages:
+        return subpages[arguments[0]], arguments[1:]
+    return PAGES.get(command) or next(iter(subpages.values()), None), arguments
 
 
 def requested_help(argv: Sequence[str]) -> str | None:
@@ -78,18 +78,18 @@ def requested_help(argv: Sequence[str]) -> str | None:
     if argv[0] in ("help", "-h", "-help", "--help"):
         page, _ = find_page([word for word in argv[1:] if not word.startswith("-")])
         return overview() if page is None else render(page)
-    page, rest = find_page(argv)
+    page, page_args = find_page(argv)
     if page is None:
         return None
     if page is pages.RUN:
         # Parse the flags instead of searching for "-h", which could be a flag's value, such as a
         # password.
-        has_flag = any(one.name in ("h", "help") for one in scan_arguments(rest, page.flags))
+        has_flag = any(arg.name in ("h", "help") for arg in scan_arguments(page_args, page.flags))
     else:
-        has_flag = any(word in ("-h", "-help", "--help") for word in rest)
+        has_flag = any(word in ("-h", "-help", "--help") for word in page_args)
     # A "help" after a subcommand that takes names is not a request for help: it may be the name of
     # a certificate, host or zone.
-    has_word = argv[1:2] == ["help"] or (rest[:1] == ["help"] and page.positionals != "names")
+    has_word = argv[1:2] == ["help"] or (page_args[:1] == ["help"] and page.positionals != "names")
     return render(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
 
 
@@ -127,6 +127,6 @@ def render(page: HelpPage) -> str:
     if page is pages.RUN:
         return page.render(help_lines())
     listing = ["", DAEMON_FLAGS_NOTE] if page.takes_daemon_flags and page is not pages.INIT else []
-    if rows := [(one.name, one.summary) for one in subcommands(page.name).values()]:
+    if rows := [(subpage.name, subpage.summary) for subpage in subcommands(page.name).values()]:
         listing += ["", "Subcommands (each has its own --help):", *two_columns(rows)]
     return page.render(listing)

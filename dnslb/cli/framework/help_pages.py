@@ -42,7 +42,7 @@ CHECK = HelpPage(
     "do. Each endpoint is health-checked once from this machine; exec checks are skipped.\n\n"
     "Exits with 0 if there are no errors, else with 1. Unhealthy endpoints are only warnings.",
     ("dnslb check --config dnslb.toml",),
-    (options.CONFIG, options.OFFLINE, options.JSON),
+    (options.CONFIG, options.OFFLINE_FLAG, options.JSON),
     takes_daemon_flags=True,
 )
 CHECK_PROVIDER = HelpPage(
@@ -68,10 +68,10 @@ PLAN = HelpPage(
     "A critical problem, such as a missing zone or a zone with another owner, changes the exit "
     "code only with --check, which then exits with 1.",
     ("dnslb plan --config dnslb.toml", "dnslb plan --config dnslb.toml --apply b387be24e8e5"),
-    (options.CONFIG, options.JSON, options.CHECK, options.APPLY),
+    (options.CONFIG, options.JSON, options.CHECK, options.APPLY_FLAG),
     takes_daemon_flags=True,
 )
-SIMULATE = HelpPage(
+SIMULATE_PAGE = HelpPage(
     "simulate",
     "--config FILE --down TARGET [--down TARGET ...]",
     "predict the failover if an endpoint, site or agent fails",
@@ -79,10 +79,10 @@ SIMULATE = HelpPage(
     "from the latest state in this instance's journal, and changes nothing.\n\n"
     "Exits with 0 if DNS would not change, and with 2 if it would.",
     ("dnslb simulate --config dnslb.toml --down site:fra",),
-    (options.CONFIG, options.DOWN),
+    (options.CONFIG, options.DOWN_FLAG),
     takes_daemon_flags=True,
 )
-REPLAY = HelpPage(
+REPLAY_PAGE = HelpPage(
     "replay",
     "[--config FILE] [--journal DIR] [--since TIME] [--json | --exact]",
     "test a configuration against recorded health checks",
@@ -92,17 +92,17 @@ REPLAY = HelpPage(
     "changed.\n\n"
     "Exits with 0 if the changes are the same, and with 2 if they differ.",
     ("dnslb replay --config new.toml --since 6h", "dnslb replay --journal ./journal --exact"),
-    (options.CONFIG, options.SINCE, options.JOURNAL, options.JSON, options.EXACT),
+    (options.CONFIG, options.SINCE_FLAG, options.JOURNAL, options.JSON, options.EXACT),
     takes_daemon_flags=True,
 )
-DEMO = HelpPage(
+DEMO_PAGE = HelpPage(
     "demo",
     "[--duration S] [--plain] [--cluster]",
     "watch failovers in a local demo; needs no configuration",
     "Run three dnslb daemons and four web servers on loopback, and watch DNS change as servers "
     "fail and recover. The demo needs no privileges, and writes only to a temporary directory.",
     ("dnslb demo", "dnslb demo --cluster"),
-    (options.DURATION_S, options.PLAIN, options.CLUSTER),
+    (options.DURATION_S, options.PLAIN_FLAG, options.CLUSTER),
 )
 CLUSTER = HelpPage(
     "cluster",
@@ -208,7 +208,7 @@ PKI_ISSUE = HelpPage(
     (options.ROLE, options.HOSTS, options.PKI_DIRECTORY, options.VALID_DAYS),
     positionals="names",
 )
-ADOPT = HelpPage(
+ADOPT_PAGE = HelpPage(
     "adopt",
     "ZONE|--all --config FILE [--from OWNER]",
     "take over a zone from another owner id",
@@ -216,7 +216,7 @@ ADOPT = HelpPage(
     "so that dnslb may write to the zone. Stop the other owner's instances first. The command "
     "shows the marker, and asks for confirmation.",
     ("dnslb adopt example.org --config dnslb.toml --from old-cluster",),
-    (options.CONFIG, options.ALL, options.FROM_OWNER),
+    (options.CONFIG, options.ALL_FLAG, options.FROM_OWNER),
     takes_daemon_flags=True,
     positionals="names",
 )
@@ -228,7 +228,7 @@ FENCE_RESET = HelpPage(
     "The next instance that writes to the zone claims it, so make sure that no other installation "
     "is running. With --all, only markers with your owner id are removed.",
     ("dnslb fence reset example.org --config dnslb.toml",),
-    (options.CONFIG, options.ALL, options.YES),
+    (options.CONFIG, options.ALL_FLAG, options.YES_FLAG),
     takes_daemon_flags=True,
     positionals="names",
 )
@@ -267,7 +267,7 @@ RAFT_RECOVER = HelpPage(
         "dnslb raft recover --config dnslb.toml --dead fra-2 --dead fra-3",
         "dnslb raft recover --config dnslb.toml --from backup.snapshot",
     ),
-    (options.CONFIG, options.DEAD, options.FROM_SNAPSHOT, options.DRY_RUN),
+    (options.CONFIG, options.DEAD_FLAG, options.FROM_SNAPSHOT, options.DRY_RUN),
     takes_daemon_flags=True,
 )
 COMPLETION = HelpPage(

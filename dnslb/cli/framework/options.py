@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS, DAYS, ROLES, Role
+from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS, CERT_DAYS, ROLES, Role
 from dnslb.config.syntax.flag_types import (
     HOST,
     NAME,
@@ -48,7 +48,7 @@ CONVERT_OWNER_ID: Flag[str | None] = Flag(
 )
 
 # Options of `check`, `plan`, `simulate` and `replay`.
-OFFLINE: Flag[bool] = Flag(
+OFFLINE_FLAG: Flag[bool] = Flag(
     "offline", SWITCH, False, "skip the health checks; send nothing over the network"
 )
 CANARY: Flag[str | None] = Flag(
@@ -59,19 +59,19 @@ CANARY: Flag[str | None] = Flag(
     "must be unused",
 )
 CHECK: Flag[bool] = Flag("check", SWITCH, False, "also exit with 1 if there is a critical problem")
-APPLY: Flag[str | None] = Flag(
+APPLY_FLAG: Flag[str | None] = Flag(
     "apply",
     TEXT.with_placeholder("ID"),
     None,
     "have the running dnslb apply exactly the plan with this ID",
 )
-DOWN: Flag[tuple[str, ...]] = Flag(
+DOWN_FLAG: Flag[tuple[str, ...]] = Flag(
     "down",
     repeated(TEXT.with_placeholder("TARGET")),
     (),
     "what fails: an endpoint, site:NAME or agent:NAME; repeatable",
 )
-SINCE: Flag[str | None] = Flag(
+SINCE_FLAG: Flag[str | None] = Flag(
     "since",
     TEXT.with_placeholder("TIME"),
     None,
@@ -93,21 +93,21 @@ DURATION_S: Flag[float] = Flag(
     60.0,
     "how long to run, in seconds (default: 60)",
 )
-PLAIN: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
+PLAIN_FLAG: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
 CLUSTER: Flag[bool] = Flag(
     "cluster", SWITCH, False, "demonstrate what happens when the cluster's leader fails"
 )
 
 # Options of `adopt`, `fence reset` and `raft recover`.
-ALL: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
+ALL_FLAG: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
 FROM_OWNER: Flag[str | None] = Flag(
     "from",
     TEXT.with_placeholder("OWNER"),
     None,
     "the current owner id; replaces the confirmation prompt",
 )
-YES: Flag[bool] = Flag("yes", SWITCH, False, "do not ask for confirmation")
-DEAD: Flag[tuple[str, ...]] = Flag(
+YES_FLAG: Flag[bool] = Flag("yes", SWITCH, False, "do not ask for confirmation")
+DEAD_FLAG: Flag[tuple[str, ...]] = Flag(
     "dead",
     repeated(TEXT.with_placeholder("ID")),
     (),
@@ -139,7 +139,7 @@ PKI_DIRECTORY: Flag[Path] = Flag(
     f"directory of the CA and its certificates (default: {DEFAULT_PKI_DIRECTORY})",
 )
 VALID_DAYS: Flag[int | None] = Flag(
-    "days", integer(1, CA_DAYS), None, f"days until the certificate expires (default: {DAYS})"
+    "days", integer(1, CA_DAYS), None, f"days until the certificate expires (default: {CERT_DAYS})"
 )
 CA_VALID_DAYS = replace(VALID_DAYS, meaning=f"days until the CA expires (default: {CA_DAYS})")
 

@@ -65,9 +65,9 @@ def provider_configs_for(config: Config, name: str) -> list[Config]:
     Raises `DnslbError` if there is none.
     """
     provider_configs(config)
-    if not (found := config.providers_for(name)):
+    if not (configs := config.providers_for(name)):
         raise DnslbError(f"no provider has a zone for {name} (configured: {config.provider_text})")
-    return found
+    return configs
 
 
 def sole_provider_config_for(config: Config, name: str) -> Config:
@@ -75,17 +75,17 @@ def sole_provider_config_for(config: Config, name: str) -> Config:
 
     Raises `DnslbError` if there is none, or more than one.
     """
-    found = provider_configs_for(config, name)
-    if len(found) > 1:
-        names = ", ".join(qualify_name(name, one.provider_name) for one in found)
+    configs = provider_configs_for(config, name)
+    if len(configs) > 1:
+        names = ", ".join(qualify_name(name, provider.provider_name) for provider in configs)
         raise DnslbError(f"several providers host {name}; specify one of: {names}")
-    return found[0]
+    return configs[0]
 
 
 def with_provider(
-    config: Config, work: Callable[[ProviderBundle, Clock], Awaitable[T]], *, limit_s: float
+    config: Config, action: Callable[[ProviderBundle, Clock], Awaitable[T]], *, limit_s: float
 ) -> T:
-    """Open the single provider of ``config``, run ``work`` with it, and close it.
+    """Open the single provider of ``config``, run ``action`` with it, and close it.
 
     Raises `DnslbError` if the work fails or takes longer than ``limit_s``.
     """
@@ -95,7 +95,7 @@ def with_provider(
         bundle = factory.make_provider_bundle(config, clock, beside=True)
         try:
             with trio.fail_after(limit_s):
-                return await work(bundle, clock)
+                return await action(bundle, clock)
         except trio.TooSlowError:
             raise DnslbError(
                 f"provider {config.provider_text} took longer than {limit_s:g} s"

@@ -11,8 +11,8 @@ from dnslb.api.codec import Malformed, to_time
 from dnslb.api.legacy_text import change_event, change_in_past_tense
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
-from dnslb.cli.framework.help_pages import REPLAY
-from dnslb.cli.framework.options import EXACT, JOURNAL, JSON, SINCE
+from dnslb.cli.framework.help_pages import REPLAY_PAGE
+from dnslb.cli.framework.options import EXACT, JOURNAL, JSON, SINCE_FLAG
 from dnslb.cli.framework.provider_access import load_command_config
 from dnslb.config.config import Config
 from dnslb.control.why import parse_past_time
@@ -28,7 +28,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import wall_s
 
-USAGE = REPLAY.usage
+USAGE = REPLAY_PAGE.usage
 _DEFAULT_SINCE = "24h"
 _WARM_UP_S = 600.0
 """The replay starts this long before ``--since``, because damping timers start from zero."""
@@ -39,55 +39,55 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` if the journal or the configuration is unusable.
     """
-    wanted = parse_arguments(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
-    if wanted.words:
-        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}\nusage: {USAGE}")
-    if wanted[EXACT] and (wanted[SINCE] or wanted[JSON]):
+    arguments = parse_arguments(argv, (SINCE_FLAG, JOURNAL, JSON, EXACT), USAGE)
+    if arguments.args:
+        raise DnslbError(f"unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
+    if arguments[EXACT] and (arguments[SINCE_FLAG] or arguments[JSON]):
         raise DnslbError("--exact cannot be combined with --since or --json")
     with translate_read_errors():
-        directory, settings = _journal_and_settings(wanted)
-        if wanted[EXACT]:
+        directory, settings = _journal_and_settings(arguments)
+        if arguments[EXACT]:
             return _replay_exactly(directory)
-        return _replay(directory, settings, wanted)
+        return _replay(directory, settings, arguments)
 
 
-def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> int:
-    past = JournalArchive(directory)
-    begins_wall = since_wall = past.earliest_complete_time()
-    if wanted[SINCE] or not wanted[JOURNAL]:
-        since_wall = _parse_since(wanted[SINCE] or _DEFAULT_SINCE)
-    if begins_wall > since_wall:
+def _replay(directory: Path, settings: Settings | None, arguments: Arguments) -> int:
+    archive = JournalArchive(directory)
+    earliest_wall = since_wall = archive.earliest_complete_time()
+    if arguments[SINCE_FLAG] or not arguments[JOURNAL]:
+        since_wall = _parse_since(arguments[SINCE_FLAG] or _DEFAULT_SINCE)
+    if earliest_wall > since_wall:
         print(
-            f"dnslb: the journal begins at {to_time(begins_wall)}, so the replay starts there",
+            f"dnslb: the journal begins at {to_time(earliest_wall)}, so the replay starts there",
             file=sys.stderr,
         )
-        since_wall = begins_wall
-    simulated = simulate_what_if(past, settings, max(begins_wall, since_wall - _WARM_UP_S))
-    real = [one for one in simulated.real if (one.applied_wall or 0.0) > since_wall]
-    known = [one for one in real if not simulated.was_inactive_during(one)]
-    rows = compare(known, [change for change in simulated.made if change.wall > since_wall])
-    if wanted[JSON]:
-        print(json.dumps([_row_to_json(row) for row in rows]))
+        since_wall = earliest_wall
+    simulation = simulate_what_if(archive, settings, max(earliest_wall, since_wall - _WARM_UP_S))
+    changes = [change for change in simulation.real if (change.applied_wall or 0.0) > since_wall]
+    known = [change for change in changes if not simulation.was_inactive_during(change)]
+    comparisons = compare(known, [change for change in simulation.made if change.wall > since_wall])
+    if arguments[JSON]:
+        print(json.dumps([_row_to_json(row) for row in comparisons]))
     else:
-        _print_comparison(rows, since_wall)
-    if unseen := len(real) - len(known):
+        _print_comparison(comparisons, since_wall)
+    if skipped_count := len(changes) - len(known):
         print(
-            f"dnslb: {plural(unseen, 'change')} cannot be replayed: this instance was not "
+            f"dnslb: {plural(skipped_count, 'change')} cannot be replayed: this instance was not "
             "running at the time, or too few agents had reported",
             file=sys.stderr,
         )
-    return 2 if any(row.later_s is None for row in rows) else 0
+    return 2 if any(row.delay_s is None for row in comparisons) else 0
 
 
-def _journal_and_settings(wanted: Arguments) -> tuple[Path, Settings | None]:
+def _journal_and_settings(arguments: Arguments) -> tuple[Path, Settings | None]:
     """Return the journal directory and the settings to replay with (None: the recorded ones)."""
-    copy = wanted[JOURNAL]
-    if copy is not None and not list_journal_files(copy):
-        raise DnslbError(f"{copy} contains no journal files (such as 00000001.jsonl.gz)")
-    if copy is not None and not wanted.flags:
-        return copy, None
-    config = load_command_config(wanted.flags)
-    return copy or existing_journal(config), config.to_settings()
+    journal_dir = arguments[JOURNAL]
+    if journal_dir is not None and not list_journal_files(journal_dir):
+        raise DnslbError(f"{journal_dir} contains no journal files (such as 00000001.jsonl.gz)")
+    if journal_dir is not None and not arguments.flags:
+        return journal_dir, None
+    config = load_command_config(arguments.flags)
+    return journal_dir or existing_journal(config), config.to_settings()
 
 
 def existing_journal(config: Config) -> Path:
@@ -113,13 +113,13 @@ def _parse_since(since: str) -> float:
 def _replay_exactly(directory: Path) -> int:
     """Compare each replayed decision with the recorded one, and return 2 if one differs."""
     count, is_reworded = 0, False
-    old, new = DecisionFilter(), DecisionFilter()
-    left_out: list[SkippedFile] = []
+    old_filter, new_filter = DecisionFilter(), DecisionFilter()
+    skipped_files: list[SkippedFile] = []
     for part in replay(directory):
         if isinstance(part, SkippedFile):
-            left_out.append(part)
+            skipped_files.append(part)
             continue
-        recorded, again = old.decisions(part.recorded), new.decisions(part.again)
+        recorded, again = old_filter.decisions(part.recorded), new_filter.decisions(part.again)
         if again != recorded:
             print(
                 f"{to_time(part.wall)}: first difference, after "
@@ -134,27 +134,27 @@ def _replay_exactly(directory: Path) -> int:
             return 2
         count += len(part.again)
         is_reworded |= part.again != part.recorded
-    for file in left_out:
-        print(f"dnslb: skipped {file.path.name}: {file.why}", file=sys.stderr)
+    for file in skipped_files:
+        print(f"dnslb: skipped {file.path.name}: {file.reason}", file=sys.stderr)
     if not count:
         raise DnslbError(
             "--exact needs a journal that includes a daemon startup; omit --exact to compare "
             "only the DNS changes"
         )
-    how = "apart from wording" if is_reworded else "byte for byte"
-    print(f"replayed {plural(count, 'decision')}; each matches the journal, {how}")
+    qualifier = "apart from wording" if is_reworded else "byte for byte"
+    print(f"replayed {plural(count, 'decision')}; each matches the journal, {qualifier}")
     return 0
 
 
 def _row_to_json(row: ChangeComparison) -> dict[str, object]:
-    real, simulated = row.real_wall, row.replay_wall
+    real_wall, replay_wall = row.real_wall, row.replay_wall
     return {
         "name": row.key.name,
         "type": row.key.rtype,
         "before": list(row.before),
         "after": list(row.after),
-        "real_at": None if real is None else to_time(real),
-        "replayed_at": None if simulated is None else to_time(simulated),
+        "real_at": None if real_wall is None else to_time(real_wall),
+        "replayed_at": None if replay_wall is None else to_time(replay_wall),
         "reason": row.reason,
     }
 
@@ -164,13 +164,13 @@ def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> No
     if rows:
         print(f"{'TIME':24}  {'SEEN IN':7}  REPLAY OFFSET  {'RECORD':{width}}  CHANGE")
     for row in rows:
-        who = (
+        source = (
             "journal" if row.replay_wall is None else "replay" if row.real_wall is None else "both"
         )
-        later = "" if row.later_s is None else f"{round(row.later_s, 1) + 0.0:+.1f} s"
+        delay = "" if row.delay_s is None else f"{round(row.delay_s, 1) + 0.0:+.1f} s"
         change = change_in_past_tense(change_event(row.key, row.reason))
         change = change.removeprefix(change_event(row.key, ""))
-        print(f"{to_time(row.wall)}  {who:7}  {later:>13}  {row.key!s:{width}}  {change}")
+        print(f"{to_time(row.wall)}  {source:7}  {delay:>13}  {row.key!s:{width}}  {change}")
     both = sum(None not in (row.real_wall, row.replay_wall) for row in rows)
     real = sum(row.replay_wall is None for row in rows)
     print(

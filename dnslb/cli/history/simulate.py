@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from dnslb.api.legacy_text import split_change_reason
 from dnslb.api.text import join_limited, plural
 from dnslb.cli.framework.arguments import parse_arguments
-from dnslb.cli.framework.help_pages import SIMULATE
-from dnslb.cli.framework.options import DOWN
+from dnslb.cli.framework.help_pages import SIMULATE_PAGE
+from dnslb.cli.framework.options import DOWN_FLAG
 from dnslb.cli.framework.provider_access import load_command_config
 from dnslb.cli.history.replay import existing_journal
 from dnslb.errors import DnslbError
@@ -25,93 +25,93 @@ from dnslb.journal.what_if.outage import SimulatedOutage, simulate_outage
 from dnslb.model.dns.records import Change
 from dnslb.net.clock import wall_s
 
-USAGE = SIMULATE.usage
+USAGE = SIMULATE_PAGE.usage
 _WRITES_SINCE_S = 86_400.0
 
 
 def run(argv: Sequence[str]) -> int:
     """Run ``dnslb simulate``, and return 2 if DNS would change, else 0. Raises `DnslbError`."""
-    wanted = parse_arguments(argv, (DOWN,), USAGE)
-    subjects = wanted[DOWN]
+    arguments = parse_arguments(argv, (DOWN_FLAG,), USAGE)
+    subjects = arguments[DOWN_FLAG]
     if not subjects:
         raise DnslbError(f"--down is required\nusage: {USAGE}")
-    config = load_command_config(wanted.flags)
-    wall = wall_s()
+    config = load_command_config(arguments.flags)
+    now_wall = wall_s()
     with translate_read_errors():
-        past = JournalArchive(existing_journal(config))
-        state = past.state_at(wall)
-        recent = state.status(wall)[0].changes
-        written = measure_update_time(recent) or measure_update_time(
-            past.changes(wall - _WRITES_SINCE_S)
+        archive = JournalArchive(existing_journal(config))
+        state = archive.state_at(now_wall)
+        recent_changes = state.status(now_wall)[0].changes
+        update_time = measure_update_time(recent_changes) or measure_update_time(
+            archive.changes(now_wall - _WRITES_SINCE_S)
         )
-    outage = simulate_outage(state, wall, subjects)
-    rows = [*_result_rows(outage, written)]
-    width = max((len(head) for head, _ in rows), default=0)
+    outage = simulate_outage(state, now_wall, subjects)
+    rows = [*_result_rows(outage, update_time)]
+    width = max((len(label) for label, _ in rows), default=0)
     print(f"If {' and '.join(subjects)} failed now:")
-    for head, sentence in rows:
-        print(f"{head:{width}}  {sentence}")
+    for label, sentence in rows:
+        print(f"{label:{width}}  {sentence}")
     if not outage.changes:
         print("DNS would not change")
         return 0
-    _print_time_breakdown(outage, written)
+    _print_time_breakdown(outage, update_time)
     return 2
 
 
 def _result_rows(
-    outage: SimulatedOutage, written: DnsUpdateTime | None
+    outage: SimulatedOutage, update_time: DnsUpdateTime | None
 ) -> Iterator[tuple[str, str]]:
     for change, decided_s in zip(outage.changes, outage.decided_s, strict=True):
-        span = _total_failover_time(outage.noticing, decided_s, written)
+        span = _total_failover_time(outage.detection_time, decided_s, update_time)
         yield f"after {span}", _describe_change(change.change)
-    for held in outage.held:
-        yield "held for approval", f"{held.key}: {held.reason}"
-    for row in outage.alerts:
-        yield f"{row.severity} alert", row.sentence
+    for held_change in outage.held_changes:
+        yield "held for approval", f"{held_change.key}: {held_change.reason}"
+    for alert in outage.alerts:
+        yield f"{alert.severity} alert", alert.sentence
 
 
 def _describe_change(change: Change) -> str:
     """Describe a simulated change, e.g. ``192.0.2.1 would be withdrawn from NAME A; WHY``."""
     before = change.before.values if change.before else ()
     after = change.after.values if change.after else ()
-    withdrawn, added = [a for a in before if a not in after], [a for a in after if a not in before]
-    if withdrawn and added:
-        what = f"{join_limited(withdrawn)} would be replaced by {join_limited(added)} in"
-    elif withdrawn:
-        what = f"{join_limited(withdrawn)} would be withdrawn from"
+    removals, added = [a for a in before if a not in after], [a for a in after if a not in before]
+    if removals and added:
+        description = f"{join_limited(removals)} would be replaced by {join_limited(added)} in"
+    elif removals:
+        description = f"{join_limited(removals)} would be withdrawn from"
     elif added:
-        what = f"{join_limited(added)} would be added to"
+        description = f"{join_limited(added)} would be added to"
     else:
         return f"{change.key}: {change.reason}"
-    return f"{what} {change.key}; {split_change_reason(change.reason)[1]}"
+    return f"{description} {change.key}; {split_change_reason(change.reason)[1]}"
 
 
 def _total_failover_time(
-    detection: DetectionTime | None, decided_s: float, written: DnsUpdateTime | None
+    detection: DetectionTime | None, decided_s: float, update_time: DnsUpdateTime | None
 ) -> DurationRange:
     """Return the estimated failover time: detection, decision and write.
 
     Unknown parts count as 0.
     """
-    noticed = DurationRange(0.0, 0.0) if detection is None else detection.overall
-    write = DurationRange(0.0, 0.0) if written is None else written.span
-    return sum_ranges(noticed, DurationRange(decided_s, decided_s), write)
+    detection_range = DurationRange(0.0, 0.0) if detection is None else detection.overall
+    write = DurationRange(0.0, 0.0) if update_time is None else update_time.span
+    return sum_ranges(detection_range, DurationRange(decided_s, decided_s), write)
 
 
-def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None) -> None:
+def _print_time_breakdown(outage: SimulatedOutage, write_time: DnsUpdateTime | None) -> None:
     """Print the failover time broken down into detection, decision and write."""
     print("\nFailover time:")
-    if (detection := outage.noticing) is not None:
-        at_once = " (usually detected immediately)" if detection.is_held else ""
-        print(f"  detection  {detection.ended} if a process exits{at_once}")
-        print(f"             {detection.silent} if a host stops responding")
+    if (detection := outage.detection_time) is not None:
+        immediate_note = " (usually detected immediately)" if detection.uses_idle_connection else ""
+        print(f"  detection  {detection.on_exit} if a process exits{immediate_note}")
+        print(f"             {detection.on_timeout} if a host stops responding")
     print(f"  decision   {DurationRange(min(outage.decided_s), max(outage.decided_s))}")
-    if written is None:
+    if write_time is None:
         print(
             "  DNS write  not included: this instance has made no DNS change in the last 24 "
             "hours, so the duration is unknown"
         )
     else:
-        measured = plural(written.measured, "change")
+        sample = plural(write_time.sample_count, "change")
         print(
-            f"  DNS write  {written.span} (from the last {measured}, including delays and retries)"
+            f"  DNS write  {write_time.span} (from the last {sample}, including delays and retries)"
         )

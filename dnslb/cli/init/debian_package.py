@@ -12,7 +12,7 @@ from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.init.name_servers.named_conf import SESSION_KEY
 from dnslb.errors import LocalError
 
-VOLATILE = "/run"
+VOLATILE_DIR = "/run"
 
 
 def is_service_config(path: Path) -> bool:
@@ -33,8 +33,8 @@ def check_zone_file_writable(file: Path) -> None:
         )
 
 
-def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
-    """Copy the TSIG keys to ``secrets``, and return the configuration ``text`` pointing at the
+def with_copied_keys(text: str, keys: Iterable[Path], secrets_dir: Path) -> str:
+    """Copy the TSIG keys to ``secrets_dir``, and return the configuration ``text`` pointing at the
     copies.
 
     The service can read that directory, but not the name server's own files. Raises `LocalError` if
@@ -42,21 +42,21 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
     """
     for key in keys:
         # In a chroot, named's session key is not under /run, so match its file name too.
-        if key.is_relative_to(VOLATILE) or key.name == SESSION_KEY.name:
+        if key.is_relative_to(VOLATILE_DIR) or key.name == SESSION_KEY.name:
             raise LocalError(
                 f"{key} is a session key, which changes whenever the name server restarts: "
                 "create a permanent TSIG key (docs/providers/bind.md), and run this again"
             )
-        copy = secrets / key.name
+        copy_path = secrets_dir / key.name
         try:
             content = key.read_bytes()
-            if copy.exists() and copy.read_bytes() != content:
-                raise LocalError(f"{copy} already exists and differs from {key}: move it away")
-            with open(os.open(copy, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+            if copy_path.exists() and copy_path.read_bytes() != content:
+                raise LocalError(f"{copy_path} already exists and differs from {key}: move it away")
+            with open(os.open(copy_path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
                 file.write(content)
         except OSError as error:
-            raise LocalError(f"{key} cannot be copied to {copy}: {error.strerror}") from error
-        text = text.replace(json.dumps(str(key)), json.dumps(str(copy)))
+            raise LocalError(f"{key} cannot be copied to {copy_path}: {error.strerror}") from error
+        text = text.replace(json.dumps(str(key)), json.dumps(str(copy_path)))
     return text
 
 

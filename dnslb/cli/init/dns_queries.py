@@ -44,9 +44,9 @@ class ExistingRecords:
 
 async def find_zone_on_server(server: NameServer, name: str) -> str | None:
     """Return the closest zone of ``name`` that the server is authoritative for, or None."""
-    exchange = DnsQueryClient()
+    client = DnsQueryClient()
     for zone in _name_and_parents(name.removeprefix("*.")):
-        response = await exchange.exchange(server, Question(zone, "SOA"), QUERY_S_MAX)
+        response = await client.exchange(server, Question(zone, "SOA"), QUERY_S_MAX)
         if isinstance(response, QueryFailure):
             return None
         if is_authoritative(response) and response.find(zone, SOA) is not None:
@@ -67,7 +67,7 @@ class AuthoritativeLookup:
     def __init__(self, zone: str, servers: Sequence[NameServer]) -> None:
         self._zone = zone
         self._servers = servers
-        self._exchange = DnsQueryClient()
+        self._client = DnsQueryClient()
 
     async def _query(self, name: str, rtype: str) -> DnsResponse:
         """Return the first authoritative response to a query.
@@ -76,11 +76,11 @@ class AuthoritativeLookup:
         """
         failure = "cannot be looked up: its zone has no usable name server"
         for server in self._servers:
-            response = await self._exchange.exchange(server, Question(name, rtype), QUERY_S_MAX)
+            response = await self._client.exchange(server, Question(name, rtype), QUERY_S_MAX)
             if not isinstance(response, QueryFailure) and is_authoritative(response):
                 return response
-            why = response if isinstance(response, QueryFailure) else "is not authoritative"
-            failure = f"cannot be looked up: {server} {why}"
+            reason = response if isinstance(response, QueryFailure) else "is not authoritative"
+            failure = f"cannot be looked up: {server} {reason}"
         raise DnslbError(f"{name} {failure}")
 
     async def find_records(self, name: str) -> ExistingRecords:
@@ -91,34 +91,34 @@ class AuthoritativeLookup:
         records = await self._records(name)
         if not records.addresses or name.startswith("*."):
             return records
-        for one in ancestors(name, self._zone):
-            above = one.partition(".")[2]
-            if await self._records(f"{NONEXISTENT_LABEL}.{above}") == records:
-                return replace(records, wildcard=f"*.{above}")
+        for ancestor in ancestors(name, self._zone):
+            parent = ancestor.partition(".")[2]
+            if await self._records(f"{NONEXISTENT_LABEL}.{parent}") == records:
+                return replace(records, wildcard=f"*.{parent}")
         return records
 
     async def _records(self, name: str) -> ExistingRecords:
-        found: list[str] = []
+        values: list[str] = []
         ttl = 0
         for rtype in ("A", "AAAA"):
             response = await self._query(name, rtype)
             if alias := response.find(name, CNAME):
                 return ExistingRecords(alias=decode_name(alias.rdatas[0]).lower(), ttl=alias.ttl)
             if addresses := response.find(name, RTYPES[rtype]):
-                found += (str(ip_address(rdata)) for rdata in addresses.rdatas)
-            ttl = max([ttl, *(rrs.ttl for rrs in response.answer)])
-        return ExistingRecords(tuple(sorted(found)), ttl=ttl)
+                values += (str(ip_address(rdata)) for rdata in addresses.rdatas)
+            ttl = max([ttl, *(rrset.ttl for rrset in response.answer)])
+        return ExistingRecords(tuple(sorted(values)), ttl=ttl)
 
     async def find_name_servers(self) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `DnslbError`."""
-        found = (await self._query(self._zone, "NS")).find(self._zone, NS)
-        return tuple(decode_name(one).lower() for one in found.rdatas) if found else ()
+        ns_rrset = (await self._query(self._zone, "NS")).find(self._zone, NS)
+        return tuple(decode_name(rdata).lower() for rdata in ns_rrset.rdatas) if ns_rrset else ()
 
     async def is_mx_target(self, name: str) -> bool:
         """Return whether one of the zone's MX records points to ``name``."""
         try:
-            found = (await self._query(self._zone, "MX")).find(self._zone, MX)
+            rrset = (await self._query(self._zone, "MX")).find(self._zone, MX)
         except DnslbError:
             return False  # The result is only a hint, so ignore errors.
         # The first two bytes of an MX record are its preference.
-        return found is not None and name in (decode_name(r[2:]).lower() for r in found.rdatas)
+        return rrset is not None and name in (decode_name(r[2:]).lower() for r in rrset.rdatas)

@@ -33,7 +33,7 @@ from dnslb.model.balancers.auto_checks import (
 from dnslb.model.sanitize_text import printable
 
 NAMES_SHOWN_MAX = 10
-_WHY_PORT = {
+_PORT_REASONS = {
     "given": "",
     "mail": "The port was chosen because an MX record points to this name",
     "open": "The port is a guess; change it if clients use another one",
@@ -48,16 +48,16 @@ class Finding(NamedTuple):
     """The label; "" for a plain statement of what is checked."""
     text: str
 
-    def labelled(self, names: Sequence[str] = ()) -> str:
+    def labelled_text(self, names: Sequence[str] = ()) -> str:
         """Return the text with its label, and with the names that it applies to."""
-        shown = join_limited(names, NAMES_SHOWN_MAX) if names else ""
-        return ": ".join(filter(None, (self.level, shown, self.text)))
+        name_list = join_limited(names, NAMES_SHOWN_MAX) if names else ""
+        return ": ".join(filter(None, (self.level, name_list, self.text)))
 
 
 def findings_of(site: SurveyedName) -> list[Finding]:
     """Return the findings for a name. The first is a summary, which contains the name."""
-    web = site.web
-    if problem := _why_unchecked(site):
+    web_result = site.web
+    if problem := _unchecked_reason(site):
         return [Finding("warning", problem)]
     if site.target is not None:
         summary = (
@@ -69,19 +69,19 @@ def findings_of(site: SurveyedName) -> list[Finding]:
         return [Finding("", summary), *warnings]
     if site.port:
         return list(_service_findings(site))
-    assert web is not None
-    if web.detected is None or web.detected.protocol == "tcp":
-        problem = _describe_no_website(site.name, web.seen)
+    assert web_result is not None
+    if web_result.auto_check is None or web_result.auto_check.protocol == "tcp":
+        problem = _describe_no_website(site.name, web_result.seen)
         problem += f". {UDP_ADVICE}" if site.found_nothing else ""
-        if web.detected is not None:
+        if web_result.auto_check is not None:
             problem += ". Only the port is checked, so a failed application would stay in DNS"
         return [Finding("warning", problem)]
-    return list(_website_findings(site, web, web.detected))
+    return list(_website_findings(site, web_result, web_result.auto_check))
 
 
 def describe_findings(site: SurveyedName) -> str:
     """Return all findings for a name as one text, for an error or a prompt."""
-    return ". ".join(one.text for one in findings_of(site))
+    return ". ".join(finding.text for finding in findings_of(site))
 
 
 def shared_findings(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
@@ -94,9 +94,9 @@ def print_findings(sites: Sequence[SurveyedName]) -> None:
 
     Notes appear only in the configuration, beside the keys that they explain.
     """
-    lines = [findings_of(site)[0].labelled() for site in sites]
+    lines = [findings_of(site)[0].labelled_text() for site in sites]
     lines += (
-        one.labelled(names) for one, names in _details(sites).items() if one.level == "warning"
+        f.labelled_text(names) for f, names in _details(sites).items() if f.level == "warning"
     )
     for line in lines:
         print(_for_terminal(line) if sys.stderr.isatty() else printable(line), file=sys.stderr)
@@ -126,7 +126,7 @@ def _details(sites: Sequence[SurveyedName]) -> dict[Finding, list[str]]:
     return names
 
 
-def _why_unchecked(site: SurveyedName) -> str:
+def _unchecked_reason(site: SurveyedName) -> str:
     """Return why a name gets no load balancer because of its DNS records; "" if it gets one."""
     records, name = site.records, site.name
     if site.target is not None:
@@ -149,7 +149,7 @@ def _why_unchecked(site: SurveyedName) -> str:
 
 def _service_findings(site: SurveyedName) -> Iterator[Finding]:
     check = site.service_check
-    summary = f"{site.name}: {check.describe(site.port, _WHY_PORT[site.port_is])}"
+    summary = f"{site.name}: {check.describe(site.port, _PORT_REASONS[site.port_is])}"
     if not check.is_usable:
         yield Finding("warning", summary)
     elif check.application is not None:
@@ -163,14 +163,14 @@ def _service_findings(site: SurveyedName) -> Iterator[Finding]:
 
 
 def _website_findings(
-    site: SurveyedName, web: WebProbeResult, detected: AutoCheck
+    site: SurveyedName, web: WebProbeResult, auto_check: AutoCheck
 ) -> Iterator[Finding]:
-    own = [one for one in web.seen if one.protocol == detected.protocol]
-    failed = [f"{one.host} failed ({one})" for one in own if not one.is_working]
-    host = template_endpoint(site.name, own[0].host).monitor.host_header
-    url = f"{detected.protocol}://{host}{web.path or site.path or '/'}"
-    text = f"{url}: {len(own) - len(failed)} of {plural(len(own), 'server')} healthy"
-    text = "; ".join([text, *failed[:3]])
+    results = [result for result in web.seen if result.protocol == auto_check.protocol]
+    failures = [f"{result.host} failed ({result})" for result in results if not result.is_working]
+    host = template_endpoint(site.name, results[0].host).monitor.host_header
+    url = f"{auto_check.protocol}://{host}{web.path or site.path or '/'}"
+    text = f"{url}: {len(results) - len(failures)} of {plural(len(results), 'server')} healthy"
+    text = "; ".join([text, *failures[:3]])
     if web.lost:
         text += (
             f"; {join_limited(web.lost, 3)} served the same page for an unrelated host name, so "
@@ -181,27 +181,27 @@ def _website_findings(
             f"; the name currently resolves through {site.records.wildcard}, and will get its "
             "own records"
         )
-    found = web.application or ApplicationCheck(given_path=site.path)
+    app_check = web.application or ApplicationCheck(given_path=site.path)
     text = ". ".join(
-        filter(None, (text, describe_requests(found), describe_accepted_status(found)))
+        filter(None, (text, describe_requests(app_check), describe_accepted_status(app_check)))
     )
-    yield Finding("warning" if failed or web.lost else "", text)
-    yield from _application_findings(found)
+    yield Finding("warning" if failures or web.lost else "", text)
+    yield from _application_findings(app_check)
 
 
-def _application_findings(found: ApplicationCheck) -> Iterator[Finding]:
-    yield from (Finding("warning", text) for text in application_warnings(found))
-    if notes := ". ".join(application_notes(found)):
+def _application_findings(app_check: ApplicationCheck) -> Iterator[Finding]:
+    yield from (Finding("warning", text) for text in application_warnings(app_check))
+    if notes := ". ".join(application_notes(app_check)):
         yield Finding("note", notes)
 
 
-def _describe_no_website(name: str, seen: Sequence[DetectionResult]) -> str:
+def _describe_no_website(name: str, results: Sequence[DetectionResult]) -> str:
     """Explain why no web server of ``name`` can be checked, and what to do about it."""
-    kinds = {None if one.cause or not one.problem else one.problem.kind for one in seen}
+    kinds = {None if r.cause or not r.problem else r.problem.kind for r in results}
     if not kinds or not kinds <= {"refused", "timeout"}:
-        return f"{describe_detection_failure(name, seen)}; {detection_failure_advice(seen)}"
-    why = " or ".join(dict.fromkeys(str(one.problem) for one in seen))
+        return f"{describe_detection_failure(name, results)}; {detection_failure_advice(results)}"
+    reason = " or ".join(dict.fromkeys(str(result.problem) for result in results))
     step = f"for another port or service, run dnslb init {name}:PORT"
     if "timeout" in kinds:
         step = f"check the firewall, or {step}"
-    return f"no HTTP response from {name} on port 80 or 443 ({why}); {step}"
+    return f"no HTTP response from {name} on port 80 or 443 ({reason}); {step}"

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from dnslb.providers.octodns.write_behaviour import KNOWN, WriteBehaviour
+from dnslb.providers.octodns.write_behaviour import KNOWN_CLASSES, WriteBehaviour
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +42,12 @@ class HostedDnsService:
         """The way in which this service's octoDNS class writes unsafely, which the operator must
         accept in the configuration; None if it writes safely.
         """
-        known = KNOWN.get(self.class_name)
-        if known is None or known.behaviour is None or known.behaviour == "rrset":
+        traits = KNOWN_CLASSES.get(self.class_name)
+        if traits is None or traits.behaviour is None or traits.behaviour == "rrset":
             return None
-        if known.unless is not None and self.arguments.get(known.unless[0]) == known.unless[1]:
+        if traits.unless is not None and self.arguments.get(traits.unless[0]) == traits.unless[1]:
             return None
-        return known.behaviour
+        return traits.behaviour
 
 
 _AUTODNS = {
@@ -147,7 +147,7 @@ def detect_hosted_service(hosts: Iterable[str]) -> HostedDnsService | None:
     """Return the hosted service that all of these name servers belong to, or None."""
     hosts = tuple(hosts)
     for service in SERVICES:
-        ends = "|".join(end.replace(".", r"\.") for end in service.servers)
-        if hosts and all(re.search(rf"(^|\.)({ends})$", host) for host in hosts):
+        suffixes = "|".join(suffix.replace(".", r"\.") for suffix in service.servers)
+        if hosts and all(re.search(rf"(^|\.)({suffixes})$", host) for host in hosts):
             return service
     return None

@@ -73,16 +73,16 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` if the configuration is incomplete or a name could not fail over.
     """
-    given = parse_arguments(argv, INIT.options, USAGE)
-    wanted = _parse_names(given.words)
-    path = given[OUTPUT]
+    arguments = parse_arguments(argv, INIT.options, USAGE)
+    requested_names = _parse_names(arguments.args)
+    path = arguments[OUTPUT]
     if path is not None and os.path.lexists(path) and not has_only_comments(path):
         raise DnslbError(
             f"{path} already exists; refusing to overwrite it. Move it away, or use another -o"
         )
     if path is not None and not path.absolute().parent.is_dir():
         raise DnslbError(f"{path} cannot be written: there is no such directory")
-    sites, entered = _look_up(wanted, given.flags)
+    sites, credentials = _look_up(requested_names, arguments.flags)
     if is_interactive():
         sites = list(map(prompt_for_addresses, sites))
     sites = run_async(partial(probe_names, sites))
@@ -92,51 +92,51 @@ def run(argv: Sequence[str]) -> int:
     if all(site.records.alias and not site.target for site in sites):
         raise DnslbError("; ".join(map(describe_findings, sites)))
     sites = run_async(partial(choose_service_checks, sites))
-    text = _emit_config(sites, given[INIT_OWNER_ID], entered, path)
+    text = _emit_config(sites, arguments[INIT_OWNER_ID], credentials, path)
     _require_complete(sites)
     code = _run_plan(text, path)
-    other = next((site for site in sites if site.owner_id), None)
+    owned_site = next((site for site in sites if site.owner_id), None)
     _print_to_stderr(
         f"Next: {start_command(path)}"
-        if other is None
-        else f"warning: {other_owner_warning(other)}",
+        if owned_site is None
+        else f"warning: {other_owner_warning(owned_site)}",
         TEST_STEP,
     )
     return code
 
 
-def _parse_names(words: Sequence[str]) -> tuple[RequestedName, ...]:
-    if not words:
+def _parse_names(arguments: Sequence[str]) -> tuple[RequestedName, ...]:
+    if not arguments:
         raise DnslbError(
             f"expected at least one name, as in dnslb init www.example.org\nusage: {USAGE}"
         )
-    if len(words) > NAMES_MAX:
+    if len(arguments) > NAMES_MAX:
         raise DnslbError(
             f"too many names: init accepts at most {NAMES_MAX} names at once, but "
-            f"{len(words)} were given"
+            f"{len(arguments)} were given"
         )
-    wanted = tuple(dict.fromkeys(map(_parse_name_argument, words)))
-    for name, count in Counter(one.name for one in wanted).items():
+    requests = tuple(dict.fromkeys(map(_parse_name_argument, arguments)))
+    for name, count in Counter(request.name for request in requests).items():
         if count > 1:
             raise DnslbError(f"{name} is given twice, with different ports or paths")
-    return wanted
+    return requests
 
 
 def _require_complete(sites: Sequence[SurveyedName]) -> None:
     """Raise `DnslbError` if the configuration for ``sites`` needs editing before it can run."""
-    if missing := sites[0].location.missing:
-        raise DnslbError(f"the configuration is incomplete: {missing}")
+    if missing_text := sites[0].location.missing:
+        raise DnslbError(f"the configuration is incomplete: {missing_text}")
     if not any(site.has_endpoints for site in sites):
         raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
-    if unchecked := [site.name for site in sites if site.is_uncheckable]:
+    if uncheckable_names := [site.name for site in sites if site.is_uncheckable]:
         raise DnslbError(
             "the configuration is incomplete, because no health check works for "
-            f"{join_limited(unchecked, 5)}; its comments explain why"
+            f"{join_limited(uncheckable_names, 5)}; its comments explain why"
         )
 
 
 def _look_up(
-    wanted: Sequence[RequestedName], flags: Sequence[str]
+    requested_names: Sequence[RequestedName], flags: Sequence[str]
 ) -> tuple[list[SurveyedName], dict[str, str]]:
     """Return each name's zone and records, and any credentials that were entered at a prompt."""
     settings, chosen = _settings_from_flags(flags), None
@@ -144,14 +144,14 @@ def _look_up(
         if "provider" not in settings:
             raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
         chosen = ChosenProvider(load_config([*PLACEHOLDER_FLAGS, *flags], os.environ), settings)
-    look_up = partial(look_up_names, wanted, discover_local_servers(), chosen, settings)
+    look_up = partial(look_up_names, requested_names, discover_local_servers(), chosen, settings)
     return look_up_with_prompt(partial(run_async, look_up))
 
 
 def _emit_config(
     sites: Sequence[SurveyedName],
     owner_id: str | None,
-    entered: Mapping[str, str],
+    credentials: Mapping[str, str],
     path: Path | None,
 ) -> str:
     """Write the configuration to ``path`` or standard output, and return its text.
@@ -160,7 +160,7 @@ def _emit_config(
     """
     for_service = path is not None and is_service_config(path)
     directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
-    sites, file = with_credentials_file(sites, entered, directory, for_service=for_service)
+    sites, file = with_credentials_file(sites, credentials, directory, for_service=for_service)
     text = render_config(sites, owner_id)
     if file is not None:
         save_credentials(file)
@@ -180,20 +180,20 @@ def _emit_config(
     return text
 
 
-def _parse_name_argument(word: str) -> RequestedName:
-    if "://" in word:
-        host = word.partition("://")[2].partition("/")[0]
+def _parse_name_argument(argument: str) -> RequestedName:
+    if "://" in argument:
+        host = argument.partition("://")[2].partition("/")[0]
         raise DnslbError(
-            f"{word[:80]!r} is a URL: give only the DNS name, {host.rpartition('@')[2]}"
+            f"{argument[:80]!r} is a URL: give only the DNS name, {host.rpartition('@')[2]}"
         )
-    shown = repr(word[:80])
-    word, slash, rest = word.partition("/")
-    path = _parse_path(slash + rest) if rest else ""
-    if is_address(word):
-        raise DnslbError(f"{word} is an IP address: give the DNS name that points to it")
-    name, colon, port = word.partition(":")
+    quoted_arg = repr(argument[:80])
+    argument, slash, path_text = argument.partition("/")
+    path = _parse_path(slash + path_text) if path_text else ""
+    if is_address(argument):
+        raise DnslbError(f"{argument} is an IP address: give the DNS name that points to it")
+    name, colon, port = argument.partition(":")
     if colon and not is_port(port):
-        raise DnslbError(f"{shown}: expected a port from 1 to 65535 after the colon")
+        raise DnslbError(f"{quoted_arg}: expected a port from 1 to 65535 after the colon")
     try:
         name = to_name(name)
     except InvalidValue as error:

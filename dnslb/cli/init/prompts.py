@@ -11,12 +11,12 @@ from dataclasses import replace
 from dnslb.api.text import join_limited
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings
-from dnslb.cli.init.render import ACCEPTS
+from dnslb.cli.init.render import ACCEPT_KEY
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import read_address
-from dnslb.providers.octodns.write_behaviour import DANGER
+from dnslb.providers.octodns.write_behaviour import RISK_TEXTS
 
 
 def _prompt(question: str) -> str:
@@ -44,9 +44,9 @@ def prompt_for_addresses(site: SurveyedName) -> SurveyedName:
     if site.records.addresses or site.records.alias:
         return site
     while True:
-        given = _prompt(f"{describe_findings(site)} (or press Enter to skip):")
+        reply = _prompt(f"{describe_findings(site)} (or press Enter to skip):")
         try:
-            addresses = tuple(map(read_address, given.replace(",", " ").split()))
+            addresses = tuple(map(read_address, reply.replace(",", " ").split()))
             return replace(site, records=ExistingRecords(addresses))
         except InvalidValue as error:
             print(error, file=sys.stderr)
@@ -61,15 +61,15 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
         while (text := _prompt(question)) and not is_port(text):
             print("expected a number from 1 to 65535", file=sys.stderr)
         return replace(site, port=int(text or site.port), port_is="given")
-    if site.web is not None and (lost := site.web.lost):
-        left = tuple(one for one in site.records.addresses if one not in lost)
+    if site.web is not None and (stale_ips := site.web.lost):
+        kept_ips = tuple(address for address in site.records.addresses if address not in stale_ips)
         question = (
-            f"{site.name} may no longer be hosted on {join_limited(lost, 5)}: requests for an "
+            f"{site.name} may no longer be hosted on {join_limited(stale_ips, 5)}: requests for an "
             "unrelated host name return the same page. Withdraw from DNS?"
         )
-        if left and _confirms(question):
-            records = replace(site.records, addresses=left)
-            return replace(site, records=records, web=site.web.without(lost))
+        if kept_ips and _confirms(question):
+            records = replace(site.records, addresses=kept_ips)
+            return replace(site, records=records, web=site.web.without_servers(stale_ips))
     return site
 
 
@@ -80,9 +80,9 @@ def confirm_unsafe_writes(location: ZoneLocation) -> ZoneLocation:
     """
     if location.service is None or not (kind := location.service.unsafe_write_behaviour):
         return location
-    if not _confirms(f"{location.service.title}: {DANGER[kind]}. Accept that?"):
+    if not _confirms(f"{location.service.title}: {RISK_TEXTS[kind]}. Accept that?"):
         return location
-    return replace(location, octodns={**location.octodns, ACCEPTS: kind})
+    return replace(location, octodns={**location.octodns, ACCEPT_KEY: kind})
 
 
 def is_port(text: str) -> bool:

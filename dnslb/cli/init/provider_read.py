@@ -42,10 +42,10 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Provi
                 step = missing_zone_next_step(name, config.provider)
                 raise DnslbError(f"{config.provider_text} has no zone for {name}: {step}")
             zones.setdefault(zone, []).append(name)
-        found: dict[str, ProviderNameLookup] = {}
+        lookups: dict[str, ProviderNameLookup] = {}
         for zone, zone_names in zones.items():
-            found |= await _read_zone(bundle, zone, zone_names)
-        return found
+            lookups |= await _read_zone(bundle, zone, zone_names)
+        return lookups
     finally:
         await bundle.aclose()
 
@@ -54,10 +54,10 @@ async def _read_zone(
     bundle: ProviderBundle, zone: str, names: list[str]
 ) -> dict[str, ProviderNameLookup]:
     wildcards = {name: _wildcards(name, zone) for name in names}
-    queried = frozenset(names).union(*wildcards.values())
-    reading = await bundle.provider.read(zone, queried)
-    held = None if bundle.fence is None else await bundle.fence.read(zone)
-    owner_id = None if held is None else held.owner_id
+    query_names = frozenset(names).union(*wildcards.values())
+    reading = await bundle.provider.read(zone, query_names)
+    marker = None if bundle.fence is None else await bundle.fence.read(zone)
+    owner_id = None if marker is None else marker.owner_id
     return {
         name: ProviderNameLookup(zone, _existing_records(reading, name, wildcards[name]), owner_id)
         for name in names
@@ -66,28 +66,28 @@ async def _read_zone(
 
 def _wildcards(name: str, zone: str) -> list[str]:
     """Return the wildcard names that could match ``name``, the closest first."""
-    return [f"*.{one.partition('.')[2]}" for one in ancestors(name.removeprefix("*."), zone)]
+    return [f"*.{parent.partition('.')[2]}" for parent in ancestors(name.removeprefix("*."), zone)]
 
 
 def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str]) -> ExistingRecords:
-    for one in (name, *wildcards):
-        rrsets = [reading.rrsets.get(RRsetKey(one, rtype)) for rtype in ("A", "AAAA")]
+    for owner in (name, *wildcards):
+        rrsets = [reading.rrsets.get(RRsetKey(owner, rtype)) for rtype in ("A", "AAAA")]
         addresses = sorted(value for rrset in rrsets if rrset for value in rrset.values)
-        alias = reading.cnames.get(one, "")
+        alias = reading.cnames.get(owner, "")
         if addresses or alias:
-            cname = reading.rrsets.get(RRsetKey(one, CNAME))
+            cname = reading.rrsets.get(RRsetKey(owner, CNAME))
             ttl = max((rrset.ttl for rrset in (*rrsets, cname) if rrset), default=0)
             wildcard, is_plain = (
-                "" if one == name else one,
-                not alias or (one == name and cname is not None),
+                "" if owner == name else owner,
+                not alias or (owner == name and cname is not None),
             )
             blocker = reading.blockers.get(RRsetKey(name, "A")) if not is_plain else None
             return ExistingRecords(
                 tuple(addresses),
                 alias,
                 wildcard,
-                0 if one in reading.proxied else ttl,  # Clients do not cache an origin's address.
-                is_proxied=one in reading.proxied,
+                0 if owner in reading.proxied else ttl,  # Clients do not cache an origin's address.
+                is_proxied=owner in reading.proxied,
                 blocker=str(blocker or ""),
                 is_plain_cname=is_plain,
             )

@@ -15,8 +15,8 @@ from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.sanitize_text import printable
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
-ACCEPTS = "dnslb-accept-writes"
-HOW_CLASSES_WRITE = '"How classes write" in docs/providers/octodns.md'
+ACCEPT_KEY = "dnslb-accept-writes"
+WRITE_BEHAVIOUR_DOCS = '"How classes write" in docs/providers/octodns.md'
 COLUMNS = 100
 DEFAULT_TTL = Policy().ttl
 
@@ -48,39 +48,39 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
             if PACKAGED_CLASS_DIR in sys.path
             else "'.[octodns]'"
         )
-        install = f"pip install {octodns} {location.service.package}"
-        lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(location)]
-        if (kind := location.service.unsafe_write_behaviour) and ACCEPTS not in location.octodns:
+        command = f"pip install {octodns} {location.service.package}"
+        lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(location)]
+        if (kind := location.service.unsafe_write_behaviour) and ACCEPT_KEY not in location.octodns:
             lines += _comment(
                 "this provider updates records in a way that may be unsafe for live traffic. "
-                f"Read {HOW_CLASSES_WRITE}, then uncomment the next line to accept the risk:"
+                f"Read {WRITE_BEHAVIOUR_DOCS}, then uncomment the next line to accept the risk:"
             )
-            lines.append(f'# {ACCEPTS} = "{kind}"')
+            lines.append(f'# {ACCEPT_KEY} = "{kind}"')
     lines += ["", "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
         text = (
             f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
         )
         lines += _comment(text)
-    shared = shared_findings(sites)
-    for finding, names in shared.items():
-        lines += [*_comment(finding.labelled(names)), ""]
+    common_findings = shared_findings(sites)
+    for finding, names in common_findings.items():
+        lines += [*_comment(finding.labelled_text(names)), ""]
     # In TOML, the plain keys of [lb] must precede its tables.
     for site in sorted(sites, key=lambda site: bool(_keys(site))):
-        lines += _loadbalancer_lines(site, shared)
+        lines += _loadbalancer_lines(site, common_findings)
     return "\n".join([*lines, ""])
 
 
-def _owner_id_lines(sites: Sequence[SurveyedName], chosen: str | None) -> Iterator[str]:
+def _owner_id_lines(sites: Sequence[SurveyedName], explicit_id: str | None) -> Iterator[str]:
     """Yield the lines that set ``owner-id``.
 
     Unless the operator chose one, reuse the id in the zone's marker, since a zone has only one
     owner.
     """
-    known = None if chosen else next((site for site in sites if site.owner_id), None)
-    if known is not None:
-        yield from _comment(other_owner_warning(known))
-    owner_id = known.owner_id if known else chosen or sites[0].location.zone[:63].strip("-_.")
+    owner = None if explicit_id else next((site for site in sites if site.owner_id), None)
+    if owner is not None:
+        yield from _comment(other_owner_warning(owner))
+    owner_id = owner.owner_id if owner else explicit_id or sites[0].location.zone[:63].strip("-_.")
     yield f"owner-id = {json.dumps(owner_id)}  # identifies this installation in the zone"
 
 
@@ -95,9 +95,9 @@ def other_owner_warning(site: SurveyedName) -> str:
 
 def _comment(text: str) -> Iterator[str]:
     # TOML forbids control characters in comments, and a server's response may contain them.
-    shown = printable(text)
+    safe_text = printable(text)
     yield from textwrap.wrap(
-        shown, COLUMNS, initial_indent="# ", subsequent_indent="# ", break_long_words=False
+        safe_text, COLUMNS, initial_indent="# ", subsequent_indent="# ", break_long_words=False
     )
 
 
@@ -118,8 +118,8 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
 
 
 def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list[str]:
-    own = [one.labelled() for one in findings_of(site) if one not in shared]
-    comment = [line for text in own for line in _comment(text)]
+    findings = [finding.labelled_text() for finding in findings_of(site) if finding not in shared]
+    comment = [line for text in findings for line in _comment(text)]
     if site.records.alias and site.target is None:
         return comment
     name, keys = json.dumps(site.name), _keys(site)
@@ -128,9 +128,9 @@ def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list
     if keys:
         comment.insert(0, "")
         lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
-        why_slow = site.service_check.why_slow if site.port else ""
+        slow_reason = site.service_check.slow_reason if site.port else ""
         for key, value in keys.items():
-            note = f"  # {why_slow}" if why_slow and key == "interval" else ""
+            note = f"  # {slow_reason}" if slow_reason and key == "interval" else ""
             lines.append(f"{key} = {json.dumps(value)}{note}")
     is_complete = bool(site.records.addresses) and site.service_check.is_usable
     if site.target is not None:
@@ -143,5 +143,5 @@ def _endpoints(site: SurveyedName) -> Sequence[str]:
         return [site.target.url]
     addresses = site.records.addresses
     if site.port:
-        return [site.service_check.url(one, site.port) for one in addresses]
+        return [site.service_check.url(address, site.port) for address in addresses]
     return addresses

@@ -27,8 +27,8 @@ from dnslb.model.cname import CNAME
 from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
 
-FIND_S_MAX = 60.0
-SMTP = 25
+LOOKUP_S_MAX = 60.0
+SMTP_PORT = 25
 
 
 class RequestedName(NamedTuple):
@@ -82,53 +82,53 @@ class SurveyedName:
         """Whether ``dnslb init`` has found no check that the name's servers could pass."""
         if self.target is not None:
             return bool(self.target.failure)
-        if self.web is not None and self.web.detected is None and not self.port:
+        if self.web is not None and self.web.auto_check is None and not self.port:
             return True
         return self.found_nothing or (self.service is not None and not self.service.is_usable)
 
 
 async def look_up_names(
-    wanted: Sequence[RequestedName],
-    machine: LocalNameServers,
-    chosen: ChosenProvider | None,
-    given: Mapping[str, str] = {},
+    requests: Sequence[RequestedName],
+    local_servers: LocalNameServers,
+    chosen_provider: ChosenProvider | None,
+    overrides: Mapping[str, str] = {},
 ) -> list[SurveyedName]:
     """Find the zone and records of each name, from the provider or the name servers.
 
-    ``given`` are the provider settings from the command line. Raises `DnslbError` if the lookup
+    ``overrides`` are the provider settings from the command line. Raises `DnslbError` if the lookup
     fails, or if the names need different providers.
     """
     locations: dict[str, ZoneLocation] = {}
 
-    async def look(name: str) -> None:
-        native = None if chosen else await find_native_location(name, given)
-        locations[name] = native or await find_location(name, machine, chosen)
+    async def locate(name: str) -> None:
+        native = None if chosen_provider else await find_native_location(name, overrides)
+        locations[name] = native or await find_location(name, local_servers, chosen_provider)
 
-    with trio.move_on_after(FIND_S_MAX):
+    with trio.move_on_after(LOOKUP_S_MAX):
         async with trio.open_nursery() as nursery:
-            for one in wanted:
-                nursery.start_soon(look, one.name)
-        _check_single_provider([locations[one.name] for one in wanted])
-        if chosen is None:
-            locations |= await connect_native_provider(locations, given)
+            for request in requests:
+                nursery.start_soon(locate, request.name)
+        _check_single_provider([locations[request.name] for request in requests])
+        if chosen_provider is None:
+            locations |= await connect_native_provider(locations, overrides)
         groups: dict[object, list[str]] = {}
         for name, location in locations.items():
             groups.setdefault((location.zone, location.file), []).append(name)
-        found: dict[str, SurveyedName] = {}
+        sites: dict[str, SurveyedName] = {}
         for names in groups.values():
-            found |= await _read_zone_records(locations[names[0]], names)
-        return [replace(found[one.name], port=one.port, path=one.path) for one in wanted]
-    raise DnslbError(f"looking up the zones and records timed out after {FIND_S_MAX:g} s")
+            sites |= await _read_zone_records(locations[names[0]], names)
+        return [replace(sites[item.name], port=item.port, path=item.path) for item in requests]
+    raise DnslbError(f"looking up the zones and records timed out after {LOOKUP_S_MAX:g} s")
 
 
 def _check_single_provider(locations: Sequence[ZoneLocation]) -> None:
-    first = locations[0]
+    reference = locations[0]
     for other in locations:
-        if other.provider_key != first.provider_key:
-            another = " with another key" * (other.hosted_by == first.hosted_by)
+        if other.provider_key != reference.provider_key:
+            key_note = " with another key" * (other.hosted_by == reference.hosted_by)
             raise DnslbError(
-                f"{first.zone} is hosted by {first.hosted_by}, and {other.zone} by "
-                f"{other.hosted_by}{another}: run dnslb init once for each, and merge the files "
+                f"{reference.zone} is hosted by {reference.hosted_by}, and {other.zone} by "
+                f"{other.hosted_by}{key_note}: run dnslb init once for each, and merge the files "
                 "(see Several providers in docs/reference/configuration.md)"
             )
 
@@ -140,20 +140,20 @@ async def _read_zone_records(
     sites: dict[str, SurveyedName] = {}
     if location.config is not None:
         try:
-            for name, read in (await read_names(location.config, names)).items():
-                resolved = replace(location, zone=read.zone)
-                sites[name] = SurveyedName(name, resolved, read.records, owner_id=read.owner_id)
+            for name, lookup in (await read_names(location.config, names)).items():
+                resolved = replace(location, zone=lookup.zone)
+                sites[name] = SurveyedName(name, resolved, lookup.records, owner_id=lookup.owner_id)
         except DnslbError:
             # A hosted DNS service may reject the credentials found in the environment. Fall back to
             # DNS queries then; `dnslb plan` reports the rejection later.
             if location.service is None or location.service.provider in NATIVE_SERVICES:
                 raise
     for name in names:
-        questions = AuthoritativeLookup(
+        dns_lookup = AuthoritativeLookup(
             sites[name].location.zone if sites else location.zone, location.servers
         )
-        site = sites.get(name) or SurveyedName(name, location, await questions.find_records(name))
-        sites[name] = replace(site, receives_mail=await questions.is_mx_target(name))
+        site = sites.get(name) or SurveyedName(name, location, await dns_lookup.find_records(name))
+        sites[name] = replace(site, receives_mail=await dns_lookup.is_mx_target(name))
     return sites
 
 
@@ -161,11 +161,11 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
     """Probe the servers behind each DNS name in ``sites``, and return the names with the results
     added.
     """
-    published: dict[str, list[str]] = {}
+    names_by_address: dict[str, list[str]] = {}
     for site in sites:
         for address in site.records.addresses:
-            published.setdefault(address, []).append(site.name)
-    prober = WebProber(published)
+            names_by_address.setdefault(address, []).append(site.name)
+    prober = WebProber(names_by_address)
     await prober.load_ca_certificates()
     return await gather(sites, lambda site: _probe_name(site, prober))
 
@@ -183,17 +183,17 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
         return replace(site, web=web)
     # On a mail server, port 80 does not prove a website: an ACME client may be listening there
     # briefly.
-    if site.receives_mail and not (web.detected and web.detected.protocol == "https"):
-        return replace(site, port=SMTP, port_is="mail")
+    if site.receives_mail and not (web.auto_check and web.auto_check.protocol == "https"):
+        return replace(site, port=SMTP_PORT, port_is="mail")
     # Do not look for other ports on a likely website, whose web server may only be down for now.
     is_web = site.name.startswith("www.") or site.name == site.location.zone
-    if web.detected is not None or is_web:
+    if web.auto_check is not None or is_web:
         return replace(site, web=web)
     if port := await prober.find_port(addresses):
         return replace(site, port=port, port_is="open")
     if await responds_to_dns(addresses):
         return replace(site, port=DNS_PORT, port_is="open")
-    is_silent = all(one.problem and one.problem.kind in ("refused", "timeout") for one in web.seen)
+    is_silent = all(r.problem and r.problem.kind in ("refused", "timeout") for r in web.seen)
     return replace(site, web=web, found_nothing=is_silent)
 
 
@@ -201,16 +201,16 @@ async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedN
     """Choose a health check for each name that was given with a port, and return all names with
     their checks.
     """
-    chosen, web = list(sites), WebProber({})
+    updated_sites, prober = list(sites), WebProber({})
     if any(site.port for site in sites):
-        await web.load_ca_certificates()
+        await prober.load_ca_certificates()
 
-    async def choose(index: int, site: SurveyedName) -> None:
-        check = await choose_check(site.name, site.records.addresses, site.port, site.path, web)
-        chosen[index] = replace(site, service=check)
+    async def choose_for_site(index: int, site: SurveyedName) -> None:
+        check = await choose_check(site.name, site.records.addresses, site.port, site.path, prober)
+        updated_sites[index] = replace(site, service=check)
 
     async with trio.open_nursery() as nursery:
         for index, site in enumerate(sites):
             if site.port and site.records.addresses:
-                nursery.start_soon(choose, index, site)
-    return chosen
+                nursery.start_soon(choose_for_site, index, site)
+    return updated_sites

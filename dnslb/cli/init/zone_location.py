@@ -30,8 +30,8 @@ from dnslb.net.dns.resolver import SystemResolver
 from dnslb.verify.dns_query import NameServer
 from dnslb.verify.servers import LOCAL_SERVER
 
-_HOW_TO_UPDATE = "--provider bind --bind-server HOST --bind-key-file FILE"
-_LOCAL_NAME = "For a local name at dnsmasq, use --provider exec (docs/providers/exec.md)"
+_UPDATE_FLAGS_HINT = "--provider bind --bind-server HOST --bind-key-file FILE"
+_LOCAL_NAME_HINT = "For a local name at dnsmasq, use --provider exec (docs/providers/exec.md)"
 _BY_SCRIPT = (
     "If the server takes no TSIG updates, like dnsmasq or Active Directory, use --provider exec "
     "(docs/providers/exec.md)"
@@ -83,72 +83,72 @@ class ChosenProvider(NamedTuple):
 
 
 async def find_location(
-    name: str, machine: LocalNameServers, chosen: ChosenProvider | None
+    name: str, local_servers: LocalNameServers, chosen_provider: ChosenProvider | None
 ) -> ZoneLocation:
     """Find where the zone of ``name`` is hosted. Raises `DnslbError` with advice if that fails."""
-    if chosen is not None:
-        return _location_from_flags(chosen)
-    if local_zones := machine.zones_for(name):
+    if chosen_provider is not None:
+        return _location_from_flags(chosen_provider)
+    if local_zones := local_servers.zones_for(name):
         return await _local_zone_location(name, local_zones)
-    for database in machine.databases:
+    for database in local_servers.databases:
         server = NameServer(*database.address)
         if zone := await find_zone_on_server(server, name):
             return _powerdns_database_location(zone, server, database)
-    return await _locate_by_dns(name, machine)
+    return await _locate_by_dns(name, local_servers)
 
 
-def _location_from_flags(chosen: ChosenProvider) -> ZoneLocation:
-    config = chosen.config
+def _location_from_flags(chosen_provider: ChosenProvider) -> ZoneLocation:
+    config = chosen_provider.config
     servers: tuple[NameServer, ...] = (LOCAL_SERVER,) if config.file is not None else ()
     if config.bind is not None and is_address(config.bind.server[0]):
         servers = (NameServer(*config.bind.server),)
-    return ZoneLocation("", "", servers, chosen.settings, config=config)
+    return ZoneLocation("", "", servers, chosen_provider.settings, config=config)
 
 
 async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> ZoneLocation:
-    first = local_zones[0]
-    if len({one.server for one in local_zones}) > 1:
-        both = " and ".join(sorted({one.server for one in local_zones}))
+    zone = local_zones[0]
+    if len({entry.server for entry in local_zones}) > 1:
+        server_names = " and ".join(sorted({entry.server for entry in local_zones}))
         raise DnslbError(
-            f"{both} on this machine both serve {first.zone}, so you must choose which to "
-            f"update. For dynamic updates, add {_HOW_TO_UPDATE}. To edit the zone file, add "
+            f"{server_names} on this machine both serve {zone.zone}, so you must choose which to "
+            f"update. For dynamic updates, add {_UPDATE_FLAGS_HINT}. To edit the zone file, add "
             "--provider file --file-dir DIRECTORY"
         )
     if len(local_zones) > 1:
-        views = join_limited([one.view for one in local_zones])
+        views = join_limited([entry.view for entry in local_zones])
         raise DnslbError(
-            f"{first.server} serves {first.zone} in several views ({views}): choose one by "
-            f"giving its TSIG key, with {_HOW_TO_UPDATE}"
+            f"{zone.server} serves {zone.zone} in several views ({views}): choose one by "
+            f"giving its TSIG key, with {_UPDATE_FLAGS_HINT}"
         )
-    if first.copied_from:
+    if zone.primaries:
         raise DnslbError(
-            f"{first.server} on this machine is only a secondary for {first.zone}, whose "
-            f"primary is {join_limited(first.copied_from, 3)}. Run dnslb init on the primary. "
+            f"{zone.server} on this machine is only a secondary for {zone.zone}, whose "
+            f"primary is {join_limited(zone.primaries, 3)}. Run dnslb init on the primary. "
             "To update the primary from here instead, give its TSIG key with --provider bind "
-            f"--bind-server {first.copied_from[0]} --bind-key-file FILE"
+            f"--bind-server {zone.primaries[0]} --bind-key-file FILE"
         )
-    for path in first.keys or [first.file or Path()]:
+    for path in zone.keys or [zone.file or Path()]:
         if not str(path).isprintable():
             raise DnslbError(f"the file name {str(path)!r} is not printable UTF-8: rename the file")
-    server = NameServer(*first.address)
-    hosted_by = f"{first.server} on this machine"
-    if first.keys:
+    server = NameServer(*zone.address)
+    hosted_by = f"{zone.server} on this machine"
+    if zone.keys:
         return await _with_working_key(
-            name, ZoneLocation(first.zone, hosted_by, (server,)), first.keys
+            name, ZoneLocation(zone.zone, hosted_by, (server,)), zone.keys
         )
-    if first.file is None or first.is_dynamic:
-        why = "rewrites the zone file itself" if first.is_dynamic else "has no zone file for it"
+    if zone.file is None or zone.is_dynamic:
+        reason = "rewrites the zone file itself" if zone.is_dynamic else "has no zone file for it"
         raise DnslbError(
-            f"dnslb cannot update {first.zone}: no TSIG key is allowed to update it, and "
-            f"editing a zone file is not possible because {first.server} {why}. Allow updates "
+            f"dnslb cannot update {zone.zone}: no TSIG key is allowed to update it, and "
+            f"editing a zone file is not possible because {zone.server} {reason}. Allow updates "
             "with a TSIG key (docs/providers/bind.md), and run this again"
         )
     settings = {
         "provider": "file",
-        "file-reload-command": first.reload,
+        "file-reload-command": zone.reload,
         "verify-servers": str(server),
     }
-    location = ZoneLocation(first.zone, hosted_by, (server,), settings, file=first.file)
+    location = ZoneLocation(zone.zone, hosted_by, (server,), settings, file=zone.file)
     return replace(location, config=_load("\n".join(provider_toml_lines([location]))))
 
 
@@ -162,22 +162,22 @@ async def _with_working_key(
     `DnslbError` if no key works.
     """
     (server,) = location.servers
-    why: DnslbError | None = None
+    last_error: DnslbError | None = None
     for key in keys:
         settings = {
             "provider": "bind",
             "bind-server": server.address if server.port == 53 else str(server),
             "bind-key-file": str(key),
         }
-        found = replace(location, settings=settings)
+        candidate = replace(location, settings=settings)
         try:
-            config = _load("\n".join(provider_toml_lines([found])))
+            config = _load("\n".join(provider_toml_lines([candidate])))
             await check_write_permission(config, location.zone, name)
-            return replace(found, config=config)
+            return replace(candidate, config=config)
         except DnslbError as error:
-            why = error
-    assert why is not None
-    raise why
+            last_error = error
+    assert last_error is not None
+    raise last_error
 
 
 def load_provider_config(settings: Mapping[str, str]) -> Config:
@@ -193,7 +193,7 @@ def _load(toml: str) -> Config:
         try:
             return load_config([*PLACEHOLDER_FLAGS, "-cfg", file.name], os.environ)
         except ConfigProblems as problems:
-            raise DnslbError("; ".join(one.sentence for one in problems.problems)) from problems
+            raise DnslbError("; ".join(item.sentence for item in problems.problems)) from problems
 
 
 def _powerdns_database_location(
@@ -203,8 +203,8 @@ def _powerdns_database_location(
 
     The steps use the API, unless only DNS updates are enabled.
     """
-    if database.takes_updates and not database.has_api:
-        missing = (
+    if database.accepts_updates and not database.has_api:
+        advice = (
             f"dnslb needs a TSIG key to update {zone}, which PowerDNS stores in a database. "
             "Create the key (docs/providers/bind.md). Then run dnslb init again with "
             f"--provider bind --bind-server {server} --bind-key-file FILE"
@@ -222,13 +222,13 @@ def _powerdns_database_location(
         elif database.api_address != DEFAULT_API:
             host, port = database.api_address
             url = f" --powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
-        missing = (
+        advice = (
             f"dnslb needs access to the PowerDNS HTTP API to update {zone} "
             f"(docs/providers/powerdns.md). {steps}Save the api-key value from pdns.conf in a "
             "file. Then run dnslb init again with --provider powerdns --powerdns-key "
             f"file:FILE{url}"
         )
-    return ZoneLocation(zone, "PowerDNS on this machine", (server,), missing=missing)
+    return ZoneLocation(zone, "PowerDNS on this machine", (server,), missing=advice)
 
 
 async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
@@ -239,35 +239,35 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
                 f"unreadable: {machine.problems[0]}"
             )
         # The zone was added at run time or by a catalog zone, so no file lists it.
-        missing = (
+        advice = (
             f"{zone} is served by this machine, but dnslb found no name server configuration "
             "that lists it. Give a TSIG key that may update the zone: --provider bind "
             f"--bind-server 127.0.0.1 --bind-key-file FILE. {_BY_SCRIPT}"
         )
-        return ZoneLocation(zone, "a name server on this machine", (LOCAL_SERVER,), missing=missing)
+        return ZoneLocation(zone, "a name server on this machine", (LOCAL_SERVER,), missing=advice)
     # If a local name server's configuration could not be read, say so in the error. The zone may
     # belong to that server, which may be down because of the same problem.
-    unread = "".join(f". A local name server was skipped: {one}" for one in machine.problems[:1])
+    note = "".join(f". A local name server was skipped: {text}" for text in machine.problems[:1])
     try:
         zone, servers, hosts = await _resolve_name_servers(name)
     except DnslbError as error:
-        raise DnslbError(f"{error}{unread}") from error
+        raise DnslbError(f"{error}{note}") from error
     if (service := detect_hosted_service(hosts)) is not None:
         return replace(hosted_service_location(zone, servers, service), hosts=hosts)
     if all(is_within(host, zone) for host in hosts):
-        missing = (
+        advice = (
             f"the name servers of {zone} are {join_limited(hosts, 3)}: run dnslb init on the "
-            f"primary, or specify the primary with {_HOW_TO_UPDATE}. {_BY_SCRIPT}"
+            f"primary, or specify the primary with {_UPDATE_FLAGS_HINT}. {_BY_SCRIPT}"
         )
     else:
-        missing = (
+        advice = (
             f"dnslb does not know how to update {zone}, whose name servers are "
             f"{join_limited(hosts, 3)}. If they are your own, specify the primary with "
-            f"{_HOW_TO_UPDATE}. If they belong to a hosted DNS service, look it up in "
+            f"{_UPDATE_FLAGS_HINT}. If they belong to a hosted DNS service, look it up in "
             "docs/providers/octodns.md. For any other server or service, such as dnsmasq or Active "
             "Directory, use --provider exec (docs/providers/exec.md)"
         )
-    return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=missing + unread)
+    return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=advice + note)
 
 
 def hosted_service_location(
@@ -294,7 +294,7 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
         if "." not in zone:
             raise DnslbError(
                 f"no zone was found for {name}: check that it is spelled correctly and registered. "
-                f"{_LOCAL_NAME}"
+                f"{_LOCAL_NAME_HINT}"
             )
         servers: list[NameServer] = []
         for host in hosts:
@@ -306,9 +306,9 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
     except LookupFailed as error:
         raise DnslbError(
             f"{name} {error}; check the network, or specify the zone's provider with --provider. "
-            f"{_LOCAL_NAME}"
+            f"{_LOCAL_NAME_HINT}"
         ) from error
-    return zone, tuple(sorted(servers, key=lambda one: ":" in one.address)), hosts
+    return zone, tuple(sorted(servers, key=lambda server: ":" in server.address)), hosts
 
 
 def is_address(text: str) -> bool:
@@ -326,22 +326,22 @@ async def _addresses(host: str) -> tuple[str, ...]:
     return (await SystemResolver().find_addresses(f"{host}.")).records
 
 
-def provider_toml_lines(location: Sequence[ZoneLocation]) -> list[str]:
+def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
     """Return the TOML lines that configure the provider shared by all of these zones."""
-    first = location[0]
-    lines = list(starmap(_toml_line, first.settings.items()))
-    if (file := first.file) is None or "file-dir" in first.settings:
+    first_location = locations[0]
+    lines = list(starmap(_toml_line, first_location.settings.items()))
+    if (file := first_location.file) is None or "file-dir" in first_location.settings:
         return lines
-    files = {one.zone: one.file for one in location if one.file}
+    files = {entry.zone: entry.file for entry in locations if entry.file}
     lines.append(f"file-dir = {json.dumps(str(file.parent))}")
-    odd = {
-        zone: one
-        for zone, one in files.items()
-        if not _has_default_file_name(zone, one, file.parent)
+    overrides = {
+        zone: zone_file
+        for zone, zone_file in files.items()
+        if not _has_default_file_name(zone, zone_file, file.parent)
     }
-    if odd:
-        named = ", ".join(f"{json.dumps(k)} = {json.dumps(str(v))}" for k, v in odd.items())
-        lines.append(f"file-zones = {{ {named} }}")
+    if overrides:
+        entries = ", ".join(f"{json.dumps(k)} = {json.dumps(str(v))}" for k, v in overrides.items())
+        lines.append(f"file-zones = {{ {entries} }}")
     return lines
 
 
@@ -363,7 +363,7 @@ def octodns_lines(location: ZoneLocation) -> list[str]:
 
 def _has_default_file_name(zone: str, file: Path, directory: Path) -> bool:
     """Return whether the file provider would find this zone file without a ``file-zones`` entry."""
-    usual = (f"{zone}.zone", f"db.{zone}", f"{zone}.db")
-    if file.parent != directory or file.name not in usual:
+    default_names = (f"{zone}.zone", f"db.{zone}", f"{zone}.db")
+    if file.parent != directory or file.name not in default_names:
         return False
-    return not any((directory / one).exists() for one in usual if one != file.name)
+    return not any((directory / name).exists() for name in default_names if name != file.name)

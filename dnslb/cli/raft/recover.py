@@ -15,7 +15,7 @@ from functools import partial
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_lookup import render
 from dnslb.cli.framework.help_pages import RAFT_RECOVER
-from dnslb.cli.framework.options import DEAD, FROM_SNAPSHOT
+from dnslb.cli.framework.options import DEAD_FLAG, FROM_SNAPSHOT
 from dnslb.cli.framework.provider_access import load_command_config, prompt_operator, with_provider
 from dnslb.cli.raft.restore import describe_agent_quorum, restore_snapshot
 from dnslb.config.config import Config
@@ -54,14 +54,14 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             "cluster, use 'dnslbctl raft'. To rebuild a cluster that has lost its quorum, "
             f"use: {USAGE}"
         )
-    wanted = parse_arguments(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
-    if wanted.words:
-        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}\nusage: {USAGE}")
-    dead = wanted[DEAD]
-    config = load_command_config(wanted.flags, environ)
+    arguments = parse_arguments(argv[1:], (DEAD_FLAG, FROM_SNAPSHOT), USAGE)
+    if arguments.args:
+        raise DnslbError(f"unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
+    failed_ids = arguments[DEAD_FLAG]
+    config = load_command_config(arguments.flags, environ)
     if config.raft is None:
         raise DnslbError(f"raft recover requires --election raft, not {config.election}")
-    if (snapshot := wanted[FROM_SNAPSHOT]) is not None:
+    if (snapshot := arguments[FROM_SNAPSHOT]) is not None:
         return restore_snapshot(config, snapshot, lambda: _highest_marker_epoch(config))
     directory = config.raft.directory
     if (sentence := why_no_store(directory)) is not None:
@@ -69,9 +69,9 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     with _lock_state_directory(config):
         store = SqliteStore(directory)
         try:
-            return _recover(config, store, dead)
-        except RaftInvariantError as e:
-            raise StoreError(f"The Raft store {store.path} is inconsistent: {e}.") from e
+            return _recover(config, store, failed_ids)
+        except RaftInvariantError as error:
+            raise StoreError(f"The Raft store {store.path} is inconsistent: {error}.") from error
         finally:
             store.close()
 
@@ -84,24 +84,24 @@ def _lock_state_directory(config: Config) -> StateDirectory:
         raise LocalError(f"{e} Only a stopped member can be recovered. Nothing was changed.") from e
 
 
-def _recover(config: Config, store: SqliteStore, dead: Sequence[str]) -> int:
+def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> int:
     assert config.raft is not None
     log = RaftLog(store)
     cluster = inspect_lost_cluster(log, config.instance_id)
-    me = RaftServer(config.instance_id, str(config.raft.address), "voter", log.incarnation)
-    _validate_dead_ids(cluster, dead)
+    member = RaftServer(config.instance_id, str(config.raft.address), "voter", log.incarnation)
+    _validate_failed_ids(cluster, failed_ids)
     _print(_describe_stored_state(config, cluster))
-    _print(_describe_recovery(config, cluster, me))
-    newest = _highest_marker_epoch(config)
+    _print(_describe_recovery(config, cluster, member))
+    marker_epoch = _highest_marker_epoch(config)
     if config.dry_run:
         print("Nothing was changed (--dry-run).")
         return 0
-    _confirm_members_lost(cluster, dead)
+    _confirm_members_lost(cluster, failed_ids)
     # The new epoch must exceed every epoch that the old cluster may have written to DNS.
-    cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), cluster.epoch, newest)
+    cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), cluster.epoch, marker_epoch)
     store.commit(
         recover_cluster(
-            log, me, cluster_id=cluster_id, incarnation=secrets.token_hex(8), epoch=epoch
+            log, member, cluster_id=cluster_id, incarnation=secrets.token_hex(8), epoch=epoch
         )
     )
     store.close()
@@ -114,80 +114,80 @@ def _highest_marker_epoch(config: Config) -> int:
 
     Unreadable markers are reported and skipped, since they must not block a recovery.
     """
-    owner_id, seen = config.owner_id or config.instance_id, [0]
+    owner_id, epochs = config.owner_id or config.instance_id, [0]
 
-    async def read_markers(own: Config, bundle: ProviderBundle, clock: Clock) -> None:
+    async def read_markers(provider_config: Config, bundle: ProviderBundle, clock: Clock) -> None:
         fence, provider = bundle.fence, bundle.provider
         zones: set[str] = set()
-        for lb in own.with_templates if fence is not None else ():
+        for lb in provider_config.with_templates if fence is not None else ():
             zone = await provider.find_zone(lb.name)
             if zone is None or zone in zones:
                 continue
             zones.add(zone)
             assert fence is not None
-            held = await fence.read(zone)
-            if held is not None and held.owner_id == owner_id:
-                seen.append(held.epoch)
+            marker = await fence.read(zone)
+            if marker is not None and marker.owner_id == owner_id:
+                epochs.append(marker.epoch)
 
-    for one in config.provider_configs:
+    for provider_cfg in config.provider_configs:
         try:
-            with_provider(one, partial(read_markers, one), limit_s=MARKERS_S_MAX)
-        except DnslbError as e:
-            print(f"Some ownership markers cannot be read: {str(e).rstrip('.')}.")
+            with_provider(provider_cfg, partial(read_markers, provider_cfg), limit_s=MARKERS_S_MAX)
+        except DnslbError as error:
+            print(f"Some ownership markers cannot be read: {str(error).rstrip('.')}.")
             print(
                 "If an unread marker has an epoch equal to or higher than the new cluster's, "
                 "updates of its zone will fail."
             )
             print("In that case, restart dnslb with --raft-new-epoch.")
-    return max(seen)
+    return max(epochs)
 
 
 def _verify_recovered_store(config: Config, cluster_id: str) -> RaftConfiguration:
     """Reopen the store, verify that it contains the new cluster, and return the membership."""
     store = SqliteStore(config.state_dir)
     try:
-        found = RaftLog(store).configuration
+        configuration = RaftLog(store).configuration
     finally:
         store.close()
-    if found.cluster_id != cluster_id or found.voters != {config.instance_id}:
+    if configuration.cluster_id != cluster_id or configuration.voters != {config.instance_id}:
         raise StoreError(
             f"{store.path} does not contain the recovered state; do not start this member."
         )
-    return found
+    return configuration
 
 
 # --------------------------------------------------------------------------- lost members
 
 
-def _validate_dead_ids(cluster: LostCluster, dead: Collection[str]) -> None:
+def _validate_failed_ids(cluster: LostCluster, failed_ids: Collection[str]) -> None:
     """Raise `DnslbError` if ``--dead`` names this member or an unknown one."""
-    names = [one.id for one in cluster.others]
-    for one in dead:
-        if one == cluster.me.id:
+    names = [member.id for member in cluster.other_members]
+    for id_ in failed_ids:
+        if id_ == cluster.me.id:
             raise DnslbError(
-                f"--dead {one}: this is the member being recovered; list only the lost members"
+                f"--dead {id_}: this is the member being recovered; list only the lost members"
             )
-        if one not in names:
+        if id_ not in names:
             raise DnslbError(
-                f"--dead {one[:80]!r}: no such member. The members other than {cluster.me.id} "
+                f"--dead {id_[:80]!r}: no such member. The members other than {cluster.me.id} "
                 f"are {', '.join(names)}; nothing was changed"
             )
 
 
-def _confirm_members_lost(cluster: LostCluster, dead: Collection[str]) -> None:
-    """Ask the operator to confirm the loss of each other member that is not in ``dead``.
+def _confirm_members_lost(cluster: LostCluster, failed_ids: Collection[str]) -> None:
+    """Ask the operator to confirm the loss of each other member that is not in ``failed_ids``.
 
     Raises `DnslbError` if one is not confirmed.
     """
-    left = [one for one in cluster.others if one.id not in dead]
-    advice = " ".join(f"--dead {one.id}" for one in left)
-    for one in left:
-        typed = prompt_operator(
-            f"If {one.id} at {one.address} is permanently lost, type its id", advice
+    left = [member for member in cluster.other_members if member.id not in failed_ids]
+    advice = " ".join(f"--dead {member.id}" for member in left)
+    for member in left:
+        reply = prompt_operator(
+            f"If {member.id} at {member.address} is permanently lost, type its id", advice
         )
-        if typed != one.id:
+        if reply != member.id:
             raise DnslbError(
-                f"not confirmed: you typed {typed!r} instead of {one.id}; nothing was changed"
+                f"not confirmed: you typed {reply!r} instead of {member.id}; nothing was changed"
             )
 
 
@@ -204,16 +204,16 @@ def _describe_stored_state(config: Config, cluster: LostCluster) -> list[str]:
         f"Raft state of {cluster.me.id} in {config.state_dir}:",
         f"  cluster     {cluster.cluster_id}, epoch {cluster.epoch}, term {cluster.term}",
     ]
-    ends = f"  log         last index {cluster.last}, term {cluster.last_term}"
-    if cluster.last == cluster.commit:
-        lines.append(f"{ends}; all committed")
+    log_line = f"  log         last index {cluster.last_index}, term {cluster.last_term}"
+    if cluster.last_index == cluster.commit_index:
+        lines.append(f"{log_line}; all committed")
     else:
-        logged = _format_index_range(cluster.commit + 1, cluster.last)
-        lines.append(f"{ends}; committed up to {cluster.commit}")
-        lines.append(f"              {logged} in the log, but not known to be committed")
-    for one in (cluster.me, *cluster.others):
-        this = " (this member)" if one is cluster.me else ""
-        lines.append(f"  member      {one.id} at {one.address}, {one.suffrage}{this}")
+        index_range = _format_index_range(cluster.commit_index + 1, cluster.last_index)
+        lines.append(f"{log_line}; committed up to {cluster.commit_index}")
+        lines.append(f"              {index_range} in the log, but not known to be committed")
+    for member in (cluster.me, *cluster.other_members):
+        self_note = " (this member)" if member is cluster.me else ""
+        lines.append(f"  member      {member.id} at {member.address}, {member.suffrage}{self_note}")
     return lines
 
 
@@ -248,8 +248,8 @@ def _describe_recovery(config: Config, cluster: LostCluster, me: RaftServer) -> 
 def _describe_fencing(config: Config) -> Iterator[str]:
     if not config.provider_configs:
         yield "No --provider is configured, so DNS is not updated."
-    for one in config.provider_configs:
-        yield _describe_provider_fencing(one)
+    for provider_config in config.provider_configs:
+        yield _describe_provider_fencing(provider_config)
 
 
 def _describe_provider_fencing(config: Config) -> str:
@@ -284,13 +284,13 @@ def _describe_next_steps(config: Config, cluster: LostCluster, new: RaftConfigur
     )
     lines.append("another member, move its old Raft directory away (it belongs to the old")
     lines.append(f"cluster {cluster.cluster_id}), start it without --raft-bootstrap, and add it:")
-    for one in cluster.others:
-        old, renamed = (shlex.quote(f"{parent / one.id}{end}") for end in ("", ".old"))
-        lines.append(f"  mv {old} {renamed}      # on {one.id}")
-        lines.append(f"  dnslbctl raft add-voter {one.id} {one.address}      # on {me.id}")
-    if cluster.others:
+    for peer in cluster.other_members:
+        old, backup_dir = (shlex.quote(f"{parent / peer.id}{suffix}") for suffix in ("", ".old"))
+        lines.append(f"  mv {old} {backup_dir}      # on {peer.id}")
+        lines.append(f"  dnslbctl raft add-voter {peer.id} {peer.address}      # on {me.id}")
+    if cluster.other_members:
         lines.append(f"Adjust these paths on a member whose raft-dir is not {parent}.")
-    left = set(config.agents) - {one.id for one in cluster.others}
-    if config.agents and len(left) < majority(len(config.agents)):
+    remaining_agents = set(config.agents) - {peer.id for peer in cluster.other_members}
+    if config.agents and len(remaining_agents) < majority(len(config.agents)):
         lines.append(describe_agent_quorum(config.agents))
     return lines

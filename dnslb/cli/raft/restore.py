@@ -24,10 +24,10 @@ from dnslb.net.system.file_io_timeouts import read_file
 SNAPSHOT_BYTES_MAX = 256 << 20
 
 
-def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int]) -> int:
+def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[], int]) -> int:
     """Create a single-member cluster from the snapshot at ``path``, and return the exit code.
 
-    ``newest_marker`` returns the highest epoch in our ownership markers, which the new epoch must
+    ``read_marker_epoch`` returns the highest epoch in our ownership markers, which the new epoch must
     exceed. Raises `DnslbError` if the snapshot is unusable or this host already has Raft state.
     """
     assert config.raft is not None
@@ -38,8 +38,8 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
             "cluster are permanently gone, move the directory away and try again. Nothing was "
             "changed."
         )
-    saved = state_codec.from_snapshot(_read(path), str(path))
-    if is_empty(saved.state):
+    saved_state = state_codec.from_snapshot(_read(path), str(path))
+    if is_empty(saved_state.state):
         raise DnslbError(
             f"--from {path}: the snapshot has no records or overrides, so there is nothing to "
             "restore. Use another snapshot, or start a new cluster with --raft-bootstrap. "
@@ -49,21 +49,21 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
         print(f"{path} can be restored. Nothing was changed (--dry-run).")
         return 0
     cluster_id = secrets.token_hex(8)
-    epoch = next_epoch(wall_s(), newest_marker())
-    me = RaftServer(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
+    epoch = next_epoch(wall_s(), read_marker_epoch())
+    member = RaftServer(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
     directory.parent.mkdir(parents=True, exist_ok=True)
     lock = StateDirectory(directory)
     try:
         store = SqliteStore(directory)
         try:
-            store.commit(restore(saved, me, cluster_id=cluster_id, epoch=epoch))
+            store.commit(restore(saved_state, member, cluster_id=cluster_id, epoch=epoch))
         finally:
             store.close()
     finally:
         lock.close()
-    overrides = len(saved.state.operator.overrides) + len(saved.state.operator.pauses)
-    print(f"{me.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
-    records = len(saved.state.checkpoint.owned)
+    overrides = len(saved_state.state.operator.overrides) + len(saved_state.state.operator.pauses)
+    print(f"{member.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
+    records = len(saved_state.state.checkpoint.owned)
     print(f"Restored {plural(records, 'managed record')} and {plural(overrides, 'override')}.")
     print("Start dnslb on this host, then add the other members with dnslbctl raft add-voter.")
     if len(config.agents) > 1:

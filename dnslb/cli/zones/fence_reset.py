@@ -8,7 +8,7 @@ from functools import partial
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_pages import FENCE_RESET
-from dnslb.cli.framework.options import ALL, YES
+from dnslb.cli.framework.options import ALL_FLAG, YES_FLAG
 from dnslb.cli.framework.provider_access import (
     load_command_config,
     prompt_operator,
@@ -30,7 +30,7 @@ from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_qualified_name
 
 USAGE = FENCE_RESET.usage
-AFTER_RESET = (
+AFTER_RESET_NOTE = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
     "id. Make sure that only the intended installation is running."
 )
@@ -43,65 +43,65 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     """
     if argv[:1] != ["reset"]:
         raise DnslbError(f"unknown or missing subcommand of 'dnslb fence'\nusage: {USAGE}")
-    wanted = parse_arguments(argv[1:], (YES, ALL), USAGE)
-    if wants_all_zones(wanted, USAGE):
-        return _reset_all(wanted, environ)
-    zone = parse_zone_name(wanted.single_positional("zone", USAGE))
-    config = sole_provider_config_for(load_command_config(wanted.flags, environ), zone)
-    held = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
-    if held is None:
+    arguments = parse_arguments(argv[1:], (YES_FLAG, ALL_FLAG), USAGE)
+    if wants_all_zones(arguments, USAGE):
+        return _reset_all(arguments, environ)
+    zone = parse_zone_name(arguments.single_positional("zone", USAGE))
+    config = sole_provider_config_for(load_command_config(arguments.flags, environ), zone)
+    marker = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
+    if marker is None:
         print(f"{zone} has no ownership marker: there is nothing to reset.")
         return 0
-    print(held if isinstance(held, str) else describe_marker(zone, held))
-    print(AFTER_RESET.format(f"{zone} is"))
-    if not wanted[YES]:
-        typed = prompt_operator("To remove the marker, type the name of the zone", "--yes")
-        if not _names_zone(typed, zone):
+    print(marker if isinstance(marker, str) else describe_marker(zone, marker))
+    print(AFTER_RESET_NOTE.format(f"{zone} is"))
+    if not arguments[YES_FLAG]:
+        reply = prompt_operator("To remove the marker, type the name of the zone", "--yes")
+        if not _names_zone(reply, zone):
             raise DnslbError(
-                f"not confirmed: you typed {typed!r} instead of {zone}; nothing was changed"
+                f"not confirmed: you typed {reply!r} instead of {zone}; nothing was changed"
             )
-    with_provider(config, lambda at, _: remove_marker(config, zone, held, at), limit_s=WORK_S_MAX)
+    with_provider(config, lambda at, _: remove_marker(config, zone, marker, at), limit_s=WORK_S_MAX)
     print(f"Removed the ownership marker of {zone}.")
     return 0
 
 
-def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
+def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     """Remove the markers with our owner id from all configured zones.
 
     Returns 0 if all were removed, else 1. Raises `DnslbError` if the operator does not confirm.
     """
-    config = load_command_config(wanted.flags, environ)
-    survey = read_configured_markers(config)
-    if foreign := survey.with_owner(lambda owner: owner != config.owner_id):
+    config = load_command_config(arguments.flags, environ)
+    markers = read_configured_markers(config)
+    if foreign_markers := markers.with_owner(lambda owner: owner != config.owner_id):
         print(
-            f"Skipping {plural(len(foreign), 'zone')} with another owner id: "
-            f"{format_zone_list(foreign)}."
+            f"Skipping {plural(len(foreign_markers), 'zone')} with another owner id: "
+            f"{format_zone_list(foreign_markers)}."
         )
-    ours = survey.with_owner(lambda owner: owner == config.owner_id)
+    ours = markers.with_owner(lambda owner: owner == config.owner_id)
     if not ours:
-        survey.require_complete()
+        markers.require_complete()
         print(
-            f"No zone has a marker with your owner id ({plural(len(survey.held), 'zone')} "
+            f"No zone has a marker with your owner id ({plural(len(markers.held), 'zone')} "
             "checked): there is nothing to reset."
         )
         return 0
     print(f"Found {plural(len(ours), 'zone')} with our ownership marker: {format_zone_list(ours)}.")
-    print(AFTER_RESET.format("a zone is"))
-    if not wanted[YES]:
-        typed = prompt_operator(
+    print(AFTER_RESET_NOTE.format("a zone is"))
+    if not arguments[YES_FLAG]:
+        reply = prompt_operator(
             f"To remove the markers, type the number of zones ({len(ours)})", "--yes"
         )
-        if typed != str(len(ours)):
+        if reply != str(len(ours)):
             raise DnslbError(
-                f"not confirmed: you typed {typed!r} instead of {len(ours)}; nothing was changed"
+                f"not confirmed: you typed {reply!r} instead of {len(ours)}; nothing was changed"
             )
-    done = apply_to_zones(config, ours, remove_marker)
-    print(f"Removed the ownership marker from {done} of {plural(len(ours), 'zone')}.")
-    return int(bool(survey.problems) or done < len(ours))
+    removed_count = apply_to_zones(config, ours, remove_marker)
+    print(f"Removed the ownership marker from {removed_count} of {plural(len(ours), 'zone')}.")
+    return int(bool(markers.problems) or removed_count < len(ours))
 
 
-def _names_zone(typed: str, zone: str) -> bool:
+def _names_zone(reply: str, zone: str) -> bool:
     try:
-        return to_qualified_name(typed) == zone
+        return to_qualified_name(reply) == zone
     except InvalidValue:
         return False

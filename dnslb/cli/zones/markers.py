@@ -13,12 +13,12 @@ from functools import partial
 
 from dnslb.api.text import plural
 from dnslb.cli.framework.arguments import Arguments
-from dnslb.cli.framework.options import ALL
+from dnslb.cli.framework.options import ALL_FLAG
 from dnslb.cli.framework.provider_access import provider_configs, with_provider
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
-from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken, Takeover
+from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken, Takeover
 from dnslb.model.names import marker_name, plain_name, to_qualified_name
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
@@ -56,24 +56,24 @@ async def read_marker(fence: Fence, zone: str) -> MarkerReadResult:
 
 
 async def adopt_marker(
-    config: Config, zone: str, held: MarkerReadResult, bundle: ProviderBundle
+    config: Config, zone: str, marker: MarkerReadResult, bundle: ProviderBundle
 ) -> None:
-    """Replace the zone's current ownership marker, ``held``, with one that any instance with our
+    """Replace the zone's current ownership marker, ``marker``, with one that any instance with our
     owner id can claim.
     """
-    assert isinstance(held, FencingToken)
-    token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
-    await require_fence(config, bundle).take(zone, token, Takeover(held.owner_id))
+    assert isinstance(marker, FencingToken)
+    token = FencingToken(config.owner_id or "", UNOWNED_EPOCH, 0, secrets.token_hex(8))
+    await require_fence(config, bundle).take(zone, token, Takeover(marker.owner_id))
 
 
 async def remove_marker(
-    config: Config, zone: str, shown: MarkerReadResult, bundle: ProviderBundle
+    config: Config, zone: str, marker: MarkerReadResult, bundle: ProviderBundle
 ) -> None:
-    """Remove a zone's marker, unless it has changed since it was ``shown`` to the operator."""
+    """Remove a zone's marker, unless it has changed since it was ``marker`` to the operator."""
     fence = require_fence(config, bundle)
-    if isinstance(shown, FencingToken):
-        await fence.reset(zone, only=shown)
-    elif await read_marker(fence, zone) == shown:
+    if isinstance(marker, FencingToken):
+        await fence.reset(zone, only=marker)
+    elif await read_marker(fence, zone) == marker:
         await fence.reset(zone)
     else:
         raise ProviderConflict(
@@ -91,7 +91,7 @@ ZONE_S_MAX = 15.0
 
 AutoDNS needs about four API calls per zone, and commands are limited to one call every two seconds.
 """
-_SHOWN_MAX = 20
+_ZONES_SHOWN_MAX = 20
 MarkerAction = Callable[[Config, str, FencingToken, ProviderBundle], Awaitable[None]]
 
 
@@ -106,8 +106,8 @@ class ZoneMarkers:
 
     def with_owner(self, is_wanted: Callable[[str], bool]) -> dict[str, FencingToken]:
         """Return the markers whose owner id satisfies ``is_wanted``, by zone."""
-        held = sorted(self.held.items())
-        return {zone: one for zone, one in held if one is not None and is_wanted(one.owner_id)}
+        entries = sorted(self.held.items())
+        return {zone: m for zone, m in entries if m is not None and is_wanted(m.owner_id)}
 
     def require_complete(self) -> None:
         """Raise `DnslbError` if any marker was unreadable, so that an error is not mistaken for "no
@@ -121,72 +121,72 @@ def read_configured_markers(config: Config) -> ZoneMarkers:
     """Read the markers of all zones that contain a configured name, and print any read errors."""
     if not config.with_templates:
         raise DnslbError("no load balancer is configured, so there are no zones to check")
-    survey = ZoneMarkers()
-    for one in provider_configs(config):
-        if names := [lb.name for lb in one.with_templates]:
-            look = partial(collect_markers, one, names, survey)
-            with_provider(one, look, limit_s=_limit_s(names))
-    for sentence in survey.problems:
+    markers = ZoneMarkers()
+    for provider_config in provider_configs(config):
+        if names := [lb.name for lb in provider_config.with_templates]:
+            collect = partial(collect_markers, provider_config, names, markers)
+            with_provider(provider_config, collect, limit_s=_limit_s(names))
+    for sentence in markers.problems:
         print(sentence)
-    return survey
+    return markers
 
 
 async def collect_markers(
     config: Config,
     names: Sequence[str],
-    survey: ZoneMarkers,
+    markers: ZoneMarkers,
     bundle: ProviderBundle,
     clock: Clock,
 ) -> None:
-    """Add the markers of the zones that contain ``names`` to ``survey``.
+    """Add the markers of the zones that contain ``names`` to ``markers``.
 
     Raises `DnslbError` if this is the only provider and it uses no markers.
     """
     if config.provider_name and bundle.fence is None:
         return  # Skip a provider that uses no markers; another configured provider may use them.
     fence = require_fence(config, bundle)
-    seen: set[str] = set()
+    seen_zones: set[str] = set()
     for name in names:
         subject = name
         try:
             zone = await bundle.provider.find_zone(name)
             if zone is None:
-                survey.problems.append(f"{name}: the provider has no zone that contains this name")
-            elif zone not in seen:
-                seen.add(subject := zone)
-                survey.held[zone] = await fence.read(zone)
+                markers.problems.append(f"{name}: the provider has no zone that contains this name")
+            elif zone not in seen_zones:
+                seen_zones.add(subject := zone)
+                markers.held[zone] = await fence.read(zone)
         except ProviderError as error:
-            survey.problems.append(f"{subject}: {error}")
+            markers.problems.append(f"{subject}: {error}")
 
 
-def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], act: MarkerAction) -> int:
-    """Apply ``act`` to each zone, print any failures, and return the number of successes."""
+def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], action: MarkerAction) -> int:
+    """Apply ``action`` to each zone, print any failures, and return the number of successes."""
 
-    async def each(own: Mapping[str, FencingToken], bundle: ProviderBundle, clock: Clock) -> int:
-        done = 0
-        for zone, held in own.items():
+    async def apply(own: Mapping[str, FencingToken], bundle: ProviderBundle, clock: Clock) -> int:
+        count = 0
+        for zone, marker in own.items():
             try:
-                await act(config, zone, held, bundle)
-                done += 1
+                await action(config, zone, marker, bundle)
+                count += 1
             except ProviderError as error:
                 print(f"{zone}: {error}")
-        return done
+        return count
 
-    done = 0
-    for one in provider_configs(config):
-        if own := {zone: held for zone, held in zones.items() if config.is_served_by(zone, one)}:
-            done += with_provider(one, partial(each, own), limit_s=_limit_s(own))
-    return done
+    total = 0
+    for cfg in provider_configs(config):
+        if own := {zone: token for zone, token in zones.items() if config.is_served_by(zone, cfg)}:
+            total += with_provider(cfg, partial(apply, own), limit_s=_limit_s(own))
+    return total
 
 
-def _limit_s(many: Collection[str]) -> float:
-    return S_MAX + ZONE_S_MAX * len(many)
+def _limit_s(zones: Collection[str]) -> float:
+    return S_MAX + ZONE_S_MAX * len(zones)
 
 
 def format_zone_list(zones: Collection[str]) -> str:
-    shown = sorted(zones)[:_SHOWN_MAX]
-    more = len(zones) - len(shown)
-    return ", ".join(shown) + (f" and {plural(more, 'more zone')}" if more else "")
+    shown_zones = sorted(zones)[:_ZONES_SHOWN_MAX]
+    overflow = len(zones) - len(shown_zones)
+    return ", ".join(shown_zones) + (f" and {plural(overflow, 'more zone')}" if overflow else "")
 
 
 WORK_S_MAX = 60.0
@@ -197,18 +197,18 @@ async def read_zone_marker(
 ) -> MarkerReadResult:
     """Read the marker of one zone. Raises `DnslbError` if the provider has no such zone."""
     fence = require_fence(config, bundle)
-    served = await bundle.provider.find_zone(zone)
-    if served != zone:
-        where = f" (that name is part of the zone {served})" if served else ""
-        raise DnslbError(f"the provider has no zone {zone}{where}; nothing was changed")
+    containing_zone = await bundle.provider.find_zone(zone)
+    if containing_zone != zone:
+        hint = f" (that name is part of the zone {containing_zone})" if containing_zone else ""
+        raise DnslbError(f"the provider has no zone {zone}{hint}; nothing was changed")
     return await read_marker(fence, zone)
 
 
-def wants_all_zones(wanted: Arguments, usage: str) -> bool:
+def wants_all_zones(arguments: Arguments, usage: str) -> bool:
     """Return whether ``--all`` was given. Raises `DnslbError` if a zone was given as well."""
-    if not wanted[ALL]:
+    if not arguments[ALL_FLAG]:
         return False
-    if wanted.words:
+    if arguments.args:
         raise DnslbError(f"give either a zone or --all, not both\nusage: {usage}")
     return True
 
@@ -220,8 +220,8 @@ def parse_zone_name(text: str) -> str:
         raise DnslbError(str(error)) from error
 
 
-def describe_marker(zone: str, held: FencingToken) -> str:
+def describe_marker(zone: str, marker: FencingToken) -> str:
     return (
         f"The ownership marker of {zone} (TXT {marker_name(plain_name(zone))}) has owner id "
-        f"{held.owner_id!r}, epoch {held.epoch}, term {held.term}."
+        f"{marker.owner_id!r}, epoch {marker.epoch}, term {marker.term}."
     )

@@ -34,7 +34,7 @@ from dnslb.cli.check.provider_readonly import (
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import PLAN
-from dnslb.cli.framework.options import APPLY, CHECK, JSON
+from dnslb.cli.framework.options import APPLY_FLAG, CHECK, JSON
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.cli.zones.plan_apply import (
     apply_advice,
@@ -51,7 +51,7 @@ from dnslb.config.validation import find_pitfalls
 from dnslb.control.serializers import change_message
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.election.kubernetes.state_store import NOTICE as STATE_UNREADABLE
+from dnslb.election.kubernetes.state_store import STATE_ALERT as STATE_UNREADABLE
 from dnslb.election.raft.storage.sqlite_store import copy_store
 from dnslb.errors import DnslbError, ProviderError
 from dnslb.model.balancers.auto_checks import is_page_check
@@ -61,11 +61,11 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
 
 USAGE = PLAN.usage
-LOOK_S_MAX = 300.0
+OBSERVE_S_MAX = 300.0
 SETTLE_S_MAX = 30.0
 STATE_RETRY_S = 5.0
 """How long a failure to read the stored state may last before it is reported."""
-DOWN_MAX = 20
+UNHEALTHY_SHOWN_MAX = 20
 _SLACK_S = 0.5
 _SHOWN_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
 _DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
@@ -95,17 +95,17 @@ def run(
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
     not fail over. ``shown_names`` maps temporary files to the names that warnings use for them.
     """
-    given = parse_arguments(argv, (JSON, CHECK, APPLY), USAGE, defer_errors=True)
-    given.reject_unknown_flags()
-    as_json, wanted = given[JSON], given[APPLY]
-    if wanted is not None:
-        validate_plan_id(wanted)
-        if as_json or given[CHECK]:
+    arguments = parse_arguments(argv, (JSON, CHECK, APPLY_FLAG), USAGE, defer_errors=True)
+    arguments.reject_unknown_flags()
+    as_json, apply_id = arguments[JSON], arguments[APPLY_FLAG]
+    if apply_id is not None:
+        validate_plan_id(apply_id)
+        if as_json or arguments[CHECK]:
             raise DnslbError(
                 f"{'--json' if as_json else '--check'} cannot be combined with --apply, which "
                 "reports its result in the exit code"
             )
-    config = load_required_config(given.flags, os.environ)
+    config = load_required_config(arguments.flags, os.environ)
     for warning in map(str, config.warnings):
         for file, name in shown_names.items():
             warning = warning.replace(file, name)  # noqa: PLW2901
@@ -113,75 +113,75 @@ def run(
     if not config.provider_configs:
         raise DnslbError("no provider is configured, so nothing can change in DNS")
     if config.local_agent is None:
-        return _plan_from_daemon(config, as_json, wanted, is_check=given[CHECK])
-    if wanted is not None:
-        return _apply(config, wanted)
+        return _plan_from_daemon(config, as_json, apply_id, is_check=arguments[CHECK])
+    if apply_id is not None:
+        return _apply(config, apply_id)
     status, refusals = _plan_locally(config)
     code = _print_plan_json(status, refusals) if as_json else _print_plan(status, refusals, config)
     if requires_readiness:
         _check_readiness(status, refusals)
-    if given[CHECK]:
+    if arguments[CHECK]:
         _fail_if_critical(_all_problems(status, refusals))
     return code
 
 
 def _fail_if_critical(problems: Iterable[_Problem]) -> None:
     """Raise `DnslbError` with the first critical problem, if there is one."""
-    if found := [sentence for severity, _, sentence in problems if severity == "critical"]:
-        more = f" (and {plural(len(found) - 1, 'more critical problem')})" if found[1:] else ""
-        raise DnslbError(f"--check failed: {found[0]}{more}")
+    if errors := [sentence for severity, _, sentence in problems if severity == "critical"]:
+        suffix = f" (and {plural(len(errors) - 1, 'more critical problem')})" if errors[1:] else ""
+        raise DnslbError(f"--check failed: {errors[0]}{suffix}")
 
 
 def _check_readiness(status: Status, refusals: list[ProviderFinding]) -> None:
     """Raise `DnslbError` if a name could not fail over. The plan has already shown why."""
     step = "(see above); fix the cause, then check again with dnslb plan"
-    for row in status.attention:
-        if row.kind == NOT_READY:
-            raise DnslbError(f"{row.subject} cannot fail over {step}")
+    for alert in status.attention:
+        if alert.kind == NOT_READY:
+            raise DnslbError(f"{alert.subject} cannot fail over {step}")
     for finding in refusals:
         if isinstance(finding, _WriteDenied):
             raise DnslbError(f"names in {finding.subject} cannot fail over {step}")
 
 
-def _apply(config: Config, wanted: str) -> int:
-    """Have the running daemon apply the plan ``wanted``, and return 0 once DNS matches it.
+def _apply(config: Config, apply_id: str) -> int:
+    """Have the running daemon apply the plan ``apply_id``, and return 0 once DNS matches it.
 
     If the daemon's plan differs, print the differences and raise `DnslbError`.
     """
-    theirs = run_async(partial(apply_plan, config, wanted))
-    if theirs is None:
+    daemon_changes = run_async(partial(apply_plan, config, apply_id))
+    if daemon_changes is None:
         return 0
     print(
-        f"dnslb: the running daemon has no plan with the ID {wanted}; computing the current plan",
+        f"dnslb: the running daemon has no plan with the ID {apply_id}; computing the current plan",
         file=sys.stderr,
     )
     status, refusals = _plan_locally(config)
-    ours = net_changes(_open_changes(status))
-    if plan_id(ours) != wanted:
+    local_changes = net_changes(_open_changes(status))
+    if plan_id(local_changes) != apply_id:
         if _print_plan(status, refusals, config) == 0:
             print("dnslb: nothing was applied, because no changes are needed", file=sys.stderr)
             return 0
-        raise _outdated_plan_error(wanted)
-    for line in format_plan_differences(ours, theirs):
+        raise _outdated_plan_error(apply_id)
+    for line in format_plan_differences(local_changes, daemon_changes):
         print(line)
-    why = run_async(partial(explain_plan_difference, config, ours, theirs))
-    raise DnslbError(f"nothing was changed, because the running dnslb has a different plan: {why}")
+    note = run_async(partial(explain_plan_difference, config, local_changes, daemon_changes))
+    raise DnslbError(f"nothing was changed, because the running dnslb has a different plan: {note}")
 
 
-def _outdated_plan_error(wanted: str) -> DnslbError:
+def _outdated_plan_error(id_: str) -> DnslbError:
     return DnslbError(
-        f"nothing was changed, because {wanted} is not the ID of the current plan, which is shown "
+        f"nothing was changed, because {id_} is not the ID of the current plan, which is shown "
         "above"
     )
 
 
-def _plan_from_daemon(config: Config, as_json: bool, wanted: str | None, *, is_check: bool) -> int:
+def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_check: bool) -> int:
     """Show or apply the running daemon's plan, and return the exit code.
 
     This is used on an instance that runs no health checks, where only the daemon has the agents'
     reports.
     """
-    if wanted is not None and run_async(partial(apply_plan, config, wanted)) is None:
+    if id_ is not None and run_async(partial(apply_plan, config, id_)) is None:
         return 0
     print(
         f"dnslb: {config.instance_id} runs no health checks, so the plan below comes from the "
@@ -191,43 +191,43 @@ def _plan_from_daemon(config: Config, as_json: bool, wanted: str | None, *, is_c
     status, changes = run_async(partial(fetch_leader_changes, config))
     if status["gate"] is not None:
         raise DnslbError(f"cannot compute a plan: {status['gate']}")
-    missing = [row["subject"] for row in status["attention"] if row["kind"] == Kind.NO_ZONE]
-    unknown = [zone["name"] for zone in status["zones"] if zone["error"]]
-    if status["unread_names"] > len(missing) and not unknown:
+    missing = [alert["subject"] for alert in status["attention"] if alert["kind"] == Kind.NO_ZONE]
+    unread_zones = [zone["name"] for zone in status["zones"] if zone["error"]]
+    if status["unread_names"] > len(missing) and not unread_zones:
         raise DnslbError(
             "the running dnslb has not read all zones yet, so it has no complete plan; see "
             "dnslbctl status"
         )
-    noted = (LONG_TTL, RELOAD_UNTESTED)
+    note_kinds = (LONG_TTL, RELOAD_UNTESTED)
     notes = [
-        f"{row['sentence']}; {row['next']}" if row["kind"] == LONG_TTL else row["sentence"]
-        for row in status["attention"]
-        if row["kind"] in noted
+        f"{alert['sentence']}; {alert['next']}" if alert["kind"] == LONG_TTL else alert["sentence"]
+        for alert in status["attention"]
+        if alert["kind"] in note_kinds
     ]
-    rows = [row for row in status["attention"] if row["severity"] != "info"]
-    problems = [(row["severity"], row["subject"], row["sentence"]) for row in rows]
+    alerts = [alert for alert in status["attention"] if alert["severity"] != "info"]
+    problems = [(alert["severity"], alert["subject"], alert["sentence"]) for alert in alerts]
     if as_json:
-        code = _print_json(changes, unknown, problems, notes)
+        code = _print_json(changes, unread_zones, problems, notes)
     else:
         _print_notes(notes)
-        code = _print_daemon_plan(config, rows, changes, unknown)
+        code = _print_daemon_plan(config, alerts, changes, unread_zones)
     if is_check:
         _fail_if_critical(problems)
-    if code and wanted is not None:
-        raise _outdated_plan_error(wanted)
+    if code and id_ is not None:
+        raise _outdated_plan_error(id_)
     return code
 
 
 def _print_daemon_plan(
-    config: Config, alerts: list[Attention], changes: list[Change], unknown: list[str]
+    config: Config, alerts: list[Attention], changes: list[Change], unread_zones: list[str]
 ) -> int:
-    for row in alerts:
-        if row["kind"] == NOT_READY:
-            print(f"{row['severity']}: {row['sentence']}\n  next: {row['next']}")
+    for alert in alerts:
+        if alert["kind"] == NOT_READY:
+            print(f"{alert['severity']}: {alert['sentence']}\n  next: {alert['next']}")
     for change in changes:
         _print_change(change)
-    if unknown:
-        raise DnslbError(f"cannot determine what would change in {join_limited(unknown, 3)}")
+    if unread_zones:
+        raise DnslbError(f"cannot determine what would change in {join_limited(unread_zones, 3)}")
     if not changes:
         print("nothing would change")
         return 0
@@ -257,13 +257,13 @@ def _isolated_config(config: Config, directory: Path) -> Config:
     """
     state = directory / "state"
     state.mkdir(mode=0o700)
-    stored = config.state_dir / "state.json"
+    state_file = config.state_dir / "state.json"
     raft = config.raft
     if raft is not None:
         copy_store(raft.directory, state)
         raft = replace(raft, directory=state)
-    elif stored.exists():
-        shutil.copyfile(stored, state / stored.name)
+    elif state_file.exists():
+        shutil.copyfile(state_file, state / state_file.name)
     return replace(
         config,
         raft=raft,
@@ -272,7 +272,7 @@ def _isolated_config(config: Config, directory: Path) -> Config:
         state_dir=state,
         control_socket=directory / "plan.sock",
         healthd=None,
-        port_given=False,
+        is_port_explicit=False,
     )
 
 
@@ -285,13 +285,13 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
     async with trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
         await _wait_ready(instance)
-        with trio.move_on_after(LOOK_S_MAX):
-            await instance.discovery.wait_answered()
+        with trio.move_on_after(OBSERVE_S_MAX):
+            await instance.discovery.wait_for_sources()
             await instance.status.wait_value(
                 lambda status: _is_fully_observed(instance.settings, status)
             )
-            longest = max((lb.policy.up_after_s for lb in config.with_templates), default=0.0)
-            await trio.sleep(longest + _SLACK_S)
+            up_after_s = max((lb.policy.up_after_s for lb in config.with_templates), default=0.0)
+            await trio.sleep(up_after_s + _SLACK_S)
             # Wait for the health states to settle, which takes longer on a busy machine and for
             # endpoints that have been flapping.
             with trio.move_on_after(SETTLE_S_MAX):
@@ -303,7 +303,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         raise DnslbError(f"cannot compute a plan: {status.gate}")
     if not _is_fully_observed(instance.settings, status):
         raise DnslbError(
-            f"timed out after {LOOK_S_MAX:g} s waiting for health checks and zone reads"
+            f"timed out after {OBSERVE_S_MAX:g} s waiting for health checks and zone reads"
         )
     return status, refusals
 
@@ -313,7 +313,7 @@ async def _wait_ready(instance: Instance) -> None:
 
     Raises `DnslbError` in cases where a daemon would keep retrying.
     """
-    with trio.move_on_after(LOOK_S_MAX):
+    with trio.move_on_after(OBSERVE_S_MAX):
         while True:
             with trio.move_on_after(STATE_RETRY_S):
                 await instance.ready.wait()
@@ -321,7 +321,7 @@ async def _wait_ready(instance: Instance) -> None:
             for alert in instance.status.value.attention:
                 if alert.kind == STATE_UNREADABLE and alert.severity == "critical":
                     raise DnslbError(alert.sentence)
-    raise DnslbError(f"the stored state was not loaded within {LOOK_S_MAX:g} s")
+    raise DnslbError(f"the stored state was not loaded within {OBSERVE_S_MAX:g} s")
 
 
 async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
@@ -331,21 +331,21 @@ async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
     """
     config, status = instance.config, instance.status.value
     findings: list[ProviderFinding] = []
-    changing: dict[str, set[str]] = {}
+    names_by_zone: dict[str, set[str]] = {}
     for change in status.changes:
         if change.state in _OPEN_STATES and not _is_blocked(status, change.zone, change.key):
-            changing.setdefault(change.zone, set()).add(change.key.name)
+            names_by_zone.setdefault(change.zone, set()).add(change.key.name)
     for name, view in sorted(status.zones.items()):
         if not view.error:
-            names = changing.get(name, set())
+            names = names_by_zone.get(name, set())
             bundle = instance.providers.bundles[view.provider]
             # If no name in the zone changes, only write access to the ownership marker is tested.
             # Skip even that if the zone is already known not to be writable, because the test would
             # probably report the same problem again.
-            probed = names if names or not view.blockers else None
-            findings += await _find_zone_refusals(name, probed, bundle, config.owner_id)
-            if not view.blockers and (found := await check_untested_precondition(bundle, name)):
-                findings.append(_WriteDenied(*found) if found.level == "error" else found)
+            probe_names = names if names or not view.blockers else None
+            findings += await _find_zone_refusals(name, probe_names, bundle, config.owner_id)
+            if not view.blockers and (finding := await check_untested_precondition(bundle, name)):
+                findings.append(_WriteDenied(*finding) if finding.level == "error" else finding)
     return findings
 
 
@@ -370,11 +370,11 @@ async def _find_zone_refusals(
 
 def _is_fully_observed(settings: Settings, status: Status) -> bool:
     """Return whether all endpoints are checked, and all zones are read or have failed."""
-    unknown_zones = [row.subject for row in status.attention if row.kind == Kind.ZONE_UNKNOWN]
-    failing = {settings.provider_of(name).name for name in unknown_zones}
-    waiting = _unread_names(status) - _names_in_failed_zones(status)
+    unknown_zones = [alert.subject for alert in status.attention if alert.kind == Kind.ZONE_UNKNOWN]
+    failing_providers = {settings.provider_of(name).name for name in unknown_zones}
+    pending_names = _unread_names(status) - _names_in_failed_zones(status)
     return status.gate is None and all(
-        settings.provider_of(name).name in failing for name in waiting
+        settings.provider_of(name).name in failing_providers for name in pending_names
     )
 
 
@@ -389,29 +389,29 @@ def is_settled(status: Status) -> bool:
     """
     if any(view.living and view.rule == "unknown" for view in status.loadbalancers.values()):
         return False
-    degraded = (view for view in status.loadbalancers.values() if view.living < view.total)
+    degraded_lbs = (view for view in status.loadbalancers.values() if view.living < view.total)
     return status.gate is None and not any(
-        (seen.verdict.state == "up" and seen.counts_as != "living" and seen.override is None)
+        (entry.verdict.state == "up" and entry.counts_as != "living" and entry.override is None)
         or (
-            (view.sources or is_page_check(seen.endpoint.monitor))
-            and not (seen.verdict.ups or seen.verdict.downs)
+            (view.sources or is_page_check(entry.endpoint.monitor))
+            and not (entry.verdict.ups or entry.verdict.downs)
         )
-        for view in degraded
-        for seen in view.endpoints
+        for view in degraded_lbs
+        for entry in view.endpoints
     )
 
 
 def _unread_names(status: Status) -> set[str]:
     """Return the names whose records have not been read, except those that are in no zone."""
-    missing = {row.subject for row in status.attention if row.kind == Kind.NO_ZONE}
+    zoneless_names = {alert.subject for alert in status.attention if alert.kind == Kind.NO_ZONE}
     views = status.loadbalancers.values()
-    return {view.name for view in views if view.published is None} - missing
+    return {view.name for view in views if view.published is None} - zoneless_names
 
 
 def _names_in_failed_zones(status: Status) -> set[str]:
     """Return the names in zones whose latest read failed."""
-    failing = {name for name, zone in status.zones.items() if zone.error}
-    return {view.name for view in status.loadbalancers.values() if view.zone in failing}
+    failing_zones = {name for name, zone in status.zones.items() if zone.error}
+    return {view.name for view in status.loadbalancers.values() if view.zone in failing_zones}
 
 
 def _open_changes(status: Status) -> list[Change]:
@@ -421,11 +421,11 @@ def _open_changes(status: Status) -> list[Change]:
 def _problems(status: Status) -> list[StatusAlert]:
     """Return the warnings and critical alerts to show alongside the changes."""
     return [
-        row
-        for row in status.attention
-        if row.severity != "info"
-        and not entry_of(row.kind).needs_approval
-        and row.kind != _DRY_RUN_ALERT_KIND
+        alert
+        for alert in status.attention
+        if alert.severity != "info"
+        and not entry_of(alert.kind).needs_approval
+        and alert.kind != _DRY_RUN_ALERT_KIND
     ]
 
 
@@ -439,7 +439,7 @@ def _notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
     for finding in findings:
         if finding.level != "error":
             zones.setdefault(finding.sentence, []).append(finding.subject)
-    notes = [f"{row.sentence}; {row.next}" for row in status.attention if row.kind == LONG_TTL]
+    notes = [f"{a.sentence}; {a.next}" for a in status.attention if a.kind == LONG_TTL]
     return notes + [f"{join_limited(names, 3)}: {sentence}" for sentence, names in zones.items()]
 
 
@@ -449,25 +449,25 @@ def _print_notes(notes: list[str]) -> None:
 
 
 def _all_problems(status: Status, refusals: list[ProviderFinding]) -> list[_Problem]:
-    alerts = ((row.severity, row.subject, row.sentence) for row in _problems(status))
-    return [*alerts, *(("critical", one.subject, one.sentence) for one in _errors(refusals))]
+    alerts = ((alert.severity, alert.subject, alert.sentence) for alert in _problems(status))
+    return [*alerts, *(("critical", error.subject, error.sentence) for error in _errors(refusals))]
 
 
 def _print_plan_json(status: Status, refusals: list[ProviderFinding]) -> int:
     problems = _all_problems(status, refusals)
-    unknown = sorted(_unread_names(status) | _names_in_failed_zones(status))
-    return _print_json(_open_changes(status), unknown, problems, _notes(status, refusals))
+    unread_names = sorted(_unread_names(status) | _names_in_failed_zones(status))
+    return _print_json(_open_changes(status), unread_names, problems, _notes(status, refusals))
 
 
 def _print_json(
     changes: list[Change],
-    unknown: list[str],
+    unread_names: list[str],
     problems: Sequence[_Problem],
     notes: list[str],
 ) -> int:
     """Print the plan as a JSON object, and return the same exit code as the text output would."""
-    shown = {
-        "id": plan_id(net_changes(changes)) if changes and not unknown else None,
+    output = {
+        "id": plan_id(net_changes(changes)) if changes and not unread_names else None,
         "changes": [
             {
                 **{key: value for key, value in change.items() if key in _SHOWN_FIELDS},
@@ -476,15 +476,15 @@ def _print_json(
             }
             for change in changes
         ],
-        "unknown": unknown,
+        "unknown": unread_names,
         "problems": [
             dict(zip(("severity", "subject", "sentence"), problem, strict=True))
             for problem in problems
         ],
         "notes": notes,
     }
-    print(json.dumps(shown, indent=2))
-    return 1 if unknown else 2 if changes else 0
+    print(json.dumps(output, indent=2))
+    return 1 if unread_names else 2 if changes else 0
 
 
 def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
@@ -492,26 +492,24 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
     _print_problems(status, refusals, config)
     _print_notes(_notes(status, refusals))
     _print_unhealthy_endpoints(status)
-    if unread := sorted(_unread_names(status) | _names_in_failed_zones(status)):
+    if unread_names := sorted(_unread_names(status) | _names_in_failed_zones(status)):
         for change in open_changes:
             _print_change(change)
-        raise DnslbError(f"cannot determine what would change for {join_limited(unread, 3)}")
-    if empty := [
-        one.name for one in status.loadbalancers.values() if one.sources and not one.total
-    ]:
+        raise DnslbError(f"cannot determine what would change for {join_limited(unread_names, 3)}")
+    if empty := [lb.name for lb in status.loadbalancers.values() if lb.sources and not lb.total]:
         print(f"the plan omits {join_limited(empty, 3)}, for which no endpoints were discovered")
-    refused = {finding.subject for finding in _errors(refusals)}
+    subjects = {finding.subject for finding in _errors(refusals)}
     if not open_changes:
-        caveat = f" now, but dnslb cannot update {join_limited(sorted(refused), 3)} (see above)"
-        if not refused:
-            is_critical = any(row.severity == "critical" for row in _problems(status))
+        caveat = f" now, but dnslb cannot update {join_limited(sorted(subjects), 3)} (see above)"
+        if not subjects:
+            is_critical = any(alert.severity == "critical" for alert in _problems(status))
             caveat = " now, but a critical problem remains (see above)" if is_critical else ""
         print(f"nothing would change{caveat}")
         return 0
     for change in open_changes:
         is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
         _print_change(change)
-        if is_blocked or change["zone"] in refused:
+        if is_blocked or change["zone"] in subjects:
             subject = change["name"] if is_blocked else f"zone {change['zone']}"
             print(f"  this change is blocked by the problem with {subject} (see above)")
     if advice := run_async(partial(apply_advice, config, net_changes(open_changes))):
@@ -521,34 +519,34 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
 
 def _print_problems(status: Status, refusals: list[ProviderFinding], config: Config) -> None:
     # These were already printed as warnings about the configuration.
-    printed = {(one.kind, name) for name, one in find_pitfalls(config.loadbalancers)}
-    for row in _problems(status):
-        if row.part_of is not None or (row.kind, row.subject) in printed:
+    printed_keys = {(warning.kind, name) for name, warning in find_pitfalls(config.loadbalancers)}
+    for alert in _problems(status):
+        if alert.part_of is not None or (alert.kind, alert.subject) in printed_keys:
             continue
-        print(f"{row.severity}: {row.sentence}")
-        if "dnslbctl" not in row.next:  # Skip dnslbctl advice, since no daemon may be running.
-            print(f"  next: {row.next}")
+        print(f"{alert.severity}: {alert.sentence}")
+        if "dnslbctl" not in alert.next:  # Skip dnslbctl advice, since no daemon may be running.
+            print(f"  next: {alert.next}")
     for finding in _errors(refusals):
         print(f"critical: {finding}")
 
 
 def _print_unhealthy_endpoints(status: Status) -> None:
     """Print the unhealthy endpoints with the reason for each."""
-    degraded = (view for view in status.loadbalancers.values() if view.living < view.total)
-    down = ((view.name, e) for view in degraded for e in view.endpoints if e.counts_as != "living")
-    for name, seen in islice(down, DOWN_MAX):
-        address = seen.endpoint.address.removesuffix(".")
-        print(f"{address} ({seen.endpoint.monitor.url}) in {name}: {seen.reason}")
-    if more := sum(1 for _ in down):
-        print(f"{more} more endpoint{'s are' if more > 1 else ' is'} unhealthy")
+    lbs = (view for view in status.loadbalancers.values() if view.living < view.total)
+    down = ((view.name, e) for view in lbs for e in view.endpoints if e.counts_as != "living")
+    for name, endpoint_view in islice(down, UNHEALTHY_SHOWN_MAX):
+        address = endpoint_view.endpoint.address.removesuffix(".")
+        print(f"{address} ({endpoint_view.endpoint.monitor.url}) in {name}: {endpoint_view.reason}")
+    if overflow := sum(1 for _ in down):
+        print(f"{overflow} more endpoint{'s are' if overflow > 1 else ' is'} unhealthy")
 
 
 def _print_change(change: Change) -> None:
-    held = "  held for approval: " if change["state"] == "held" else "  "
+    prefix = "  held for approval: " if change["state"] == "held" else "  "
     print(f"{change['name']} {change['type']}  (zone {change['zone']})")
     for value in change["before"]:
         print(f"  {'-' if value not in change['after'] else ' '} {value}")
     for value in change["after"]:
         if value not in change["before"]:
             print(f"  + {value}")
-    print(f"{held}{without_dry_run(change['reason'])}")
+    print(f"{prefix}{without_dry_run(change['reason'])}")

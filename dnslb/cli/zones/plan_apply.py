@@ -32,9 +32,9 @@ from dnslb.model.operator_commands import covering_scopes
 APPROVALS_MAX = 100
 """The maximum number of change ids in one approve command."""
 ADVICE_S_MAX = 5.0
-EFFECT_S_MAX = 30.0
-LOOK_AGAIN_S = 0.2
-SHOWN_MAX = 20
+APPLY_WAIT_S_MAX = 30.0
+POLL_INTERVAL_S = 0.2
+DIFFERENCES_SHOWN_MAX = 20
 _AUTO_APPLY_NOTE = "it applies these changes automatically, except those that it holds for approval"
 _OPEN_STATES = ("applying", "pending", "held")
 _ID = re.compile(r"[0-9a-f]{12}")
@@ -62,13 +62,13 @@ def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
     The leader may have several changes for one RRset: some addresses change immediately, while
     others are held for approval.
     """
-    found: dict[tuple[str, str, str], NetChange] = {}
+    by_key: dict[tuple[str, str, str], NetChange] = {}
     for change in sorted((c for c in changes if c["state"] in _OPEN_STATES), key=_effect_order):
-        for rtype, before, after in _split_by_record_type(change):
+        for rtype, old_values, new_values in _split_by_record_type(change):
             key = (change["zone"], change["name"], rtype)
-            first = found[key].before if key in found else before
-            found[key] = NetChange(*key, first, after, change["ttl"] if after else 0)
-    return tuple(sorted(found.values()))
+            original = by_key[key].before if key in by_key else old_values
+            by_key[key] = NetChange(*key, original, new_values, change["ttl"] if new_values else 0)
+    return tuple(sorted(by_key.values()))
 
 
 def _effect_order(change: Change) -> int:
@@ -87,12 +87,12 @@ def _split_by_record_type(change: Change) -> Iterator[tuple[str, tuple[str, ...]
     A held configuration change contains both the IPv4 and the IPv6 addresses of a name.
     """
     for rtype in MANAGED_RTYPES:
-        before, after = (
+        old_values, new_values = (
             tuple(value for value in change[side] if rtype_of(value) == rtype)
             for side in ("before", "after")
         )
-        if before != after or rtype == change["type"]:
-            yield rtype, before, after
+        if old_values != new_values or rtype == change["type"]:
+            yield rtype, old_values, new_values
 
 
 def plan_id(changes: Sequence[NetChange]) -> str:
@@ -108,21 +108,21 @@ async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | No
     with trio.move_on_after(ADVICE_S_MAX), suppress(CommandRefused, LocalError):
         status: Status = (await call_control_api(socket, "/status")).value
         _check_leader(status)
-        rows: list[Change] = (await call_control_api(socket, "/changes")).value
-        theirs = net_changes(rows)
-        if theirs != tuple(changes):
-            why = await explain_plan_difference(config, changes, theirs)
-            return f"the running dnslb has a different plan: {why}"
+        api_changes: list[Change] = (await call_control_api(socket, "/changes")).value
+        daemon_changes = net_changes(api_changes)
+        if daemon_changes != tuple(changes):
+            reason = await explain_plan_difference(config, changes, daemon_changes)
+            return f"the running dnslb has a different plan: {reason}"
         if (pause := _blocking_pause(changes, status)) is not None:
             return pause
         zones = {change.zone for change in changes}
         if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
             return f"the running dnslb cannot apply all of these changes: {errors[0]}"
-        if not (held := [row["id"] for row in rows if row["state"] == "held"]):
+        if not (held_ids := [change["id"] for change in api_changes if change["state"] == "held"]):
             return "the running dnslb applies these changes automatically"
         return (
-            f"this plan needs approval ({'held change' if len(held) == 1 else 'held changes'} "
-            f"{join_limited(held)}); repeat this command with --apply {plan_id(changes)}"
+            f"this plan needs approval ({'held change' if len(held_ids) == 1 else 'held changes'} "
+            f"{join_limited(held_ids)}); repeat this command with --apply {plan_id(changes)}"
         )
     return None
 
@@ -132,9 +132,9 @@ def _find_socket(config: Config) -> Path:
 
     The daemon may run as another user, whose default socket directory differs from ours.
     """
-    default = config.control_socket
-    others = (directory / default.name for directory in socket_directories(os.environ))
-    return next((path for path in (default, *others) if os.path.exists(path)), default)
+    default_path = config.control_socket
+    fallbacks = (directory / default_path.name for directory in socket_directories(os.environ))
+    return next((path for path in (default_path, *fallbacks) if os.path.exists(path)), default_path)
 
 
 async def fetch_leader_changes(
@@ -155,37 +155,37 @@ async def fetch_leader_changes(
         raise LocalError(f"{error}; start it, {advice}") from error
     if to_write or not status["dry_run"]:
         _check_leader(status)
-    answer = await call_control_api(socket, "/changes")
-    if why := answer.headers.get(STALE_HEADER.lower()):
-        raise CommandRefused(f"cannot reach the leader, so nothing was changed: {why}")
-    return status, [change for change in answer.value if change["state"] in _OPEN_STATES]
+    response = await call_control_api(socket, "/changes")
+    if stale_reason := response.headers.get(STALE_HEADER.lower()):
+        raise CommandRefused(f"cannot reach the leader, so nothing was changed: {stale_reason}")
+    return status, [change for change in response.value if change["state"] in _OPEN_STATES]
 
 
-async def apply_plan(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
-    """Have the leader apply the plan with the ID ``wanted``, and return None once DNS matches it.
+async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] | None:
+    """Have the leader apply the plan with the ID ``expected_id``, and return None once DNS matches it.
 
     If the leader's plan differs, change nothing and return the leader's changes. Raises
     `DnslbError` if the plan cannot be applied.
     """
     status, rows = await fetch_leader_changes(config, to_write=True)
     changes = net_changes(rows)
-    if plan_id(changes) != wanted:
+    if plan_id(changes) != expected_id:
         return changes
     if (pause := _blocking_pause(changes, status)) is not None:
         raise CommandRefused(f"nothing was changed: {pause}")
     socket = _find_socket(config)
-    held = [change for change in rows if change["state"] == "held"]
-    _check_rejected(held, (await call_control_api(socket, "/overrides")).value)
-    left = [change["id"] for change in held]
+    held_changes = [change for change in rows if change["state"] == "held"]
+    _check_rejected(held_changes, (await call_control_api(socket, "/overrides")).value)
+    left = [change["id"] for change in held_changes]
     while ids := left[:APPROVALS_MAX]:
-        reason = f"dnslb plan --apply {wanted}"
+        reason = f"dnslb plan --apply {expected_id}"
         await call_control_api(
             socket, "/commands", {"kind": "approve", "subjects": ids, "reason": reason}
         )
         if left := left[APPROVALS_MAX:]:
             # Approving one name's configuration also approves that of its table's other names.
             rows = (await call_control_api(socket, "/changes")).value
-            left = [row["id"] for row in rows if row["state"] == "held" and row["id"] in left]
+            left = [item["id"] for item in rows if item["state"] == "held" and item["id"] in left]
     rows = await _wait_until_applied(socket, changes)
     for change in changes:
         print(_describe_outcome(change, rows))
@@ -229,21 +229,21 @@ def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
     for pause in status["pauses"]:
         if (scope := pause["scope"]) in names:
             command = f"dnslbctl resume {scope}".rstrip()
-            what = f'DNS updates for {scope or "all names"} (reason "{pause["reason"]}")'
-            return f"{pause['by']} paused {what}; to resume them, run {command}"
+            description = f'DNS updates for {scope or "all names"} (reason "{pause["reason"]}")'
+            return f"{pause['by']} paused {description}; to resume them, run {command}"
     return None
 
 
-def _check_rejected(held: Iterable[Change], overrides: Iterable[StandingOrder]) -> None:
+def _check_rejected(held_changes: Iterable[Change], overrides: Iterable[StandingOrder]) -> None:
     """Raise `CommandRefused` if an operator has rejected one of the held changes.
 
     The operator who applies the plan may not know about the rejection.
     """
-    rejected = {one["subject"]: one["by"] for one in overrides if one["kind"] == "drop"}
-    for change in held:
-        if by := rejected.get(change["id"]):
+    rejected_by = {entry["subject"]: entry["by"] for entry in overrides if entry["kind"] == "drop"}
+    for change in held_changes:
+        if operator := rejected_by.get(change["id"]):
             raise CommandRefused(
-                f"nothing was changed, because {by} rejected the change to {change['name']} "
+                f"nothing was changed, because {operator} rejected the change to {change['name']} "
                 f"{change['type']} earlier; to apply it anyway, run dnslbctl approve {change['id']}"
             )
 
@@ -255,20 +255,20 @@ async def _wait_until_applied(socket: Path, changes: Sequence[NetChange]) -> lis
     """
     rows: list[Change] = []
     left: list[Change] = []
-    with trio.move_on_after(EFFECT_S_MAX):
+    with trio.move_on_after(APPLY_WAIT_S_MAX):
         while True:
             rows = (await call_control_api(socket, "/changes")).value
-            remaining = {change.key for change in net_changes(rows)} & {c.key for c in changes}
-            names = {name for _, name, _ in remaining}
-            left = [row for row in rows if row["state"] in _OPEN_STATES and row["name"] in names]
-            if all(row["error"] for row in left):
+            pending_keys = {change.key for change in net_changes(rows)} & {c.key for c in changes}
+            names = {name for _, name, _ in pending_keys}
+            left = [c for c in rows if c["state"] in _OPEN_STATES and c["name"] in names]
+            if all(change["error"] for change in left):
                 break
-            await trio.sleep(LOOK_AGAIN_S)
+            await trio.sleep(POLL_INTERVAL_S)
     if left:
-        why = left[0]["error"] or left[0]["reason"]
+        reason = left[0]["error"] or left[0]["reason"]
         raise CommandRefused(
             f"the plan is not fully applied yet: the change to {left[0]['name']} "
-            f"{left[0]['type']} is outstanding ({why}); see dnslbctl changes"
+            f"{left[0]['type']} is outstanding ({reason}); see dnslbctl changes"
         )
     return rows
 
@@ -278,12 +278,12 @@ def _describe_outcome(change: NetChange, rows: Iterable[Change]) -> str:
 
     ``rows`` lists the newest first.
     """
-    what = f"{change.name} {change.type}"
+    subject = f"{change.name} {change.type}"
     done = (r for r in rows if (r["zone"], r["name"], r["type"]) == change.key and r["applied_at"])
-    newest = next(done, None)
-    if newest is None:
-        return f"{what} no longer needs a change"
-    return f"{what} is now {join_limited(newest['after'])}"
+    latest_change = next(done, None)
+    if latest_change is None:
+        return f"{subject} no longer needs a change"
+    return f"{subject} is now {join_limited(latest_change['after'])}"
 
 
 def format_plan_differences(
@@ -291,14 +291,14 @@ def format_plan_differences(
 ) -> Iterator[str]:
     """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
     here, there = ({change.key: change for change in side} for side in (ours, theirs))
-    different = sorted(key for key in here | there if here.get(key) != there.get(key))
-    for key in different[:SHOWN_MAX]:
+    differing_keys = sorted(key for key in here | there if here.get(key) != there.get(key))
+    for key in differing_keys[:DIFFERENCES_SHOWN_MAX]:
         zone, name, rtype = key
         yield f"{name} {rtype}  (zone {zone})"
         yield f"  this plan:         {_describe_change(here.get(key))}"
         yield f"  the running dnslb: {_describe_change(there.get(key))}"
-    if (more := len(different) - SHOWN_MAX) > 0:
-        yield f"and {plural(more, 'more difference')}"
+    if (overflow := len(differing_keys) - DIFFERENCES_SHOWN_MAX) > 0:
+        yield f"and {plural(overflow, 'more difference')}"
 
 
 def _describe_change(change: NetChange | None) -> str:
@@ -308,19 +308,19 @@ def _describe_change(change: NetChange | None) -> str:
 
 
 async def explain_plan_difference(
-    config: Config, ours: Sequence[NetChange], theirs: Sequence[NetChange]
+    config: Config, local_changes: Sequence[NetChange], daemon_changes: Sequence[NetChange]
 ) -> str:
     """Return the likely reason why the leader's plan differs from ours, with advice."""
     socket = _find_socket(config)
     status: Status = (await call_control_api(socket, "/status")).value
     if status["gate"] is not None:
         return f"it is not updating DNS yet ({status['gate']})"
-    different = sorted(set(ours) ^ set(theirs))
+    differences = sorted(set(local_changes) ^ set(daemon_changes))
     for zone in status["zones"]:
-        if zone["error"] and any(change.zone == zone["name"] for change in different):
+        if zone["error"] and any(change.zone == zone["name"] for change in differences):
             return f"it has a problem with zone {zone['name']}: {zone['error']}"
-    names = sorted({change.name for change in different})
-    for name in names[:SHOWN_MAX]:
+    names = sorted({change.name for change in differences})
+    for name in names[:DIFFERENCES_SHOWN_MAX]:
         if not await _daemon_has_same_endpoints(socket, config, name):
             return (
                 f"it has a different configuration for {name}; run dnslbctl reload to make it "
@@ -334,7 +334,7 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
     lb = next((lb for lb in config.loadbalancers if lb.name == name), None)
     if lb is None and table_of(name, config.name_tables):
         return True  # Its endpoints are not part of the configuration.
-    plain = set() if lb is None else {server.address for server in lb.visits.servers}
+    bare_addresses = set() if lb is None else {server.address for server in lb.visits.servers}
 
     def key(endpoint: str, address: str, priority: int) -> tuple[str, str, int]:
         """Return a key for comparing an endpoint in the configuration with one in the daemon.
@@ -342,12 +342,12 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
         For a bare address the key omits the check, because only the daemon knows which check it has
         auto-detected.
         """
-        return "" if address in plain else endpoint, address, priority
+        return "" if address in bare_addresses else endpoint, address, priority
 
     wanted = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}
     try:
-        rows: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).value
+        endpoints: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).value
     except CommandRefused:
         return lb is None
-    known = {key(row["endpoint"], row["address"], row["priority"]) for row in rows}
+    known = {key(entry["endpoint"], entry["address"], entry["priority"]) for entry in endpoints}
     return wanted <= known if lb is not None and lb.sources else wanted == known

@@ -23,7 +23,7 @@ from dnslb.model.names import to_name
 
 _GROUP_KEYS = ("targets", "labels")
 _LABELS = ("address", "priority", "site")
-_ONE_ADDRESS = (
+_ONE_ADDRESS_HINT = (
     "the address label must be a string. To publish a different address at each provider, "
     'give each provider its own file: endpoints-from = { inside = "/a.json", outside = '
     '"/b.json" }'
@@ -91,7 +91,7 @@ class GroupReader:
         labels = self._by_key(node, _LABELS)
         self._report_typos(node, [name for name in _LABELS if name not in labels])
         if (address := labels.get("address")) is not None and address.entries is not None:
-            raise InvalidValue(f"{self._file.where(address.line)}: {_ONE_ADDRESS}")
+            raise InvalidValue(f"{self._file.where(address.line)}: {_ONE_ADDRESS_HINT}")
         address, priority, site = (self._scalar(labels, name) for name in _LABELS)
         return Labels(
             self.value(address, read_address) if address else "",
@@ -107,7 +107,7 @@ class GroupReader:
                 name = to_name(name)
             return name
         # A group without the label may be meant only for endpoints-from.
-        report = self._ignored if node else self._converted
+        report = self._ignored if node else self._warn_converted
         report(group, "this group declares no name; set its label name to a host name")
         return ""
 
@@ -116,17 +116,17 @@ class GroupReader:
         node = self._scalar(self._by_key(labels, ("namespace",)), "namespace")
         return self.value(node, _read_namespace) if node else ""
 
-    def value(self, node: Node, read: Callable[[str], T]) -> T:
-        """Convert a scalar with ``read``, and add its line to any error."""
+    def value(self, node: Node, parse: Callable[[str], T]) -> T:
+        """Convert a scalar with ``parse``, and add its line to any error."""
         try:
-            return read("" if node.is_null else (node.text or "").strip())
+            return parse("" if node.is_null else (node.text or "").strip())
         except InvalidValue as error:
             raise InvalidValue(f"{self._file.where(node.line)}: {error}") from error
 
-    def _by_key(self, mapping: Node, used: tuple[str, ...]) -> dict[str, Node]:
+    def _by_key(self, mapping: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
         values: dict[str, Node] = {}
         for key, value in mapping.entries or ():
-            if (name := key.text or "") in values and name in used:
+            if (name := key.text or "") in values and name in used_keys:
                 self._ignored(key, f"duplicate key {name!r}; the earlier value is ignored")
             values[name] = value
         return values
@@ -135,7 +135,7 @@ class GroupReader:
         for key, value in labels.entries or ():
             name = key.text or ""
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
-            swapped = [one for one in absent if sorted(one) == sorted(word)]
+            swapped = [label for label in absent if sorted(label) == sorted(word)]
             if close := swapped or difflib.get_close_matches(word, absent, 1, _TYPO_SIMILARITY_MIN):
                 self._ignored(key, f"label {_quoted(name)} is ignored; did you mean {close[0]}?")
             elif value.entries is not None and name not in _LABELS:
@@ -165,7 +165,7 @@ class GroupReader:
         # Warn about a site that YAML reads as a boolean, but only for true and false. YAML 1.1 also
         # reads "no" as a boolean, but as a site it may mean Norway.
         if node.kind == "bool" and site in ("true", "false"):
-            self._converted(
+            self._warn_converted(
                 node,
                 f"site {text} is a boolean in YAML, and is used as the site name {site!r}; quote "
                 "it to stop this warning",
@@ -174,11 +174,11 @@ class GroupReader:
 
     def _converted_site(self, node: Node, text: str) -> str:
         letters = unicodedata.normalize("NFKD", text.casefold())
-        plain = "".join(one for one in letters if not unicodedata.combining(one))
+        unaccented_text = "".join(char for char in letters if not unicodedata.combining(char))
         try:
             # Letters without an ASCII form are kept and fail validation, because dropping them
             # could merge two sites.
-            site = to_site(re.sub(r"[^\w.]+", "-", plain).strip("-"))
+            site = to_site(re.sub(r"[^\w.]+", "-", unaccented_text).strip("-"))
         except InvalidValue:
             self._ignored(
                 node,
@@ -186,13 +186,13 @@ class GroupReader:
                 "hyphens and underscores",
             )
             return ""
-        self._converted(node, f"site {_quoted(text)} is not a valid name; using {site!r}")
+        self._warn_converted(node, f"site {_quoted(text)} is not a valid name; using {site!r}")
         return site
 
     def _ignored(self, node: Node, text: str) -> None:
         self._warn(TargetWarning(f"{self._file.where(node.line)}: {text}", is_ignored=True))
 
-    def _converted(self, node: Node, text: str) -> None:
+    def _warn_converted(self, node: Node, text: str) -> None:
         self._warn(TargetWarning(f"{self._file.where(node.line)}: {text}", is_ignored=False))
 
 

@@ -45,22 +45,22 @@ def read_declarations(path: str, warn: Warn) -> tuple[DeclaringObject, ...]:
     if problem := _json_problem(path, content := _read_text(path)):
         raise InvalidValue(str(problem))
     file = _parse(path, content)
-    reader, declared = GroupReader(file, warn), dict[str, DeclaringObject]()
+    reader, declarations = GroupReader(file, warn), dict[str, DeclaringObject]()
     for group in _groups(file):
         entries = reader.keys(group)
         if not (name := reader.declared_name(group, entries.get("labels"))):
             continue
-        one = declared.get(name, DeclaringObject("", "", (name,), ()))
+        entry = declarations.get(name, DeclaringObject("", "", (name,), ()))
         try:
             namespace = reader.namespace(entries["labels"])
-            if name in declared and namespace != one.namespace:
+            if name in declarations and namespace != entry.namespace:
                 text = "an earlier group of this name has another namespace label"
                 raise InvalidValue(f"{file.where(group.line)}: {text}")
             added = tuple(map(with_name_to_resolve, _targets(file, reader, group, entries)))
-            declared[name] = one._replace(namespace=namespace, targets=one.targets + added)
+            declarations[name] = entry._replace(namespace=namespace, targets=entry.targets + added)
         except InvalidValue as error:
-            declared[name] = one._replace(error=one.error or str(error))
-    return tuple(declared.values())
+            declarations[name] = entry._replace(error=entry.error or str(error))
+    return tuple(declarations.values())
 
 
 def _read_text(path: str) -> str:
@@ -80,21 +80,21 @@ def parse_targets(
     file: str, text: str, warn: Warn = lambda warning: None
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
-    parsed = _parse(file, text)
-    reader = GroupReader(parsed, warn)
-    listed = (_targets(parsed, reader, group, reader.keys(group)) for group in _groups(parsed))
-    found = dict.fromkeys(row for rows in listed for row in rows)
-    if len(found) > ADDRESSES_MAX:
-        raise InvalidValue(f"{file}: lists {len(found)} targets, more than {ADDRESSES_MAX}")
-    return tuple(found)
+    document = _parse(file, text)
+    reader = GroupReader(document, warn)
+    batches = (_targets(document, reader, group, reader.keys(group)) for group in _groups(document))
+    targets = dict.fromkeys(target for group_targets in batches for target in group_targets)
+    if len(targets) > ADDRESSES_MAX:
+        raise InvalidValue(f"{file}: lists {len(targets)} targets, more than {ADDRESSES_MAX}")
+    return tuple(targets)
 
 
 def _parse(file: str, text: str) -> YamlFile:
     # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
-    parsed = parse_yaml(file, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
-    if isinstance(parsed, Problem):
-        raise InvalidValue(str(_json_problem(file, text) or parsed))
-    return parsed
+    document = parse_yaml(file, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
+    if isinstance(document, Problem):
+        raise InvalidValue(str(_json_problem(file, text) or document))
+    return document
 
 
 def _json_problem(file: str, text: str) -> Problem | None:
@@ -105,10 +105,10 @@ def _json_problem(file: str, text: str) -> Problem | None:
         except json.JSONDecodeError as error:
             if error.pos >= len(text.rstrip()):
                 return Problem(file, "invalid JSON (unexpected end of file)")
-            why = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
+            reason = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
             hint = lookalike_hint(text.split("\n")[error.lineno - 1])
             return Problem(
-                f"{file}:{error.lineno}", f"invalid JSON ({why} at column {error.colno}){hint}"
+                f"{file}:{error.lineno}", f"invalid JSON ({reason} at column {error.colno}){hint}"
             )
         except (ValueError, RecursionError):
             pass  # A huge number or deep nesting, which the YAML parser has reported.

@@ -60,19 +60,19 @@ def _resolve_alias(name: str, flags: Collection[str]) -> str:
 
 
 def unknown_flag_error(
-    argument: ParsedArgument, flags: Collection[str], otherwise: str = ""
+    argument: ParsedArgument, flags: Collection[str], default_hint: str = ""
 ) -> str:
-    """Describe an unknown flag. The text ends with a suggestion, or else with ``otherwise``."""
+    """Describe an unknown flag. The text ends with a suggestion, or else with ``default_hint``."""
     suggestion = closest_match(argument.name, [*flags, "config"] if CONFIG_FLAG in flags else flags)
-    hint = f"; did you mean {format_flag(suggestion)}?" if suggestion else otherwise
+    hint = f"; did you mean {format_flag(suggestion)}?" if suggestion else default_hint
     return f"unknown flag {argument.written_name[:80]!r}{hint}"
 
 
 def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[ParsedArgument]:
     """Split ``argv`` into flags and positional arguments, given the known ``flags`` by name."""
-    rest = list(argv)
-    while rest:
-        text = rest.pop(0)
+    pending_args = list(argv)
+    while pending_args:
+        text = pending_args.pop(0)
         if (
             CONFIG_FLAG in flags
             and text.lower().endswith(CONFIG_SUFFIXES)
@@ -87,8 +87,8 @@ def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Itera
         flag = flags.get(name)
         if equals or (flag is not None and flag.kind.is_switch):
             yield ParsedArgument((text,), name, flag, value if equals else "true")
-        elif rest and not _is_next_flag(rest[0], flag, flags):
-            yield ParsedArgument((text, rest[0]), name, flag, rest.pop(0))
+        elif pending_args and not _is_next_flag(pending_args[0], flag, flags):
+            yield ParsedArgument((text, pending_args[0]), name, flag, pending_args.pop(0))
         else:
             yield ParsedArgument((text,), name, flag)
 
@@ -113,11 +113,11 @@ def read_arguments(
     """
     texts: dict[str, list[str]] = {}
     origins: dict[str, FromFlag] = {}
-    before: ParsedArgument | None = None
+    previous_arg: ParsedArgument | None = None
     for argument in scan_arguments(argv, flags):
         name, flag, value = argument.name, argument.flag, argument.value
         if not name:
-            _report_stray_argument(argument.written[0], before, findings)
+            _report_stray_argument(argument.written[0], previous_arg, findings)
         elif flag is None:
             findings.error(COMMAND_LINE, unknown_flag_error(argument, flags))
         elif value is None:
@@ -125,16 +125,16 @@ def read_arguments(
                 _origin(argument).where(), f"missing value; expected {flag.kind.expected}"
             )
         else:
-            given = texts.setdefault(name, [])
-            if given and flag.kind.split is None:
+            values = texts.setdefault(name, [])
+            if values and flag.kind.split is None:
                 findings.warn(
                     _origin(argument).where(), "given more than once; the last value is used"
                 )
-                given.clear()
-            given.append(value)
+                values.clear()
+            values.append(value)
             origins[name] = _origin(argument)
-        before = argument
-    return {name: RawValue(tuple(given), origins[name]) for name, given in texts.items()}
+        previous_arg = argument
+    return {name: RawValue(tuple(values), origins[name]) for name, values in texts.items()}
 
 
 def _origin(argument: ParsedArgument) -> FromFlag:
@@ -142,22 +142,22 @@ def _origin(argument: ParsedArgument) -> FromFlag:
 
     An alias such as ``-c`` is named as it was typed.
     """
-    written = argument.written_name.lstrip("-")
-    return FromFlag(written if written in _CONFIG_ALIASES else argument.name)
+    flag_name = argument.written_name.lstrip("-")
+    return FromFlag(flag_name if flag_name in _CONFIG_ALIASES else argument.name)
 
 
 def _report_stray_argument(
-    text: str, before: ParsedArgument | None, findings: ProblemCollector
+    text: str, prev: ParsedArgument | None, findings: ProblemCollector
 ) -> None:
     """Report an unexpected positional argument.
 
-    If it is "true" or "false" and follows the boolean flag ``before``, suggest ``--flag=value``.
+    If it is "true" or "false" and follows the boolean flag ``prev``, suggest ``--flag=value``.
     """
-    is_switch = before is not None and before.flag is not None and before.flag.kind.is_switch
-    if before and is_switch and "=" not in before.written[0] and text.lower() in ("true", "false"):
-        wanted = f"--{before.name}={text.lower()}"
+    is_switch = prev is not None and prev.flag is not None and prev.flag.kind.is_switch
+    if prev and is_switch and "=" not in prev.written[0] and text.lower() in ("true", "false"):
+        suggestion = f"--{prev.name}={text.lower()}"
         findings.error(
-            f"--{before.name}", f"a boolean flag takes its value after '='; use {wanted}"
+            f"--{prev.name}", f"a boolean flag takes its value after '='; use {suggestion}"
         )
     else:
         findings.error(
@@ -178,5 +178,5 @@ def expand_abbreviations(argv: Sequence[str], names: Collection[str]) -> list[st
     return [expand(text) for text in argv]
 
 
-def asks_for_help(argv: Sequence[str]) -> bool:
-    return argv[:1] == ["help"] or any(one in ("-h", "-help", "--help") for one in argv)
+def requests_help(argv: Sequence[str]) -> bool:
+    return argv[:1] == ["help"] or any(arg in ("-h", "-help", "--help") for arg in argv)

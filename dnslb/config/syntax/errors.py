@@ -66,13 +66,13 @@ def lookalike_hint(text: str) -> str:
 
     Such characters usually come from text that was pasted from a web page or a document.
     """
-    found = _LOOKALIKES.search(text)
-    if found is None:
+    match = _LOOKALIKES.search(text)
+    if match is None:
         return ""
-    name = unicodedata.name(found[0]).lower()
+    name = unicodedata.name(match[0]).lower()
     name = f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
     return (
-        f"; the text contains {name} (U+{ord(found[0]):04X}), probably from copy and paste: retype "
+        f"; the text contains {name} (U+{ord(match[0]):04X}), probably from copy and paste: retype "
         "it"
     )
 
@@ -83,7 +83,7 @@ class ProblemCollector:
     def __init__(self) -> None:
         self._problems: dict[Problem, None] = {}
         self._warnings: dict[Problem, None] = {}
-        self._relative: dict[str, Path] = {}
+        self._relative_paths: dict[str, Path] = {}
         self._omitted_count = 0
         self.added_count = 0
         """The number of errors ever added. Unlike `count`, it also grows with a duplicate."""
@@ -102,12 +102,12 @@ class ProblemCollector:
             self._omitted_count += 1
 
     @contextmanager
-    def catching(self, origin: Origin, *below: str | int) -> Iterator[None]:
+    def recording_errors(self, origin: Origin, *subpath: str | int) -> Iterator[None]:
         """Record an `InvalidValue` as an error at this location, and continue after the block."""
         try:
             yield
         except InvalidValue as error:
-            self.error(origin.where(*below), str(error))
+            self.error(origin.where(*subpath), str(error))
 
     def warn(self, location: str, sentence: str) -> None:
         if len(self._warnings) < PROBLEMS_MAX:
@@ -115,7 +115,7 @@ class ProblemCollector:
 
     def warn_once(self, location: str, sentence: str) -> None:
         """Record a warning, unless the same one was already recorded for another location."""
-        if all(known.sentence != sentence for known in self._warnings):
+        if all(warning.sentence != sentence for warning in self._warnings):
             self.warn(location, sentence)
 
     def note_path(self, name: str, path: Path) -> None:
@@ -127,20 +127,20 @@ class ProblemCollector:
         file's directory.
         """
         if not path.is_absolute():
-            self._relative[name] = path
+            self._relative_paths[name] = path
 
     @property
     def problems(self) -> tuple[Problem, ...]:
         """All errors: first those of flags and variables, then those of the file by line."""
-        more = Problem("", f"{self._omitted_count} more errors are not shown")
-        found = sorted(self._problems, key=_line_number)
-        return (*found, more) if self._omitted_count else tuple(found)
+        overflow_note = Problem("", f"{self._omitted_count} more errors are not shown")
+        sorted_problems = sorted(self._problems, key=_line_number)
+        return (*sorted_problems, overflow_note) if self._omitted_count else tuple(sorted_problems)
 
     @property
     def warnings(self) -> tuple[str, ...]:
         texts = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
         is_in_cwd = self.source is not None and self.source.absolute().parent == Path.cwd()
-        return (*texts, *(() if is_in_cwd else _relative_path_warnings(self._relative)))
+        return (*texts, *(() if is_in_cwd else _relative_path_warnings(self._relative_paths)))
 
     def pop_errors_after(self, count: int) -> tuple[Problem, ...]:
         """Remove and return all errors recorded after the first ``count``.
@@ -148,12 +148,12 @@ class ProblemCollector:
         Nothing is removed if one of them has no location (it affects the whole configuration), or
         if some errors were dropped at the limit.
         """
-        later = tuple(self._problems)[count:]
-        if self._omitted_count or not all(problem.place for problem in later):
+        new_errors = tuple(self._problems)[count:]
+        if self._omitted_count or not all(problem.place for problem in new_errors):
             return ()
-        for problem in later:
+        for problem in new_errors:
             del self._problems[problem]
-        return later
+        return new_errors
 
     @property
     def count(self) -> int:
@@ -183,10 +183,10 @@ def _line_number(problem: Problem) -> int:
     return int(match[1]) if match else 0
 
 
-def cannot_read(what: object, why: object) -> str:
-    """Return the error for an unreadable file. ``why`` is usually the system's error text."""
-    reason = str(why)
-    return f"cannot read {what} ({reason[:1].lower()}{reason[1:]})"
+def cannot_read(subject: object, cause: object) -> str:
+    """Return the error for an unreadable file. ``cause`` is usually the system's error text."""
+    reason = str(cause)
+    return f"cannot read {subject} ({reason[:1].lower()}{reason[1:]})"
 
 
 def describe_found(value: object) -> str:
@@ -224,25 +224,25 @@ def format_key_path(path: Iterable[str | int]) -> str:
         if isinstance(part, int):
             text += f"[{part}]"
         else:
-            shown = (
+            key_text = (
                 part if _BARE_KEY.fullmatch(part) else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
             )
-            text += f".{shown}" if text else shown
+            text += f".{key_text}" if text else key_text
     return text
 
 
-def closest_match(word: str, words: Iterable[str]) -> str | None:
+def closest_match(word: str, candidates: Iterable[str]) -> str | None:
     """Return the known word that ``word`` is probably a typo of, but never its opposite."""
     import difflib  # noqa: PLC0415 - lazy: only errors need it
 
     word = word[:_VALUE_SHOWN_LENGTH_MAX]
-    close = difflib.get_close_matches(word, list(words), n=1, cutoff=0.6)
+    close = difflib.get_close_matches(word, list(candidates), n=1, cutoff=0.6)
     return close[0] if close and not are_opposites(word, close[0]) else None
 
 
-def typo_hint(word: str, words: Iterable[str]) -> str:
+def typo_hint(word: str, candidates: Iterable[str]) -> str:
     """Return ``; did you mean ...?`` for a likely typo, or an empty string."""
-    suggestion = closest_match(word, words)
+    suggestion = closest_match(word, candidates)
     return f"; did you mean {suggestion}?" if suggestion else ""
 
 
@@ -259,8 +259,8 @@ def steering_hint(key: str) -> str:
 class Origin(Protocol):
     """The source of a configuration value, used to give errors a location."""
 
-    def where(self, *below: str | int) -> str:
-        """Return the location of the value, or of the key or list index ``below`` it."""
+    def where(self, *subpath: str | int) -> str:
+        """Return the location of the value, or of the key or list index ``subpath`` it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,7 +269,7 @@ class FromFlag:
 
     name: str
 
-    def where(self, *below: str | int) -> str:
+    def where(self, *subpath: str | int) -> str:
         return f"-{self.name}" if len(self.name) == 1 else f"--{self.name}"
 
 
@@ -279,7 +279,7 @@ class FromVariable:
 
     name: str
 
-    def where(self, *below: str | int) -> str:
+    def where(self, *subpath: str | int) -> str:
         return f"environment variable {self.name}"
 
 
@@ -287,8 +287,8 @@ class FromVariable:
 class FromText:
     """The origin of a named item within a flag or variable, such as one load balancer in `--lb`."""
 
-    outer: Origin
+    parent: Origin
     key: str
 
-    def where(self, *below: str | int) -> str:
-        return f"{self.outer.where()} {self.key}"
+    def where(self, *subpath: str | int) -> str:
+        return f"{self.parent.where()} {self.key}"

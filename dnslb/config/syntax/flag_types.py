@@ -69,7 +69,7 @@ class Address(NamedTuple):
 class ValueKind(Generic[T]):
     """The type of a setting's value: how to parse it and how to describe it."""
 
-    word: str
+    placeholder: str
     """The placeholder for the value in the help, such as ``PATH``."""
     expected: str
     """The description of a valid value, which follows "expected" in errors."""
@@ -90,17 +90,17 @@ class ValueKind(Generic[T]):
     keeps_whitespace: bool = False
     """Whether leading and trailing whitespace is part of the value."""
 
-    def with_placeholder(self, word: str) -> ValueKind[T]:
+    def with_placeholder(self, placeholder: str) -> ValueKind[T]:
         """Return a copy of this type with a different placeholder in the help."""
-        return replace(self, word=word)
+        return replace(self, placeholder=placeholder)
 
 
-def _commas(text: str) -> list[str]:
+def _split_commas(text: str) -> list[str]:
     return [item.strip() for item in text.split(",")]
 
 
 def list_of(
-    kind: ValueKind[T], split: Callable[[str], list[str]] = _commas
+    kind: ValueKind[T], split: Callable[[str], list[str]] = _split_commas
 ) -> ValueKind[tuple[T, ...]]:
     """Return the type of a list of ``kind`` values.
 
@@ -114,57 +114,57 @@ def repeated(kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
     return list_of(kind, lambda text: [text])
 
 
-def _boolean(text: str) -> bool:
+def _parse_boolean(text: str) -> bool:
     if (value := _BOOLEANS.get(text)) is None:
         raise ValueError
     return value
 
 
 def _on_off(text: str) -> bool:
-    return _boolean({"on": "true", "off": "false"}.get(text, text))
+    return _parse_boolean({"on": "true", "off": "false"}.get(text, text))
 
 
-SWITCH: ValueKind[bool] = ValueKind("", "true or false", _boolean, (bool,), is_switch=True)
+SWITCH: ValueKind[bool] = ValueKind("", "true or false", _parse_boolean, (bool,), is_switch=True)
 ON_OFF: ValueKind[bool] = ValueKind("on|off", "on or off", _on_off, (bool, str))
 SECRET: ValueKind[Any] = ValueKind(
     "SECRET", "a string, env:NAME or file:PATH", lambda text: text, is_secret=True
 )
 
 
-def choice(*words: str) -> ValueKind[str]:
-    def read(text: str) -> str:
-        if text not in words:
+def choice(*choices: str) -> ValueKind[str]:
+    def parse(text: str) -> str:
+        if text not in choices:
             raise ValueError
         return text
 
-    return ValueKind("|".join(words), join_words(words, "or"), read, choices=words)
+    return ValueKind("|".join(choices), join_words(choices, "or"), parse, choices=choices)
 
 
 def integer(low: int, high: int, unit: str = "") -> ValueKind[int]:
-    def read(text: str) -> int:
+    def parse(text: str) -> int:
         if not re.fullmatch(r"-?[0-9]{1,18}", text) or not low <= int(text) <= high:
             raise ValueError
         return int(text)
 
-    number = f"a whole number of {unit}" if unit else "a whole number"
-    return ValueKind("N", f"{number} from {low} to {high}", read, (int,))
+    description = f"a whole number of {unit}" if unit else "a whole number"
+    return ValueKind("N", f"{description} from {low} to {high}", parse, (int,))
 
 
 def duration(low_s: float, high_s: float) -> ValueKind[float]:
     bounds = f"from {format_duration(low_s)} to {format_duration(high_s)}"
 
-    def read(text: str) -> float:
+    def parse(text: str) -> float:
         if not low_s <= (seconds := parse_duration(text)) <= high_s:
             raise InvalidValue(f"expected a duration {bounds}")
         return seconds
 
-    return ValueKind("D", f"{EXPECTED_DURATION}, {bounds}", read, (int, float, str))
+    return ValueKind("D", f"{EXPECTED_DURATION}, {bounds}", parse, (int, float, str))
 
 
 def whole_seconds(low: int, high: int) -> ValueKind[int]:
     """Return the kind of a duration without fractions of a second, such as a TTL."""
 
-    def read(text: str) -> int:
+    def parse(text: str) -> int:
         try:
             seconds = round(parse_duration(text), 6)  # Round, because "1.1h" is inexact as a float.
         except InvalidValue as error:
@@ -174,42 +174,42 @@ def whole_seconds(low: int, high: int) -> ValueKind[int]:
         return int(seconds)
 
     expected = f'whole seconds from {low} to {high}, such as 60, "30s" or "5m"'
-    return ValueKind("D", expected, read, (int, str))
+    return ValueKind("D", expected, parse, (int, str))
 
 
-SHARE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_percentage)
+PERCENTAGE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_percentage)
 
 
 def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
     """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
-    number = integer(low, high)
+    count_kind = integer(low, high)
 
-    def read(text: str) -> int | float:
-        return parse_percentage(text) if text.endswith("%") else number.read(text)
+    def parse(text: str) -> int | float:
+        return parse_percentage(text) if text.endswith("%") else count_kind.read(text)
 
-    return ValueKind("N|N%", f"{number.expected}, or {EXPECTED_SHARE}", read, (int, str))
+    return ValueKind("N|N%", f"{count_kind.expected}, or {EXPECTED_SHARE}", parse, (int, str))
 
 
-def text_matching(pattern: str, expected: str, hint: str, refused: str = "") -> ValueKind[str]:
-    """Return the type of a string that fully matches ``pattern`` and is not ``refused``."""
-    compiled = re.compile(pattern)
+def text_matching(pattern: str, expected: str, hint: str, forbidden: str = "") -> ValueKind[str]:
+    """Return the type of a string that fully matches ``pattern`` and is not ``forbidden``."""
+    regex = re.compile(pattern)
 
-    def read(text: str) -> str:
-        if text == refused or not compiled.fullmatch(text):
+    def parse(text: str) -> str:
+        if text == forbidden or not regex.fullmatch(text):
             raise ValueError
         return text
 
-    return ValueKind(hint, expected, read)
+    return ValueKind(hint, expected, parse)
 
 
-def _printable(text: str) -> str:
+def _require_printable(text: str) -> str:
     if len(text) > TEXT_LENGTH_MAX or not text.isprintable():
         raise ValueError
     return text
 
 
 def _command(text: str) -> str:
-    if not shlex.split(_printable(text)):
+    if not shlex.split(_require_printable(text)):
         raise ValueError
     return text
 
@@ -225,7 +225,7 @@ def _path(text: str) -> Path:
     return Path(text)
 
 
-TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _printable)
+TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _require_printable)
 COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _command)
 PATH: ValueKind[Path] = ValueKind("PATH", "a path", _path)
 
@@ -299,14 +299,14 @@ def host_port(default_port: int | None = None) -> ValueKind[Address]:
 
 
 def _address_move(text: str) -> tuple[Address, Address]:
-    old, equals, new = text.partition("=")
+    old_address, equals, new_address = text.partition("=")
     if not equals:
         raise ValueError
-    read = host_port().read
-    return read(old.strip()), read(new.strip())
+    parse = host_port().read
+    return parse(old_address.strip()), parse(new_address.strip())
 
 
-MOVED: ValueKind[tuple[Address, Address]] = ValueKind(
+ADDRESS_MOVE: ValueKind[tuple[Address, Address]] = ValueKind(
     "OLD=NEW", "OLD=NEW, each as host:port", _address_move
 )
 
@@ -318,8 +318,8 @@ def _url(text: str) -> str:
             "flags"
         )
     text = text.strip()
-    protocol, colon, rest = text.partition(":")
-    text = f"{protocol.lower()}{colon}{rest}"
+    protocol, colon, remainder = text.partition(":")
+    text = f"{protocol.lower()}{colon}{remainder}"
     if len(text) > TEXT_LENGTH_MAX or not re.fullmatch(r"https?://[\x21-\x7e]+", text):
         raise ValueError
     parts = urlsplit(text)
@@ -368,18 +368,18 @@ AGENT_NAME = text_matching(
     r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?",
     "an agent name (letters, digits, '-', '_' or '.'; \"monitors\" is reserved)",
     "NAME",
-    refused="monitors",
+    forbidden="monitors",
 )
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 LABEL = text_matching(_LABEL, "a Kubernetes name without dots", "NAME")
 SUBDOMAIN = text_matching(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*", "a Kubernetes name", "NAME")
-CLASS = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "CLASS")
+CLASS_NAME = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "CLASS")
 LB_ITEM: ValueKind[str] = ValueKind("NAME=URL,...", "name=url,url,...", lambda text: text)
 
 
-def _table_of(word: str, expected: str, read: Callable[[str], Any]) -> ValueKind[Any]:
+def _table_of(placeholder: str, expected: str, parse: Callable[[str], Any]) -> ValueKind[Any]:
     """Return the type of a list of ``name=value`` items, which may be written as a TOML table."""
-    return replace(list_of(ValueKind(word, expected, read)), is_table=True)
+    return replace(list_of(ValueKind(placeholder, expected, parse)), is_table=True)
 
 
 def _zone_file(text: str) -> tuple[str, Path]:
@@ -466,8 +466,8 @@ class Flag(Generic[T]):
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.field_name, self.owner = name, owner
-        needs: Requirement | None = getattr(owner, "needs", None)
-        self.belongs_to = needs if needs and needs[0] != self.name else None
+        requirement: Requirement | None = getattr(owner, "needs", None)
+        self.belongs_to = requirement if requirement and requirement[0] != self.name else None
 
     @overload
     def __get__(self, config: None, owner: type) -> Flag[T]: ...
@@ -499,9 +499,9 @@ class Flag(Generic[T]):
         return self.name if self.toml_key is None else self.toml_key
 
 
-def flags_of(part: type) -> list[Flag[Any]]:
+def flags_of(section_class: type) -> list[Flag[Any]]:
     """Return the flags of a configuration class in declaration order."""
-    return [value for value in vars(part).values() if isinstance(value, Flag)]
+    return [value for value in vars(section_class).values() if isinstance(value, Flag)]
 
 
 def _flatten_table(table: dict[str, object]) -> list[object]:
@@ -512,9 +512,9 @@ def _flatten_table(table: dict[str, object]) -> list[object]:
     pairs: list[object] = []
     stack = [("", table)]
     while stack:
-        above, inner = stack.pop()
-        for key, value in inner.items():
-            name = f"{above}{key}"
+        prefix, subtable = stack.pop()
+        for key, value in subtable.items():
+            name = f"{prefix}{key}"
             if isinstance(value, dict) and len(name) < NAME_LENGTH_MAX:
                 stack.append((f"{name}.", value))
             else:
@@ -533,39 +533,39 @@ class ValueReader:
     _origin: Origin
     _findings: ProblemCollector
     _environ: Mapping[str, str] = field(repr=False)
-    failed: bool = False
+    has_failed: bool = False
 
-    def read(self, raw: tuple[object, ...]) -> object:
+    def read(self, raw_values: tuple[object, ...]) -> object:
         if self._kind.split is None:
-            return self._read_one(raw[-1])
-        items = [item for text in raw for item in self._items(text)]
+            return self._read_one(raw_values[-1])
+        items = [item for text in raw_values for item in self._items(text)]
         if len(items) > LIST_LENGTH_MAX:
             self._fail((), f"has more than {LIST_LENGTH_MAX} entries")
             return ()
-        has_indexes = isinstance(raw[0], list)
+        has_indexes = isinstance(raw_values[0], list)
         return tuple(
             self._read_one(item, (i,) if has_indexes else ()) for i, item in enumerate(items)
         )
 
-    def _items(self, raw: object) -> list[object]:
-        if isinstance(raw, list):
-            return raw
-        if isinstance(raw, dict) and self._kind.is_table:
-            return _flatten_table(raw)
-        if isinstance(raw, str) and self._kind.split is not None:
-            return [*self._kind.split(raw)] or [""]
-        self._fail((), f"expected a list, {describe_found(raw)}")
+    def _items(self, raw_value: object) -> list[object]:
+        if isinstance(raw_value, list):
+            return raw_value
+        if isinstance(raw_value, dict) and self._kind.is_table:
+            return _flatten_table(raw_value)
+        if isinstance(raw_value, str) and self._kind.split is not None:
+            return [*self._kind.split(raw_value)] or [""]
+        self._fail((), f"expected a list, {describe_found(raw_value)}")
         return []
 
     def _read_one(self, raw: object, below: tuple[int, ...] = ()) -> object:
-        shown = (
+        detail = (
             "found an invalid value (not shown, because it is a secret)"
             if self._kind.is_secret and raw
             else describe_found(raw)
         )
         text = self._text(raw)
         if not text:
-            self._fail(below, f"expected {self._kind.expected}, {shown}{self._quoting_hint(raw)}")
+            self._fail(below, f"expected {self._kind.expected}, {detail}{self._quoting_hint(raw)}")
             return None
         try:
             if self._kind.is_secret:
@@ -578,10 +578,10 @@ class ValueReader:
         except InvalidValue as error:
             is_quoted = repr(text) in str(error)
             self._fail(
-                below, str(error) if self._kind.is_secret or is_quoted else f"{error}, {shown}"
+                below, str(error) if self._kind.is_secret or is_quoted else f"{error}, {detail}"
             )
         except ValueError:
-            self._fail(below, f"expected {self._kind.expected}, {shown}")
+            self._fail(below, f"expected {self._kind.expected}, {detail}")
         return None
 
     def _warn_if_world_readable(self, text: str) -> None:
@@ -622,9 +622,9 @@ class ValueReader:
             self._kind.read(str(raw))
         except ValueError:
             return ""
-        marks = "without" if isinstance(raw, str) else "in"
-        return f"; write it {marks} quotation marks"
+        preposition = "without" if isinstance(raw, str) else "in"
+        return f"; write it {preposition} quotation marks"
 
-    def _fail(self, below: tuple[int, ...], sentence: str) -> None:
-        self.failed = True
-        self._findings.error(self._origin.where(*below), sentence)
+    def _fail(self, subpath: tuple[int, ...], sentence: str) -> None:
+        self.has_failed = True
+        self._findings.error(self._origin.where(*subpath), sentence)

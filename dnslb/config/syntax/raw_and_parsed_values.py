@@ -27,23 +27,23 @@ class SettingValues:
     """The parsed value and the origin of each setting, by flag name."""
 
     origins: dict[str, Origin] = field(default_factory=dict)
-    broken: set[str] = field(default_factory=set)
+    invalid: set[str] = field(default_factory=set)
     """Flags with an invalid value.
 
     They read as their default, so validation must not rely on them.
     """
     document: Document | None = None
-    typed: dict[str, object] = field(default_factory=dict)
+    parsed_values: dict[str, object] = field(default_factory=dict)
     table: FromFile | None = None
     """The provider table that these values belong to, if there are several providers."""
 
-    def for_table(self, table: FromFile, shared: Collection[str]) -> SettingValues:
-        """Return a copy with only the ``shared`` settings, as the base for a provider ``table``."""
+    def for_table(self, table: FromFile, shared_flags: Collection[str]) -> SettingValues:
+        """Return a copy with only the ``shared_flags`` settings, as the base for a provider ``table``."""
         return SettingValues(
-            {name: origin for name, origin in self.origins.items() if name in shared},
-            self.broken & set(shared),
+            {name: origin for name, origin in self.origins.items() if name in shared_flags},
+            self.invalid & set(shared_flags),
             self.document,
-            {name: value for name, value in self.typed.items() if name in shared},
+            {name: value for name, value in self.parsed_values.items() if name in shared_flags},
             table,
         )
 
@@ -52,27 +52,27 @@ class SettingValues:
         return cast("T", self.get(flag))
 
     def get(self, flag: Flag[T]) -> T | None:
-        return cast("T | None", self.typed.get(flag.name, flag.default))
+        return cast("T | None", self.parsed_values.get(flag.name, flag.default))
 
-    def make(self, part: type[P], **others: Any) -> P:
-        """Instantiate the configuration class ``part`` from these values.
+    def build_section(self, section: type[P], /, **extra_fields: Any) -> P:
+        """Instantiate the configuration class ``section`` from these values.
 
-        ``others`` supplies its remaining fields and any computed defaults.
+        ``extra_fields`` supplies its remaining fields and any computed defaults.
         """
-        return part(**{flag.field_name: self[flag] for flag in flags_of(part)} | others)
+        return section(**{flag.field_name: self[flag] for flag in flags_of(section)} | extra_fields)
 
     def is_given(self, flag: Flag[Any]) -> bool:
         return flag.name in self.origins
 
     def is_valid(self, flag: Flag[Any]) -> bool:
         """Return whether the flag's value can be relied on, meaning that it had no parse error."""
-        return flag.name not in self.broken
+        return flag.name not in self.invalid
 
-    def where(self, flag: Flag[Any], *below: str | int) -> str:
+    def where(self, flag: Flag[Any], *subpath: str | int) -> str:
         """Return the location to report in an error about ``flag``."""
         origin = self.origins.get(flag.name)
         if origin is not None:
-            return origin.where(*below)
+            return origin.where(*subpath)
         if self.table is not None and flag.is_per_provider:
             return self.table.where(flag.key)
         return f"--{flag.name}"
@@ -89,7 +89,7 @@ class SettingValues:
 
 def read_value(
     flag: Flag[Any],
-    given: RawValue,
+    raw_value: RawValue,
     values: SettingValues,
     environ: Mapping[str, str],
     findings: ProblemCollector,
@@ -97,10 +97,10 @@ def read_value(
     """Parse a raw value and store it in ``values``, or record the error and mark the flag as
     broken.
     """
-    values.origins[flag.name] = given.origin
-    reader = ValueReader(flag.kind, given.origin, findings, environ)
-    typed = reader.read(given.raw)
-    if reader.failed:
-        values.broken.add(flag.name)
+    values.origins[flag.name] = raw_value.origin
+    reader = ValueReader(flag.kind, raw_value.origin, findings, environ)
+    value = reader.read(raw_value.raw)
+    if reader.has_failed:
+        values.invalid.add(flag.name)
     else:
-        values.typed[flag.name] = typed
+        values.parsed_values[flag.name] = value

@@ -11,8 +11,8 @@ def read_text_file(path: str, name: str, bytes_max: int) -> str | Problem:
     try:
         content = read_file(path, bytes_max)
     except (OSError, ValueError) as error:
-        why = (error.strerror or error) if isinstance(error, OSError) else "invalid file name"
-        return Problem(name, cannot_read(name, why), is_self_contained=True)
+        reason = (error.strerror or error) if isinstance(error, OSError) else "invalid file name"
+        return Problem(name, cannot_read(name, reason), is_self_contained=True)
     if len(content) > bytes_max:
         return Problem(name, f"is larger than {bytes_max // 1024 // 1024} MiB")
     try:

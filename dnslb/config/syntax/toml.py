@@ -44,23 +44,23 @@ def parse_document(name: str, text: str) -> Document | Problem:
     except ValueError as error:
         # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
         message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
-        at = _ERROR_POSITION.search(message)
+        position = _ERROR_POSITION.search(message)
         sentence = _ERROR_POSITION.sub("", message)
         sentence = sentence[:1].lower() + sentence[1:]
-        if at is None:
+        if position is None:
             return Problem(name, f"invalid TOML: {sentence}")
-        line = int(at[1]) if at[1] else text.count("\n") + 1
-        column = f" at column {at[2]}" if at[2] else " at the end of the file"
-        written = text.split("\n")[line - 1]
-        hint = lookalike_hint(written.partition("#")[0]) or _syntax_hint(
-            written, int(at[2] or 0) - 1, sentence
+        line = int(position[1]) if position[1] else text.count("\n") + 1
+        column = f" at column {position[2]}" if position[2] else " at the end of the file"
+        line_text = text.split("\n")[line - 1]
+        hint = lookalike_hint(line_text.partition("#")[0]) or _syntax_hint(
+            line_text, int(position[2] or 0) - 1, sentence
         )
         if sentence.startswith(("cannot overwrite", "cannot declare")):
             sentence, column = "the key or table on this line is already defined", ""
         return Problem(f"{name}:{line}", f"invalid TOML: {sentence}{column}{hint}")
 
 
-def _syntax_hint(line: str, at: int, sentence: str) -> str:
+def _syntax_hint(line: str, col: int, sentence: str) -> str:
     """Return a hint for a common syntax error, such as INI or YAML syntax in TOML, or "".
 
     The hint never quotes the line, which may contain a secret.
@@ -72,19 +72,19 @@ def _syntax_hint(line: str, at: int, sentence: str) -> str:
             "; replace the earlier 'provider = ...' with a [provider.NAME] table that has type = "
             "..."
         )
-    if at < 0 or not sentence.startswith(("invalid value", "expected newline", "unclosed array")):
+    if col < 0 or not sentence.startswith(("invalid value", "expected newline", "unclosed array")):
         return ""
-    start = _WORD_START.search(line[:at])
-    word = _WORD.match(line, start.start() if start else at)
-    written = word[0] if word else ""
-    if written.endswith(";"):
+    start = _WORD_START.search(line[:col])
+    word_match = _WORD.match(line, start.start() if start else col)
+    token = word_match[0] if word_match else ""
+    if token.endswith(";"):
         return "; remove the semicolon"
-    if sentence.startswith("unclosed array") and written.startswith(('"', "'")):
-        where = "before that column" if line[:at].strip() else "on the previous line"
-        return f"; is a comma or a ] missing {where}?"
-    if written.lower() in _BOOLEAN_WORDS:
+    if sentence.startswith("unclosed array") and token.startswith(('"', "'")):
+        position_hint = "before that column" if line[:col].strip() else "on the previous line"
+        return f"; is a comma or a ] missing {position_hint}?"
+    if token.lower() in _BOOLEAN_WORDS:
         return "; write true or false, in lower case"
-    if not written or written[0] in "\"'#" or written.isdigit():
+    if not token or token[0] in "\"'#" or token.isdigit():
         return ""
     return "; strings must be quoted"
 
@@ -119,10 +119,10 @@ class FromFile:
     document: Document
     path: KeyPath
 
-    def where(self, *below: str | int) -> str:
-        return self.document.where((*self.path, *below))
+    def where(self, *subpath: str | int) -> str:
+        return self.document.where((*self.path, *subpath))
 
-    def below(self, *path: str | int) -> FromFile:
+    def child(self, *path: str | int) -> FromFile:
         return FromFile(self.document, (*self.path, *path))
 
 
@@ -144,7 +144,7 @@ _TOKEN = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|(.))", re.DOTALL)
-_ESCAPED = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
+_ESCAPED_CHARS = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 
 
 def locate_keys(text: str) -> dict[KeyPath, int]:
@@ -153,10 +153,10 @@ def locate_keys(text: str) -> dict[KeyPath, int]:
     Neither `tomllib` nor any other TOML library reports line numbers. The first occurrence of a key
     is used. A bug in this scanner can only produce a wrong line number, never a wrong value.
     """
-    return _Locator(text).locate()
+    return _KeyLocator(text).locate()
 
 
-class _Locator:
+class _KeyLocator:
     """A minimal TOML scanner that records the line of each key.
 
     ``_token`` is the next token, or "" at the end of the input.
@@ -169,91 +169,91 @@ class _Locator:
 
     def locate(self) -> dict[KeyPath, int]:
         table: KeyPath = ()
-        elements: dict[KeyPath, int] = {}
+        array_indexes: dict[KeyPath, int] = {}
         while self._token:
             if self._kind == "newline":
                 self._advance()
-            elif self._is_mark("["):
-                table = self._header(elements)
+            elif self._is_punctuation("["):
+                table = self._header(array_indexes)
             else:
-                self._pair(table)
+                self._scan_key_value(table)
         return self._lines
 
     def _advance(self) -> None:
         self._kind, self._token, self._line = next(self._tokens)
 
-    def _is_mark(self, marks: str) -> bool:
+    def _is_punctuation(self, marks: str) -> bool:
         """Return whether the next token is one of the punctuation characters in ``marks``.
 
         The end of the input also counts, so that a loop that waits for one of them always stops.
         """
         return not self._token or (self._kind == "mark" and self._token in marks)
 
-    def _header(self, elements: dict[KeyPath, int]) -> KeyPath:
+    def _header(self, array_indexes: dict[KeyPath, int]) -> KeyPath:
         """Consume a ``[table]`` or ``[[table]]`` header and return its key path.
 
-        ``elements`` tracks the last index of each array of tables.
+        ``array_indexes`` tracks the last index of each array of tables.
         """
         line, brackets = self._line, 0
-        while self._token and self._is_mark("["):
+        while self._token and self._is_punctuation("["):
             brackets += 1
             self._advance()
         path: KeyPath = ()
         for part in self._key("]"):
-            if path in elements:
-                path = (*path, elements[path])
+            if path in array_indexes:
+                path = (*path, array_indexes[path])
             path = (*path, part)
-        self._note(path, line)
+        self._record_line(path, line)
         if brackets == 2:
-            elements[path] = elements.get(path, -1) + 1
-            path = (*path, elements[path])
-            self._note(path, line)
-        while self._token and self._is_mark("]"):
+            array_indexes[path] = array_indexes.get(path, -1) + 1
+            path = (*path, array_indexes[path])
+            self._record_line(path, line)
+        while self._token and self._is_punctuation("]"):
             self._advance()
         return path
 
-    def _key(self, end: str) -> list[str]:
+    def _key(self, terminator: str) -> list[str]:
         parts = []
-        while not self._is_mark(end):
-            if not self._is_mark("."):
+        while not self._is_punctuation(terminator):
+            if not self._is_punctuation("."):
                 parts.append(_key_part(self._kind, self._token))
             self._advance()
         return parts if self._token else []
 
-    def _pair(self, table: KeyPath) -> None:
+    def _scan_key_value(self, table: KeyPath) -> None:
         line = self._line
         path = (*table, *self._key("="))
-        self._note(path, line)
+        self._record_line(path, line)
         self._advance()
         self._value(path)
 
     def _value(self, path: KeyPath) -> None:
-        if self._is_mark("["):
+        if self._is_punctuation("["):
             self._advance()
             index = 0
-            while not self._is_mark("]"):
-                if self._kind == "newline" or self._is_mark(","):
+            while not self._is_punctuation("]"):
+                if self._kind == "newline" or self._is_punctuation(","):
                     self._advance()
                     continue
-                self._note((*path, index), self._line)
+                self._record_line((*path, index), self._line)
                 self._value((*path, index))
                 index += 1
             self._advance()
-        elif self._is_mark("{"):
+        elif self._is_punctuation("{"):
             self._advance()
-            while not self._is_mark("}"):
-                if self._kind == "newline" or self._is_mark(","):
+            while not self._is_punctuation("}"):
+                if self._kind == "newline" or self._is_punctuation(","):
                     self._advance()
                 else:
-                    self._pair(path)
+                    self._scan_key_value(path)
             self._advance()
         else:
             # A scalar such as 1.5 or 1979-05-27 07:32:00 spans several tokens.
             self._advance()
-            while self._kind != "newline" and not self._is_mark(",]}"):
+            while self._kind != "newline" and not self._is_punctuation(",]}"):
                 self._advance()
 
-    def _note(self, path: KeyPath, line: int) -> None:
+    def _record_line(self, path: KeyPath, line: int) -> None:
         for length in range(len(path), 0, -1):
             if path[:length] in self._lines:
                 break
@@ -280,4 +280,4 @@ def _key_part(kind: str, token: str) -> str:
 
 def _unescape(match: re.Match[str]) -> str:
     digits = match[1] or match[2]
-    return chr(int(digits, 16)) if digits else _ESCAPED.get(match[3], match[3])
+    return chr(int(digits, 16)) if digits else _ESCAPED_CHARS.get(match[3], match[3])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-_PAIRS = (
+_ANTONYM_PAIRS = (
     ("min", "max"),
     ("up", "down"),
     ("on", "off"),
@@ -29,17 +29,17 @@ They match as prefixes, so ``up`` also covers ``upload`` and ``upstream``.
 _NEGATIONS = ("no", "non", "not", "un", "in")
 
 
-def are_opposites(one: str, other: str) -> bool:
+def are_opposites(name_a: str, name_b: str) -> bool:
     """Return whether two similar names differ by an antonym or a negation."""
-    ours, theirs = (set(re.findall("[a-z0-9]+", name.lower())) for name in (one, other))
+    ours, theirs = (set(re.findall("[a-z0-9]+", name.lower())) for name in (name_a, name_b))
     return _contradicts(ours - theirs, theirs - ours) or _contradicts(theirs - ours, ours - theirs)
 
 
-def _contradicts(words: set[str], others: set[str]) -> bool:
-    negated = {prefix + word for prefix in _NEGATIONS for word in ("", *others)}
-    return bool(words & negated) or any(
-        word.startswith(one) and other.startswith(opposite)
-        for one, opposite in _PAIRS
+def _contradicts(words: set[str], other_words: set[str]) -> bool:
+    negations = {prefix + word for prefix in _NEGATIONS for word in ("", *other_words)}
+    return bool(words & negations) or any(
+        word.startswith(term) and other_word.startswith(opposite)
+        for term, opposite in _ANTONYM_PAIRS
         for word in words
-        for other in others
+        for other_word in other_words
     )

@@ -18,8 +18,8 @@ EXPECTED_SHARE = 'a percentage from 0% to 100%, such as "50%"'
 
 _UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
 _NUMBER = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
-_PLAIN = re.compile(_NUMBER)
-_PART = re.compile(rf"({_NUMBER})(ms|h|m|s)")
+_BARE_NUMBER = re.compile(_NUMBER)
+_DURATION_PART = re.compile(rf"({_NUMBER})(ms|h|m|s)")
 _DURATION = re.compile(rf"(?:{_NUMBER}(?:ms|h|m|s)){{1,8}}")
 _DAYS = re.compile(r"([0-9]{1,6})d")
 _PERCENTAGE = re.compile(rf"({_NUMBER})%")
@@ -27,24 +27,24 @@ _PERCENTAGE = re.compile(rf"({_NUMBER})%")
 
 def parse_duration(text: str) -> float:
     """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
-    if _PLAIN.fullmatch(text):
+    if _BARE_NUMBER.fullmatch(text):
         return float(text)
     if days := _DAYS.fullmatch(text):
         raise InvalidValue(f"days are not supported here; write {text!r} as {int(days[1]) * 24}h")
     if not _DURATION.fullmatch(text):
         raise InvalidValue(f"expected {EXPECTED_DURATION}")
-    return sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))
+    return sum(float(number) * _UNITS[unit] for number, unit in _DURATION_PART.findall(text))
 
 
 def format_duration(seconds: float) -> str:
     """Format ``seconds`` as a compact duration that `parse_duration` accepts."""
     if 0 < seconds < 1:
         return f"{seconds * 1000:.9g}ms"
-    hours, rest = divmod(seconds, 3600)
-    minutes, rest = divmod(rest, 60)
+    hours, remainder_s = divmod(seconds, 3600)
+    minutes, remainder_s = divmod(remainder_s, 60)
     parts = [f"{n:.0f}{unit}" for n, unit in ((hours, "h"), (minutes, "m")) if n]
-    if rest or not parts:
-        parts.append(f"{rest:.9g}s")
+    if remainder_s or not parts:
+        parts.append(f"{remainder_s:.9g}s")
     return "".join(parts)
 
 
@@ -53,15 +53,15 @@ def parse_percentage(text: str) -> float:
 
     A bare number is rejected, because 1 could mean 1% or 100%.
     """
-    found = _PERCENTAGE.fullmatch(text)
-    share = float(found[1]) / 100 if found else -1.0
+    match = _PERCENTAGE.fullmatch(text)
+    share = float(match[1]) / 100 if match else -1.0
     if not 0 <= share <= 1:
         raise InvalidValue(f"expected {EXPECTED_SHARE}")
     return share
 
 
 SECRET_BYTES_MAX = 65_536
-HIDDEN = "***"
+REDACTED_TEXT = "***"
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 
 
@@ -94,21 +94,21 @@ class Secret:
         """Reread the secret's file and update this object in place; return whether the value
         changed.
         """
-        before, self.__text = self.__text, self.read_again().reveal()
-        return self.__text != before
+        old_text, self.__text = self.__text, self.read_again().reveal()
+        return self.__text != old_text
 
     def fingerprint(self) -> str:
         """Return the same text for every secret, so that rotating one changes no digest."""
         return "Secret(***)"
 
     def __repr__(self) -> str:
-        return f"Secret({HIDDEN})"
+        return f"Secret({REDACTED_TEXT})"
 
     def __str__(self) -> str:
-        return HIDDEN
+        return REDACTED_TEXT
 
     def __format__(self, spec: str) -> str:
-        return HIDDEN
+        return REDACTED_TEXT
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Secret) and other.reveal() == self.__text
@@ -127,11 +127,11 @@ def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
     message that names the variable or file but never its content.
     """
     text = _trimmed(text)
-    scheme, colon, rest = text.partition(":")
+    scheme, colon, reference = text.partition(":")
     if colon and scheme == "env":
-        return Secret(_from_variable(rest, environ))
+        return Secret(_from_variable(reference, environ))
     if colon and scheme == "file":
-        return Secret(_from_file(rest), Path(rest))
+        return Secret(_from_file(reference), Path(reference))
     if not text:
         raise InvalidValue("expected a string, env:NAME or file:PATH, found only a line break")
     return Secret(text)
@@ -156,13 +156,13 @@ def _from_variable(name: str, environ: Mapping[str, str]) -> str:
     return value
 
 
-def read_named_file(path: str | Path, bytes_max: int, what: str) -> bytes:
-    """Read a file that a setting names; raise `InvalidValue` about ``what`` if that fails."""
+def read_named_file(path: str | Path, bytes_max: int, description: str) -> bytes:
+    """Read a file that a setting names; raise `InvalidValue` about ``description`` if that fails."""
     try:
         return read_file(path, bytes_max)
     except (OSError, ValueError) as error:
-        why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
-        raise InvalidValue(cannot_read(what, why)) from None
+        reason = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
+        raise InvalidValue(cannot_read(description, reason)) from None
 
 
 def _from_file(path: str) -> str:

@@ -25,7 +25,7 @@ A file with 20,000 endpoints has about 40,000.
 """
 _TAG = "tag:yaml.org,2002:"
 _SCALARS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
-_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
+_LINE_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 _COMMENT = re.compile(r"(?<!\S)#.*")
 
 
@@ -85,25 +85,25 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
     try:
         builder = _NodeBuilder(yaml.SafeLoader(text))
         root = builder.document()
-    except _YamlError as refused:
-        return Problem(f"{name}:{refused.line}", str(refused))
+    except _YamlError as yaml_error:
+        return Problem(f"{name}:{yaml_error.line}", str(yaml_error))
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         detail = error.problem or ""
         # Omit PyYAML's message if it quotes the input, which may be part of a password.
-        why = f": {detail}" if detail and "'" not in detail and '"' not in detail else ""
+        suffix = f": {detail}" if detail and "'" not in detail and '"' not in detail else ""
         if r"'\t'" in detail:
-            why = ": found a tab; indent with spaces"
+            suffix = ": found a tab; indent with spaces"
         line = mark.line + 1 if mark else 1
         # Search the previous line too for Unicode look-alikes of spaces, hyphens or quotes. YAML
         # may report the resulting error one line later.
-        hint = lookalike_hint("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
-        return Problem(f"{name}:{line}", f"invalid YAML{why}{hint}")
+        hint = lookalike_hint("".join(_LINE_BREAK.split(text)[max(line - 2, 0) : line]))
+        return Problem(f"{name}:{line}", f"invalid YAML{suffix}{hint}")
     except yaml.YAMLError as error:
         position = getattr(error, "position", 0)
-        line = len(_BREAK.findall(text[:position])) + 1
+        line = len(_LINE_BREAK.findall(text[:position])) + 1
         return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
-    lines = tuple(_BREAK.split(text))
+    lines = tuple(_LINE_BREAK.split(text))
     return YamlFile(name, lines, root, tuple(_comments(lines, builder.spans)))
 
 
@@ -115,7 +115,7 @@ class _NodeBuilder:
     spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
     """For each line, the column ranges that are inside a scalar."""
     anchors: dict[str, Node] = field(default_factory=dict)
-    total: int = 0
+    node_count: int = 0
 
     def document(self) -> Node:
         self.loader.get_event()
@@ -140,13 +140,13 @@ class _NodeBuilder:
             case yaml.AliasEvent():
                 node = self._alias(event.anchor, line)
             case yaml.ScalarEvent():
-                node = self._scalar(event, line)
+                node = self._read_scalar(event, line)
             case yaml.SequenceStartEvent():
-                node = self._list(event, depth)
+                node = self._read_list(event, depth)
             case _:
-                node = self._mapping(event, depth)
-        self.total += node.count if isinstance(event, yaml.AliasEvent) else 1
-        if self.total > NODES_MAX:
+                node = self._read_mapping(event, depth)
+        self.node_count += node.count if isinstance(event, yaml.AliasEvent) else 1
+        if self.node_count > NODES_MAX:
             raise _YamlError(line, f"contains more than {NODES_MAX} values after expanding aliases")
         if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
             self.anchors[event.anchor] = node
@@ -157,29 +157,29 @@ class _NodeBuilder:
             raise _YamlError(line, "an alias refers to an undefined anchor")
         return replace(node, line=line, end_line=line)
 
-    def _scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
+    def _read_scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
         # PyYAML puts the end of a block scalar at the start of the following line.
-        end = max(line, event.end_mark.line + (event.end_mark.column > 0))
-        for number in range(line, end + 1):
-            start = event.start_mark.column if number == line else 0
-            stop = event.end_mark.column if number > event.end_mark.line else FILE_BYTES_MAX
-            self.spans.setdefault(number, []).append((start, stop))
+        end_line = max(line, event.end_mark.line + (event.end_mark.column > 0))
+        for line_number in range(line, end_line + 1):
+            start = event.start_mark.column if line_number == line else 0
+            stop = event.end_mark.column if line_number > event.end_mark.line else FILE_BYTES_MAX
+            self.spans.setdefault(line_number, []).append((start, stop))
         tag = event.tag
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
         if tag not in _SCALARS:
-            what = "a merge key (<<)" if tag == f"{_TAG}merge" else "a tagged value"
-            raise _YamlError(line, f"{what} is not supported; write out the plain value instead")
-        return Node(line, end, event.value, kind=tag.removeprefix(_TAG))
+            feature = "a merge key (<<)" if tag == f"{_TAG}merge" else "a tagged value"
+            raise _YamlError(line, f"{feature} is not supported; write out the plain value instead")
+        return Node(line, end_line, event.value, kind=tag.removeprefix(_TAG))
 
-    def _list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
+    def _read_list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
         line = self._require_untagged(event, "seq")
         items = []
         while not self.loader.check_event(yaml.SequenceEndEvent):
             items.append(self._node(depth + 1))
         return self._close_collection(line, items, Node(line, line, items=tuple(items)))
 
-    def _mapping(self, event: yaml.MappingStartEvent, depth: int) -> Node:
+    def _read_mapping(self, event: yaml.MappingStartEvent, depth: int) -> Node:
         line = self._require_untagged(event, "map")
         entries = []
         while not self.loader.check_event(yaml.MappingEndEvent):
@@ -187,8 +187,8 @@ class _NodeBuilder:
             if key.text is None:
                 raise _YamlError(key.line, "a key must be a string, not a list or a mapping")
             entries.append((key, self._node(depth + 1)))
-        inner = [node for entry in entries for node in entry]
-        return self._close_collection(line, inner, Node(line, line, entries=tuple(entries)))
+        children = [node for entry in entries for node in entry]
+        return self._close_collection(line, children, Node(line, line, entries=tuple(entries)))
 
     def _require_untagged(self, event: yaml.CollectionStartEvent, kind: str) -> int:
         line: int = event.start_mark.line + 1
@@ -196,7 +196,7 @@ class _NodeBuilder:
             raise _YamlError(line, "a tagged value is not supported; remove the tag")
         return line
 
-    def _close_collection(self, line: int, inner: list[Node], node: Node) -> Node:
+    def _close_collection(self, line: int, nodes: list[Node], node: Node) -> Node:
         """Consume the end event of a list or mapping, and return ``node`` with its last line and
         size.
 
@@ -205,19 +205,19 @@ class _NodeBuilder:
         """
         event = self.loader.get_event()
         is_block = event.start_mark.index == event.end_mark.index
-        end = (
-            max((n.end_line for n in inner), default=line) if is_block else event.end_mark.line + 1
+        end_line = (
+            max((n.end_line for n in nodes), default=line) if is_block else event.end_mark.line + 1
         )
-        return replace(node, end_line=end, count=1 + sum(n.count for n in inner))
+        return replace(node, end_line=end_line, count=1 + sum(n.count for n in nodes))
 
 
 def _comments(lines: tuple[str, ...], spans: dict[int, list[tuple[int, int]]]) -> Iterator[Comment]:
     """Yield the comments of the file, ignoring any ``#`` inside a scalar."""
-    for number, line in enumerate(lines, 1):
+    for line_number, line in enumerate(lines, 1):
         if "#" not in line:
             continue
         masked = line
-        for start, stop in spans.get(number, ()):
+        for start, stop in spans.get(line_number, ()):
             masked = masked[:start] + "x" * len(masked[start:stop]) + masked[stop:]
         if match := _COMMENT.search(masked):
-            yield Comment(number, line[match.start() :])
+            yield Comment(line_number, line[match.start() :])

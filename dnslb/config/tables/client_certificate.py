@@ -42,6 +42,6 @@ def _verify_pair(crt: Path, key: Path) -> None:
         if reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             text = f"the key {str(key)!r} does not belong to the certificate {str(crt)!r}"
         else:
-            why = reason.replace("_", " ").lower() if reason else "a file is corrupt"
-            text = f"the certificate {str(crt)!r} and its key cannot be loaded: {why}"
+            detail = reason.replace("_", " ").lower() if reason else "a file is corrupt"
+            text = f"the certificate {str(crt)!r} and its key cannot be loaded: {detail}"
         raise InvalidValue(text) from error

@@ -19,7 +19,7 @@ from dnslb.model.cname import APEX_ADVICE, to_target
 from dnslb.model.names import plain_name
 
 TARGET = "target"
-_KEYS = [key for use in Cname for key in LB_KEYS.values() if key.cname is use]
+_KEYS = [key for support in Cname for key in LB_KEYS.values() if key.cname is support]
 """The load balancer keys, in the order in which their errors are reported."""
 
 
@@ -35,11 +35,11 @@ def find_errors(
         yield "record", f"{name} is the apex of its zone, which cannot be a CNAME; {APEX_ADVICE}"
     for flag in _KEYS:
         if flag.cname is not Cname.APPLIES:
-            accepted, why = flag.cname.value
-            if table.get(flag.key, accepted) != accepted:
-                yield flag.key, f'cannot be used with record = "CNAME": {why}'
+            allowed_value, reason = flag.cname.value
+            if table.get(flag.key, allowed_value) != allowed_value:
+                yield flag.key, f'cannot be used with record = "CNAME": {reason}'
     sources = raw if isinstance(raw := table.get("endpoints-from"), list) else [raw]
-    if any(str(one).partition("?")[0].rstrip("/") == f"{K8S}nodes" for one in sources):
+    if any(str(source).partition("?")[0].rstrip("/") == f"{K8S}nodes" for source in sources):
         advice = 'remove record = "CNAME", or use a Service, Ingress or Gateway'
         yield (
             "endpoints-from",
@@ -48,11 +48,11 @@ def find_errors(
 
 
 def read_endpoint(
-    name: str, item: object, read: Callable[[object], Endpoint | EndpointSource]
+    name: str, item: object, parse: Callable[[object], Endpoint | EndpointSource]
 ) -> Endpoint:
     """Parse one endpoint of the CNAME load balancer ``name``, or raise `InvalidValue`.
 
-    ``read`` parses an endpoint of a load balancer that publishes addresses.
+    ``parse`` parses an endpoint of a load balancer that publishes addresses.
     """
     target = None
     if isinstance(item, str) and "://" not in item:
@@ -66,13 +66,13 @@ def read_endpoint(
                 'address cannot be used with record = "CNAME"; set target to a host name instead'
             )
         item = dict(item)
-        if (given := item.pop(TARGET, None)) is not None:
-            if not isinstance(given, str):
-                raise InvalidValue(f"expected target to be a host name, {describe_found(given)}")
-            target = to_target(given)
+        if (value := item.pop(TARGET, None)) is not None:
+            if not isinstance(value, str):
+                raise InvalidValue(f"expected target to be a host name, {describe_found(value)}")
+            target = to_target(value)
             if isinstance(url := item.get("monitor"), str) and url.startswith("exec:///"):
                 item["monitor"] = url.replace("//", f"//{target}", 1)
-    endpoint = read(item)
+    endpoint = parse(item)
     if isinstance(endpoint, EndpointSource):
         host, (pattern,) = to_target(endpoint.place), endpoint.patterns
         endpoint = replace(pattern, monitor=replace(pattern.monitor, host=host), address=host)
@@ -89,19 +89,19 @@ def read_endpoint(
     return cname_endpoint(name or "invalid", endpoint, target)
 
 
-def find_loop(lb: LoadBalancer, others: Mapping[str, LoadBalancer]) -> str | None:
-    """Describe the CNAME loop that ``lb`` could form with ``others``, or return None."""
+def find_loop(lb: LoadBalancer, cname_lbs: Mapping[str, LoadBalancer]) -> str | None:
+    """Describe the CNAME loop that ``lb`` could form with ``cname_lbs``, or return None."""
     suffix = lb.name.removeprefix(plain_name(lb.name))
     paths: list[tuple[str, ...]] = [(lb.name,)]
-    seen = {lb.name}
+    seen_names = {lb.name}
     while paths:
         path = paths.pop()
-        for target in others.get(path[-1], lb).addresses:
+        for target in cname_lbs.get(path[-1], lb).addresses:
             name = target.removesuffix(".") + suffix
             if name == lb.name:
                 chain = " -> ".join(map(plain_name, (*path, name)))
                 return f"these targets could form a CNAME loop: {chain}; remove one of them"
-            if name in others and name not in seen:
-                seen.add(name)
+            if name in cname_lbs and name not in seen_names:
+                seen_names.add(name)
                 paths.append((*path, name))
     return None

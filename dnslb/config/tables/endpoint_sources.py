@@ -53,7 +53,7 @@ def _to_host(text: str) -> str:
 
 
 def read_sources(
-    raw: object,
+    raw_value: object,
     plain: Mapping[str, Any],
     http: Mapping[str, Any],
     *,
@@ -65,7 +65,7 @@ def read_sources(
     ``plain`` and ``http`` are the `Monitor` options for TCP and HTTP checks, and ``options`` are
     the `Endpoint` options. Raises `InvalidValue`.
     """
-    texts = raw if isinstance(raw, list) else [raw]
+    texts = raw_value if isinstance(raw_value, list) else [raw_value]
     expected = EXPECTED_NAME_SOURCE if declares else EXPECTED_SOURCE
     if not texts:
         raise InvalidValue(f"expected {expected}, found an empty list")
@@ -82,15 +82,15 @@ def read_sources(
 
 def _read_source(
     text: object,
-    plain: Mapping[str, Any],
-    http: Mapping[str, Any],
+    tcp_options: Mapping[str, Any],
+    http_options: Mapping[str, Any],
     options: Mapping[str, Any],
     *,
     declares: bool,
 ) -> EndpointSource:
     def pattern(protocol: str, path: str = "", port: int = 1) -> Endpoint:
-        more = http if protocol in HTTP_PROTOCOLS else plain
-        monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:{port}{path}", **more)
+        check_options = http_options if protocol in HTTP_PROTOCOLS else tcp_options
+        monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:{port}{path}", **check_options)
         return Endpoint(monitor, ANY_ADDRESS, **options)
 
     if isinstance(text, str) and text.startswith(K8S):

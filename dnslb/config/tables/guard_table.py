@@ -16,5 +16,5 @@ def read_guard(table: object, origin: FromFile, findings: ProblemCollector) -> G
     if not isinstance(table, dict):
         findings.error(origin.where(), f"expected a table [guard], {describe_found(table)}")
         return GuardSettings()
-    unknown = "unknown [guard] key"
-    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown=unknown))
+    message = "unknown [guard] key"
+    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown_text=message))

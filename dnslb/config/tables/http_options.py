@@ -28,7 +28,7 @@ _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
 
 
-def _pair(text: str) -> tuple[str, str]:
+def _parse_header(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not equals:
         raise SensitiveValueError(f"expected {HEADERS.expected}")
@@ -40,7 +40,7 @@ HEADERS: ValueKind[Any] = replace(
         ValueKind(
             "NAME=VALUE",
             'a table such as { Authorization = "env:TOKEN", X-Probe = "dnslb" }',
-            _pair,
+            _parse_header,
         )
     ),
     is_table=True,
@@ -55,10 +55,10 @@ def read_headers(
     Raises `InvalidValue`, also for a credential header that is written in plain text.
     """
     headers = []
-    for name, given in pairs:
-        if given.startswith(("env:", "file:")):
+    for name, text in pairs:
+        if text.startswith(("env:", "file:")):
             try:
-                headers.append((name, SourcedValue(given, read_secret(given, environ).reveal())))
+                headers.append((name, SourcedValue(text, read_secret(text, environ).reveal())))
             except InvalidValue as error:
                 raise InvalidValue(f"{name}: {error}") from error
         elif name.lower() in _SECRET_HEADERS:
@@ -66,11 +66,11 @@ def read_headers(
                 f"the {name} header must not be written in plain text; use env:NAME or file:PATH"
             )
         else:
-            headers.append((name, SourcedValue(given, given)))
+            headers.append((name, SourcedValue(text, text)))
     return tuple(headers)
 
 
-LOGIN = ("user", "password", "token")
+LOGIN_KEYS = ("user", "password", "token")
 """The keys that are combined into the Authorization header."""
 AUTHORIZATION = "Authorization"
 
@@ -107,12 +107,12 @@ def read_login(
 def _secret_forms(value: str) -> Iterator[str]:
     """Yield the strings to redact for a header: its value, token and any Basic password."""
     yield value
-    scheme, _, rest = value.partition(" ")
-    if rest:
-        yield rest
+    scheme, _, credentials = value.partition(" ")
+    if credentials:
+        yield credentials
     if scheme.lower() == "basic":
         with contextlib.suppress(binascii.Error, UnicodeDecodeError):
-            yield b64decode(rest).decode().partition(":")[2]
+            yield b64decode(credentials).decode().partition(":")[2]
 
 
 def secrets_in(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
@@ -134,8 +134,8 @@ def secrets_in_headers(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
     """Return the secrets in health check headers and passwords, which logs must not show."""
     options = {e.monitor.http for lb in loadbalancers for e in lb.configured if e.monitor.http}
     passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured}
-    found = secrets_in({header for one in options for header in one.headers})
-    return found | {Secret(one.value) for one in passwords if one is not None}
+    secrets = secrets_in({header for option in options for header in option.headers})
+    return secrets | {Secret(password.value) for password in passwords if password is not None}
 
 
 def read_ca(path: Path) -> tuple[SourcedValue, str | None]:

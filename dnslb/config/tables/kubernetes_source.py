@@ -22,9 +22,9 @@ from dnslb.model.checks.monitor import HTTP_PORTS
 K8S = "k8s://"
 K8S_FEATURE = "Endpoint discovery with k8s://"
 Resource = Literal["nodes", "services", "ingresses", "gateways", "httproutes"]
-_DECLARING: tuple[Resource, ...] = ("ingresses", "httproutes")
+_DECLARING_RESOURCES: tuple[Resource, ...] = ("ingresses", "httproutes")
 ALL_NAMESPACES = "*"
-_NAMESPACED: tuple[Resource, ...] = ("services", "ingresses", "gateways")
+_NAMESPACED_RESOURCES: tuple[Resource, ...] = ("services", "ingresses", "gateways")
 _PARAMETERS = (
     "check",
     "check-address",
@@ -112,17 +112,17 @@ def read_url(url: str, *, declares: bool = False) -> tuple[KubernetesSource, Sou
     """Parse a configured URL; ``declares`` requires a source of names. Raises `InvalidValue`."""
     source = read_place(url, _DECLARING_FORMS if declares else _FORMS)
     if source.declares_names != declares:
-        elsewhere = '; to discover names, list it in a table [discover."DOMAIN"]'
+        discover_hint = '; to discover names, list it in a table [discover."DOMAIN"]'
         raise InvalidValue(
-            f"invalid k8s:// URL: {_DECLARING_FORMS if declares else _FORMS + elsewhere}"
+            f"invalid k8s:// URL: {_DECLARING_FORMS if declares else _FORMS + discover_hint}"
         )
-    given = _read_parameters(url)
-    if (check := given.get("check")) is None:
+    parameters = _read_parameters(url)
+    if (check := parameters.get("check")) is None:
         raise InvalidValue(
             f"the source {source.place} has no health check; add a parameter such as "
             f"{_CHECK_EXAMPLES}"
         )
-    priority = given.get("priority", "0")
+    priority = parameters.get("priority", "0")
     if not (re.fullmatch("[0-9]{1,4}", priority) and int(priority) <= PRIORITY_MAX):
         raise InvalidValue(
             f"invalid parameter priority: expected a whole number from 0 to {PRIORITY_MAX}"
@@ -133,25 +133,25 @@ def read_url(url: str, *, declares: bool = False) -> tuple[KubernetesSource, Sou
 def read_place(url: str, forms: str = _FORMS) -> KubernetesSource:
     """Parse a ``k8s://`` URL, ignoring its health check. Raises `InvalidValue`."""
     source = _read_path(url.removeprefix(K8S).partition("?")[0], forms)
-    given = _read_parameters(url)
+    parameters = _read_parameters(url)
     for key in ("check-address",) if source.declares_names else ("selector", "check-address"):
-        if key in given and source.resource != "nodes":
+        if key in parameters and source.resource != "nodes":
             raise InvalidValue(f"the parameter {key} applies only to k8s://nodes; remove it")
     for key in ("publish", "check-address"):
-        if given.get(key, "external") not in ("internal", "external"):
+        if parameters.get(key, "external") not in ("internal", "external"):
             raise InvalidValue(f"invalid parameter {key}: expected internal or external")
-    publish = given.get("publish", "")
-    if not given.get("kubeconfig", "/").startswith("/"):
+    publish = parameters.get("publish", "")
+    if not parameters.get("kubeconfig", "/").startswith("/"):
         raise InvalidValue(
             "invalid parameter kubeconfig: expected an absolute path, such as /etc/dnslb/ams.yaml"
         )
     return source._replace(
-        selector=_read_selector(given["selector"]) if "selector" in given else "",
+        selector=_read_selector(parameters["selector"]) if "selector" in parameters else "",
         publish="" if (source.resource, publish) == ("nodes", "external") else publish,
-        checks_external=given.get("check-address") == "external",
-        context=given.get("context", ""),
-        kubeconfig=given.get("kubeconfig", ""),
-        site=to_site(given["site"]) if "site" in given else "",
+        checks_external=parameters.get("check-address") == "external",
+        context=parameters.get("context", ""),
+        kubeconfig=parameters.get("kubeconfig", ""),
+        site=to_site(parameters["site"]) if "site" in parameters else "",
     )
 
 
@@ -164,44 +164,44 @@ def _read_path(path: str, forms: str) -> KubernetesSource:
     match path.removesuffix("/").split("/"):
         case ["nodes"]:
             return KubernetesSource("nodes")
-        case [namespace, word, *named] if len(named) < 2:
-            resources = _NAMESPACED if named else _DECLARING
-            resource = next((one for one in resources if one == word), None)
+        case [namespace, kind, *object_names] if len(object_names) < 2:
+            resources = _NAMESPACED_RESOURCES if object_names else _DECLARING_RESOURCES
+            resource = next((candidate for candidate in resources if candidate == kind), None)
             if resource is None:
-                hint = typo_hint(word.lower(), resources)
+                hint = typo_hint(kind.lower(), resources)
                 raise InvalidValue(f"invalid k8s:// URL: {forms}{hint}")
-            if named or namespace != ALL_NAMESPACES:
+            if object_names or namespace != ALL_NAMESPACES:
                 _require_name("namespace", namespace, NAMESPACE)
-            for name in named:
+            for name in object_names:
                 _require_name("object name", name, _OBJECT_NAME)
-            return KubernetesSource(resource, namespace, "".join(named))
+            return KubernetesSource(resource, namespace, "".join(object_names))
         case _:
             raise InvalidValue(f"invalid k8s:// URL: {forms}")
 
 
-def _require_name(what: str, text: str, pattern: re.Pattern[str]) -> None:
+def _require_name(description: str, text: str, pattern: re.Pattern[str]) -> None:
     if not pattern.fullmatch(text):
         raise InvalidValue(
-            f"invalid {what} {text[:80]!r} in a k8s:// URL: expected a Kubernetes name of "
+            f"invalid {description} {text[:80]!r} in a k8s:// URL: expected a Kubernetes name of "
             "lower-case letters, digits and hyphens"
         )
 
 
 def _read_parameters(url: str) -> dict[str, str]:
-    given: dict[str, str] = {}
+    parameters: dict[str, str] = {}
     for pair in filter(None, url.partition("?")[2].split("&")):
         key, _, text = pair.partition("=")
         if key not in _PARAMETERS:
             hint = steering_hint(key) or typo_hint(key.lower(), _PARAMETERS)
             hint = hint or f"; expected {', '.join(_PARAMETERS)}"
             raise InvalidValue(f"unknown parameter {key[:20]!r} in a k8s:// URL{hint}")
-        if key in given:
+        if key in parameters:
             raise InvalidValue(f"the parameter {key} appears twice in a k8s:// URL")
         # Decode "+" as a space only in the selector; a file or URL path may contain a real "+".
-        given[key] = (unquote_plus if key == "selector" else unquote)(text).strip()
-        if not (given[key] and given[key].isprintable()):
+        parameters[key] = (unquote_plus if key == "selector" else unquote)(text).strip()
+        if not (parameters[key] and parameters[key].isprintable()):
             raise InvalidValue(f"the parameter {key} in a k8s:// URL is empty or not printable")
-    return given
+    return parameters
 
 
 def _read_selector(text: str) -> str:
@@ -215,9 +215,9 @@ def _read_selector(text: str) -> str:
 
 
 def _read_check(text: str) -> SourceCheck:
-    if found := _CHECK.fullmatch(text):
-        protocol, path = found[1], found[3] or ""
-        port = int(found[2] or next((p for one, p in HTTP_PORTS.items() if one == protocol), 0))
+    if match := _CHECK.fullmatch(text):
+        protocol, path = match[1], match[3] or ""
+        port = int(match[2] or next((p for name, p in HTTP_PORTS.items() if name == protocol), 0))
         if 0 < port <= 65535 and not (path and protocol == "tcp"):
             return SourceCheck(protocol, port, path)
     raise InvalidValue(

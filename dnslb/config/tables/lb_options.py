@@ -15,7 +15,7 @@ from dnslb.config.tables import split_horizon
 from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.config.tables.http_options import (
     AUTHORIZATION,
-    LOGIN,
+    LOGIN_KEYS,
     read_ca,
     read_headers,
     read_login,
@@ -45,7 +45,7 @@ from dnslb.model.checks.service_protocols import SMTP_GREETING_S, Service, servi
 
 T = TypeVar("T")
 OPTION_CACHE_MAX = 4096
-_RANGES = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
+_RANGES_HINT = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
 
 
 class MonitorOptions(NamedTuple):
@@ -62,25 +62,25 @@ class MonitorOptions(NamedTuple):
     redis: Mapping[str, Any]
 
     @property
-    def discovered(self) -> Mapping[str, Any]:
+    def for_targets(self) -> Mapping[str, Any]:
         """The options for discovered TCP targets, which are Redis servers if ``role`` is set."""
         has_script = "send" in self.tcp or "expect_text" in self.tcp
         return self.for_url("", "redis") if "role" in self.redis and not has_script else self.tcp
 
     def for_url(self, url: str, service: Service | None) -> Mapping[str, Any]:
-        over_tcp = {**self.plain, "proxy_protocol": self.tcp.get("proxy_protocol", "")}
+        tcp_options = {**self.plain, "proxy_protocol": self.tcp.get("proxy_protocol", "")}
         if service == "smtp" and "timeout_s" not in self.plain:
-            over_tcp["greeting_s"] = SMTP_GREETING_S
+            tcp_options["greeting_s"] = SMTP_GREETING_S
         if service is not None:
-            return {**over_tcp, **(self.redis if service == "redis" else {}), "service": service}
+            return {**tcp_options, **(self.redis if service == "redis" else {}), "service": service}
         if url.startswith("tcp:"):
             return self.tcp
         if url.startswith("tls:"):
-            given = self.http["http"]
+            http_options = self.http["http"]
             tls = HttpOptions(
-                ca=given.ca,
-                server_name=given.server_name,
-                client_certificate=given.client_certificate,
+                ca=http_options.ca,
+                server_name=http_options.server_name,
+                client_certificate=http_options.client_certificate,
             )
             return {**self.tcp, "http": tls}
         if url.startswith("http"):
@@ -102,13 +102,13 @@ def _is_redis_login(table: Mapping[str, object]) -> bool:
     """
     if "role" in table:
         return True
-    listed = table.get("endpoints")
-    if FROM in table or "token" in table or not isinstance(listed, list):
+    endpoints = table.get("endpoints")
+    if FROM in table or "token" in table or not isinstance(endpoints, list):
         return False
     urls = [
-        str(one.get("monitor", "") if isinstance(one, dict) else one).strip().lower()
-        for one in listed
-        if one is not split_horizon.NOT_PUBLISHED
+        str(entry.get("monitor", "") if isinstance(entry, dict) else entry).strip().lower()
+        for entry in endpoints
+        if entry is not split_horizon.NOT_PUBLISHED
     ]
     has_http = any(url.startswith("http") or "://" not in url for url in urls)
     return not has_http and "redis" in map(service_of_url, urls)
@@ -138,8 +138,8 @@ class Options:
         fallback: tuple[str, ...] = settings.pop("fallback", ())
         return Policy(
             **settings,
-            fallback=tuple(one for one in fallback if address_of(one, rtype_of(one))),
-            fallback_names=tuple(one for one in fallback if not address_of(one, rtype_of(one))),
+            fallback=tuple(value for value in fallback if address_of(value, rtype_of(value))),
+            fallback_names=tuple(item for item in fallback if not address_of(item, rtype_of(item))),
             returns_at_once=PolicyKeys.up_after_s not in self.values,
             keeps_ttl="ttl" not in settings,
         )
@@ -153,23 +153,23 @@ class OptionReader:
     environ: Mapping[str, str]
     known_keys: Collection[str]
     """The keys to suggest for a misspelt one."""
-    _parsed: dict[object, object] = field(default_factory=dict)
+    _parse_cache: dict[object, object] = field(default_factory=dict)
     _certificates: dict[object, ClientCertificate | None] = field(default_factory=dict)
     _secrets: dict[str, str] = field(default_factory=dict)
 
     def read(self, name: str, table: Mapping[str, object], origin: Origin) -> Options:
         """Parse the options of load balancer ``name``. Invalid ones are recorded and omitted."""
-        options, before = Options(), self.findings.added_count
-        for key, raw in table.items():
+        options, errors_before = Options(), self.findings.added_count
+        for key, raw_value in table.items():
             if key in LB_KEYS:
-                below = origin.below(key) if isinstance(origin, FromFile) else origin
-                with self.findings.catching(below):
-                    self._add(options, LB_KEYS[key], raw, below)
+                key_origin = origin.child(key) if isinstance(origin, FromFile) else origin
+                with self.findings.recording_errors(key_origin):
+                    self._add(options, LB_KEYS[key], raw_value, key_origin)
             elif key not in ("endpoints", FROM):
                 sentence = f"unknown load balancer key{unknown_key_hint(key, self.known_keys)}"
                 self.findings.error(origin.where(key), sentence)
-        if self.findings.added_count == before and not table.keys().isdisjoint(LOGIN):
-            with self.findings.catching(origin):
+        if self.findings.added_count == errors_before and not table.keys().isdisjoint(LOGIN_KEYS):
+            with self.findings.recording_errors(origin):
                 self._assign_login(options, name, table)
         return options
 
@@ -189,30 +189,30 @@ class OptionReader:
             redis=options.fields(CheckKeys, RedisKeys, _RedisLogin),
         )
 
-    def _add(self, options: Options, flag: Flag[Any], raw: object, origin: Origin) -> None:
+    def _add(self, options: Options, flag: Flag[Any], raw_value: object, origin: Origin) -> None:
         """Parse one value into ``options``. Errors are recorded, or raised as `InvalidValue`."""
         # The cache key includes the type because True == 1.
-        is_cacheable = isinstance(raw, str | int | float) and flag.key not in LOGIN
-        if is_cacheable and (flag, type(raw), raw) in self._parsed:
-            options.values[flag] = self._parsed[flag, type(raw), raw]
+        is_cacheable = isinstance(raw_value, str | int | float) and flag.key not in LOGIN_KEYS
+        if is_cacheable and (flag, type(raw_value), raw_value) in self._parse_cache:
+            options.values[flag] = self._parse_cache[flag, type(raw_value), raw_value]
             return
-        if flag is HttpCheckKeys.expect and type(raw) is int:
-            code = raw if 100 <= raw <= 599 else 200
+        if flag is HttpCheckKeys.expect and type(raw_value) is int:
+            code = raw_value if 100 <= raw_value <= 599 else 200
             raise InvalidValue(
                 "expected a range of status codes, such as [200, 299]; "
                 f"for {code} alone, write [{code}, {code}]"
             )
         reader = ValueReader(flag.kind, origin, self.findings, self.environ)
-        value = reader.read((raw,))
-        if not reader.failed:
-            options.values[flag] = self._resolve(flag, value, raw, origin)
-            if is_cacheable and len(self._parsed) < OPTION_CACHE_MAX:
-                self._parsed[flag, type(raw), raw] = options.values[flag]
+        value = reader.read((raw_value,))
+        if not reader.has_failed:
+            options.values[flag] = self._resolve(flag, value, raw_value, origin)
+            if is_cacheable and len(self._parse_cache) < OPTION_CACHE_MAX:
+                self._parse_cache[flag, type(raw_value), raw_value] = options.values[flag]
 
-    def _resolve(self, flag: Flag[Any], value: Any, raw: object, origin: Origin) -> object:
+    def _resolve(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
         """Validate a parsed value, and read the files and variables that it names."""
         if flag is HttpCheckKeys.expect and not _are_ranges(value):
-            raise InvalidValue(f"expected {_RANGES}, {describe_found(raw)}")
+            raise InvalidValue(f"expected {_RANGES_HINT}, {describe_found(raw_value)}")
         if flag is RequestKeys.headers:
             value = read_headers(value, self.environ)
             for path in world_readable_files(value):
@@ -221,7 +221,7 @@ class OptionReader:
             value, damage = read_ca(value)
             if damage is not None:
                 self.findings.warn(origin.where(), damage)
-        if flag.owner is RequestKeys and flag.key not in LOGIN:
+        if flag.owner is RequestKeys and flag.key not in LOGIN_KEYS:
             # Validate the option now, so that an error points at its key.
             HttpOptions(**{flag.field_name: value})
         return value
@@ -252,7 +252,7 @@ class OptionReader:
         An inline secret is identified by the name of the first load balancer that uses it.
         """
         parts = []
-        for key in LOGIN:
+        for key in LOGIN_KEYS:
             text = str(table.get(key, ""))
             if text and key != "user" and not text.startswith(("env:", "file:")):
                 text = f"{key} of {self._secrets.setdefault(text, name)}"
@@ -266,7 +266,7 @@ class OptionReader:
         kinds = {e.monitor.kind for e in lb.configured}
         # For each group of keys: the checks that it applies to, and the end of the warning.
         http = kinds & HTTP_PROTOCOLS, " without an HTTP check"
-        needs: dict[object, tuple[Collection[object], str]] = {
+        requirements: dict[object, tuple[Collection[object], str]] = {
             HttpCheckKeys: http,
             RequestKeys: http,
             ClientCertificateKeys: (
@@ -290,18 +290,18 @@ class OptionReader:
         for key, option in LB_KEYS.items():
             if key not in table or (key in ("ca", "server-name") and "tls" in kinds):
                 continue
-            if key in LOGIN and _is_redis_login(table):
+            if key in LOGIN_KEYS and _is_redis_login(table):
                 # A targets file has a template for HTTP checks even if it lists none.
-                templates = (one.patterns[0] for one in lb.sources)
-                protocols = {one.monitor.protocol for one in (*lb.endpoints, *templates)}
+                templates = (source.patterns[0] for source in lb.sources)
+                protocols = {endpoint.monitor.protocol for endpoint in (*lb.endpoints, *templates)}
                 if key == "password" and protocols & HTTP_PROTOCOLS:
                     self.findings.error(
                         origin.where(key),
                         "cannot be used for both a Redis role check and an HTTP check in the same "
                         "load balancer",
                     )
-            elif option.owner in needs:
-                checks, reason = needs[option.owner]
+            elif option.owner in requirements:
+                checks, reason = requirements[option.owner]
                 if not checks:
                     self.findings.warn(origin.where(key), f"has no effect{reason}")
 

@@ -86,14 +86,14 @@ class LoadBalancerReader:
 
     findings: ProblemCollector
     environ: Mapping[str, str] = field(default_factory=dict)
-    tolerant: bool = False
+    isolates_errors: bool = False
     """Whether an error only marks its load balancer as faulty instead of failing the whole
     configuration.
     """
     providers: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """The provider names for each zone. The key "" covers all other zones."""
     loadbalancers: list[LoadBalancer] = field(default_factory=list)
-    faults: tuple[Problem, ...] = ()
+    lb_errors: tuple[Problem, ...] = ()
     """The errors of the load balancers that were marked as faulty."""
     defaults: Mapping[str, object] = field(default_factory=dict)
     """`Policy` fields for load balancers that do not set them."""
@@ -117,29 +117,29 @@ class LoadBalancerReader:
         # endpoint counts once for each of its providers.
         self._enforce_limit(sum(map(_count_endpoints, table.values())))
         for key, value in table.items():
-            below = origin.below(key)
-            if unquoted := _find_unquoted_dns_names(key, value):
-                for path, is_table in unquoted:
+            key_origin = origin.child(key)
+            if unquoted_names := _find_unquoted_dns_names(key, value):
+                for path, is_table in unquoted_names:
                     name = json.dumps(".".join(path), ensure_ascii=False)
-                    fixed = f"[lb.{name}]" if is_table else f"{name} = [...]"
-                    sentence = f"a name that contains dots must be quoted: write {fixed}"
+                    correction = f"[lb.{name}]" if is_table else f"{name} = [...]"
+                    sentence = f"a name that contains dots must be quoted: write {correction}"
                     self.findings.error(origin.where(*path), sentence)
             elif isinstance(value, dict):
-                self._add(key, value, below, below.below("endpoints"))
+                self._add(key, value, key_origin, key_origin.child("endpoints"))
             elif isinstance(value, list):
-                self._add(key, {"endpoints": value}, below, below)
+                self._add(key, {"endpoints": value}, key_origin, key_origin)
             elif isinstance(value, str) and key not in KEYS:
-                self._add(key, {"endpoints": _split(value)}, below, below)
+                self._add(key, {"endpoints": _split_endpoints(value)}, key_origin, key_origin)
             else:
                 expected = f"a list of endpoints or a table [{format_key_path(('lb', key))}]"
-                wrong = f"expected {expected}, {describe_found(value)}"
+                message = f"expected {expected}, {describe_found(value)}"
                 if key in KEYS:
-                    wrong = f"not valid directly under [lb]{unknown_key_hint(key, ())}"
-                before = self.findings.count
-                self.findings.error(below.where(), wrong)
+                    message = f"not valid directly under [lb]{unknown_key_hint(key, ())}"
+                errors_before = self.findings.count
+                self.findings.error(key_origin.where(), message)
                 if "." in key:
-                    with self.findings.catching(below):
-                        self._isolate_errors([self._register_name(key, below)], before)
+                    with self.findings.recording_errors(key_origin):
+                        self._isolate_errors([self._register_name(key, key_origin)], errors_before)
 
     def add_texts(self, texts: Iterable[str], origin: Origin) -> None:
         """Add load balancers given as ``name=url,url`` in a flag or environment variable."""
@@ -149,17 +149,17 @@ class LoadBalancerReader:
                 example = "NAME=URL,..., such as www.example.org=http://192.0.2.1:80"
                 self.findings.error(origin.where(), f"expected {example}, {describe_found(text)}")
                 continue
-            below = FromText(origin, format_key_path((name,)))
-            table: dict[str, object] = {"endpoints": _split(urls)}
-            self._add(name, table, below, below)
+            lb_origin = FromText(origin, format_key_path((name,)))
+            table: dict[str, object] = {"endpoints": _split_endpoints(urls)}
+            self._add(name, table, lb_origin, lb_origin)
 
     def read_template(
-        self, domain: str, table: dict[str, object], origin: FromFile, before: int
+        self, domain: str, table: dict[str, object], origin: FromFile, errors_before: int
     ) -> tuple[LoadBalancer, ...]:
-        """Return a ``[discover]`` table's templates; the errors after ``before`` are its own."""
-        known = len(self.loadbalancers)
-        self._add(f"*.{domain}", table, origin, origin, before)
-        return tuple(replace(lb, table=table_key(lb)) for lb in self.loadbalancers[known:])
+        """Return a ``[discover]`` table's templates; the errors after ``errors_before`` are its own."""
+        lb_count = len(self.loadbalancers)
+        self._add(f"*.{domain}", table, origin, origin, errors_before)
+        return tuple(replace(lb, table=table_key(lb)) for lb in self.loadbalancers[lb_count:])
 
     @property
     def _sources_key(self) -> str:
@@ -171,11 +171,11 @@ class LoadBalancerReader:
         table: dict[str, object],
         origin: Origin,
         list_origin: Origin,
-        before: int | None = None,
+        errors_before: int | None = None,
     ) -> None:
-        before = self.findings.count if before is None else before
+        errors_before = self.findings.count if errors_before is None else errors_before
         name = ""
-        with self.findings.catching(origin):
+        with self.findings.recording_errors(origin):
             name = self._register_name(key, origin)
         if isinstance(record := table.get("record"), str) and record.upper() == CNAME:
             table = {**table, "record": CNAME}
@@ -183,27 +183,27 @@ class LoadBalancerReader:
         for at, sentence in split_horizon.find_errors(table, providers):
             parent = list_origin if isinstance(at, int) else origin
             self.findings.error(parent.where(self._sources_key if at == FROM else at), sentence)
-        names = [name and qualify_name(name, one) for one in providers] if providers[1:] else [name]
+        names = [name and qualify_name(name, p) for p in providers] if providers[1:] else [name]
         for own_name, provider in zip(names, providers, strict=True):
-            own = split_horizon.table_for(table, provider)
+            provider_table = split_horizon.table_for(table, provider)
             # If reading the load balancer for its first provider gave an error, skip the other
             # providers, which would repeat that error.
-            is_to_read = provider == providers[0] or self.findings.count == before
-            if is_to_read and split_horizon.is_published(own):
-                self._read_table(own_name, key, own, origin, list_origin)
+            should_read = provider == providers[0] or self.findings.count == errors_before
+            if should_read and split_horizon.is_published(provider_table):
+                self._read_table(own_name, key, provider_table, origin, list_origin)
         if name:
-            self._isolate_errors(names, before)
+            self._isolate_errors(names, errors_before)
 
-    def _isolate_errors(self, names: Sequence[str], before: int) -> None:
-        """If ``tolerant`` is set, keep errors in the load balancer just parsed from failing the
+    def _isolate_errors(self, names: Sequence[str], prior_errors: int) -> None:
+        """If ``isolates_errors`` is set, keep errors in the load balancer just parsed from failing the
         whole configuration: mark only that load balancer as faulty.
 
-        ``before`` is the number of errors before it was parsed. ``names`` has the load balancer's
+        ``prior_errors`` is the number of errors before it was parsed. ``names`` has the load balancer's
         name at each provider.
         """
-        if not self.tolerant or not (errors := self.findings.pop_errors_after(before)):
+        if not self.isolates_errors or not (errors := self.findings.pop_errors_after(prior_errors)):
             return
-        self.faults += errors
+        self.lb_errors += errors
         while self.loadbalancers and self.loadbalancers[-1].name in names:
             del self.loadbalancers[-1]
         fault = f"configuration error{' in' if errors[0].place else ':'} {errors[0]}"
@@ -217,14 +217,14 @@ class LoadBalancerReader:
         If ``name`` is "", because ``key`` is invalid, only look for further errors.
         """
         findings, dns_name = self.findings, plain_name(name or key)
-        before, record = findings.added_count, table.get("record", "address")
+        errors_before, record = findings.added_count, table.get("record", "address")
         options = self._option_reader.read(dns_name, table, origin)
         if record == CNAME:
             # `read_sources` alone validates the sources of names.
-            checked = {**table, FROM: []} if self.declares else table
-            for invalid_key, sentence in cname.find_errors(dns_name, checked, self.providers):
+            cname_table = {**table, FROM: []} if self.declares else table
+            for invalid_key, sentence in cname.find_errors(dns_name, cname_table, self.providers):
                 findings.error(origin.where(invalid_key), sentence)
-        if findings.added_count > before:
+        if findings.added_count > errors_before:
             if record not in RECORD_KINDS:
                 return  # The endpoints cannot be validated without knowing what they publish.
             options = Options()
@@ -232,24 +232,24 @@ class LoadBalancerReader:
         if isinstance(items, list) and (items or FROM in table):
             self._endpoints += len(items)
             self._enforce_limit(self._endpoints)
-            with findings.catching(origin):
+            with findings.recording_errors(origin):
                 endpoints = self._read_endpoints(name, table, items, options, origin, list_origin)
-                if name and findings.added_count == before:
+                if name and findings.added_count == errors_before:
                     self._accept(self._build(name, endpoints, options), table, origin, list_origin)
         elif items is not None:
-            found = describe_found(items) if items else "found none"
-            findings.error(list_origin.where(), f"expected a list of endpoints, {found}")
+            detail = describe_found(items) if items else "found none"
+            findings.error(list_origin.where(), f"expected a list of endpoints, {detail}")
         elif not self.declares:  # The missing key of a [discover] table has been reported.
             findings.error(origin.where(), f"has no endpoints; set endpoints or {FROM}")
 
     def _build(self, name: str, endpoints: _Endpoints, options: Options) -> LoadBalancer:
         """Build a load balancer from its parsed parts, or raise `InvalidValue`."""
         policy, role = options.policy(self.defaults), options.fields(RedisKeys).get("role")
-        listed = tuple(one for one in endpoints.entries if isinstance(one, Endpoint))
-        sources = tuple(one for one in endpoints.entries if isinstance(one, EndpointSource))
+        static_entries = tuple(entry for entry in endpoints.entries if isinstance(entry, Endpoint))
+        sources = tuple(entry for entry in endpoints.entries if isinstance(entry, EndpointSource))
         options_path = options.get(AutoCheckKeys.options_path) or ""
         auto_checks = checks_before_detection(endpoints.servers, options_path)
-        return LoadBalancer(name, listed, policy, sources, visits=auto_checks, role=role)
+        return LoadBalancer(name, static_entries, policy, sources, visits=auto_checks, role=role)
 
     def _accept(
         self, lb: LoadBalancer, table: dict[str, object], origin: Origin, list_origin: Origin
@@ -271,8 +271,8 @@ class LoadBalancerReader:
         if name.partition(".")[0] == MARKER_LABEL:
             raise InvalidValue(f"{MARKER_LABEL} is reserved for the ownership marker")
         if (first := self._origins.get(name)) is not None:
-            what = f"the domain {name[2:]}" if self.declares else f"load balancer {name}"
-            raise InvalidValue(f"{what} is configured twice; first defined at {first.where()}")
+            subject = f"the domain {name[2:]}" if self.declares else f"load balancer {name}"
+            raise InvalidValue(f"{subject} is configured twice; first defined at {first.where()}")
         self._origins[name] = origin
         return name
 
@@ -294,24 +294,24 @@ class LoadBalancerReader:
         page = {**checks.http, "path": options.get(AutoCheckKeys.path) or "/"}
         endpoints, servers = result = _Endpoints({}, [])
         if FROM in table:
-            with self.findings.catching(origin, self._sources_key):
+            with self.findings.recording_errors(origin, self._sources_key):
                 sources = read_sources(
-                    table[FROM], checks.discovered, checks.http, declares=self.declares, site=site
+                    table[FROM], checks.for_targets, checks.http, declares=self.declares, site=site
                 )
                 endpoints |= dict.fromkeys(sources)
         is_cname = table.get("record") == CNAME
-        read = partial(_endpoint, options=checks, site=site)
+        parse = partial(_endpoint, options=checks, site=site)
         for i, item in enumerate(items):
             if item is split_horizon.NOT_PUBLISHED:
                 continue
-            with self.findings.catching(list_origin, i):
-                if not is_cname and (address := _plain_address(item)) is not None:
+            with self.findings.recording_errors(list_origin, i):
+                if not is_cname and (address := _bare_address(item)) is not None:
                     if any(address == server.address for server in servers):
                         raise InvalidValue(f"{address} is listed twice")
                     servers.append(_auto_detected_endpoint(name, address, item, page, site))
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
                     continue
-                endpoint = cname.read_endpoint(name, item, read) if is_cname else read(item)
+                endpoint = cname.read_endpoint(name, item, parse) if is_cname else parse(item)
                 if endpoint in endpoints:
                     label = endpoint.label if isinstance(endpoint, Endpoint) else endpoint.place
                     raise InvalidValue(f"{label} is listed twice")
@@ -346,11 +346,11 @@ class LoadBalancerReader:
                 f'has no effect while when-all-down is "{policy.when_all_down}"; set '
                 'when-all-down = "fallback" to use it',
             )
-        checked = lb.configured
-        for program in {e.monitor.arguments[0] for e in checked if e.monitor.protocol == EXEC}:
-            if (why := why_not_executable(program)) is not None:
-                findings.warn(origin.where("endpoints"), why)
-        monitor = checked[0].monitor
+        endpoints = lb.configured
+        for program in {e.monitor.arguments[0] for e in endpoints if e.monitor.protocol == EXEC}:
+            if (reason := why_not_executable(program)) is not None:
+                findings.warn(origin.where("endpoints"), reason)
+        monitor = endpoints[0].monitor
         is_auto_default = bool(lb.visits.servers) and "timeout" not in table
         if monitor.timeout_s > monitor.interval_s and not is_auto_default:
             findings.warn(
@@ -359,12 +359,12 @@ class LoadBalancerReader:
                 f"interval ({format_duration(monitor.interval_s)}), so an unresponsive "
                 "endpoint is checked less often",
             )
-        protocols = {e.monitor.kind for e in checked}
+        protocols = {e.monitor.kind for e in endpoints}
         if len(protocols) > 1:
             kinds: dict[tuple[str, int], str] = {}
-            for one in lb.endpoints:
-                if kinds.setdefault((one.id, one.priority), one.monitor.kind) != one.monitor.kind:
-                    findings.error(origin.where("endpoints"), f"{one.label} is listed twice")
+            for e in lb.endpoints:
+                if kinds.setdefault((e.id, e.priority), e.monitor.kind) != e.monitor.kind:
+                    findings.error(origin.where("endpoints"), f"{e.label} is listed twice")
 
 
 def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | EndpointSource:
@@ -385,8 +385,8 @@ def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | En
         raise InvalidValue('target requires record = "CNAME" in the load balancer\'s table')
     url, priority = item.get("monitor"), item.get("priority", 0)
     if not isinstance(url, str):
-        what = "found none" if url is None else describe_found(url)
-        raise InvalidValue(f'expected monitor = "protocol://address:port", {what}')
+        detail = "found none" if url is None else describe_found(url)
+        raise InvalidValue(f'expected monitor = "protocol://address:port", {detail}')
     if type(priority) is not int or priority.bit_length() > 64:
         raise InvalidValue(
             f"expected priority to be a whole number from 0 to 1000, {describe_found(priority)}"
@@ -395,11 +395,11 @@ def _endpoint(item: object, options: MonitorOptions, site: str) -> Endpoint | En
         host = read_address(item["address"][:URL_LENGTH_MAX])
         url = url.replace("//", f"//[{host}]" if ":" in host else f"//{host}", 1)
     name, monitor = _monitor(url, options)
-    address = _string(item, "address", monitor.host, "an IP address")
+    address = _get_string(item, "address", monitor.host, "an IP address")
     if address != monitor.host:
         address = read_address(address[:URL_LENGTH_MAX])
     if "site" in item:
-        site = to_site(_string(item, "site", "", SITE.expected))
+        site = to_site(_get_string(item, "site", "", SITE.expected))
     return _endpoint_or_source(name, Endpoint(monitor, address, priority, site))
 
 
@@ -414,9 +414,9 @@ def _auto_detected_endpoint(
     server = template_endpoint(plain_name(name) or "invalid", address, **http)
     table = item if isinstance(item, dict) else {}
     url = f"tcp://{server.monitor.host_port}"
-    read = _endpoint({**table, "monitor": url}, MonitorOptions({}, {}, {}, {}, {}), site)
-    assert isinstance(read, Endpoint)
-    return replace(read, monitor=server.monitor)
+    endpoint = _endpoint({**table, "monitor": url}, MonitorOptions({}, {}, {}, {}, {}), site)
+    assert isinstance(endpoint, Endpoint)
+    return replace(endpoint, monitor=server.monitor)
 
 
 def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, ...], bool]]:
@@ -431,15 +431,15 @@ def _find_unquoted_dns_names(key: str, value: object) -> list[tuple[tuple[str, .
         path, table = stack.pop()
         if not isinstance(table, dict) or len(path) > LABELS_MAX:
             continue
-        for label, below in table.items():
+        for label, child in table.items():
             if label in KEYS or typo_hint(label, ("endpoints",)):
                 continue
-            if isinstance(below, list) or (
-                isinstance(below, dict) and not below.keys().isdisjoint(KEYS)
+            if isinstance(child, list) or (
+                isinstance(child, dict) and not child.keys().isdisjoint(KEYS)
             ):
-                names.append(((*path, label), isinstance(below, dict)))
+                names.append(((*path, label), isinstance(child, dict)))
             else:
-                stack.append(((*path, label), below))
+                stack.append(((*path, label), child))
     return names
 
 
@@ -447,14 +447,14 @@ def _reject_bare_address(item: str) -> None:
     """Raise `InvalidValue` if ``item`` is a malformed address, or has a port but no protocol."""
     if _ADDRESS_AND_PORT.fullmatch(item):
         raise InvalidValue(f"{item!r} has no protocol; write tcp://{item} or http://{item}/")
-    if _ADDRESS_LIKE.fullmatch(item) and _plain_address(item) is None:
+    if _ADDRESS_LIKE.fullmatch(item) and _bare_address(item) is None:
         raise InvalidValue(
             f"invalid endpoint {item!r}: expected one IP address, such as 192.0.2.1, or a "
             "URL, such as tcp://192.0.2.1:443"
         )
 
 
-def _string(item: Mapping[str, object], key: str, default: str, expected: str) -> str:
+def _get_string(item: Mapping[str, object], key: str, default: str, expected: str) -> str:
     """Return the string at ``key`` of an endpoint's table, or raise `InvalidValue`."""
     if not isinstance(value := item.get(key, default), str):
         raise InvalidValue(f"expected {key} to be {expected}, {describe_found(value)}")
@@ -465,7 +465,7 @@ def _endpoint_or_source(name: str, endpoint: Endpoint) -> Endpoint | EndpointSou
     return EndpointSource(name, (endpoint,)) if name else endpoint
 
 
-def _plain_address(item: object) -> str | None:
+def _bare_address(item: object) -> str | None:
     """Return the IP address of an endpoint that has no explicit check, otherwise None."""
     text = item.get("address") if isinstance(item, dict) and "monitor" not in item else item
     if isinstance(text, str) and "://" not in text and len(text) <= URL_LENGTH_MAX:
@@ -477,15 +477,15 @@ def _plain_address(item: object) -> str | None:
 def _count_endpoints(value: object) -> int:
     """Return the number of endpoints that an entry of ``[lb]`` lists, without parsing them."""
     if isinstance(value, str):
-        return len(_split(value))
-    listed = value.get("endpoints") if isinstance(value, dict) else value
-    return len(listed) if isinstance(listed, list) else 0
+        return len(_split_endpoints(value))
+    entries = value.get("endpoints") if isinstance(value, dict) else value
+    return len(entries) if isinstance(entries, list) else 0
 
 
-def _split(text: str) -> list[str]:
+def _split_endpoints(text: str) -> list[str]:
     """Split a comma-separated list of URLs or addresses, keeping commas that are inside a URL."""
     pieces = _ENDPOINT_SEPARATOR.split(text)
-    return [one for piece in pieces for one in ([piece] if "://" in piece else piece.split(","))]
+    return [item for piece in pieces for item in ([piece] if "://" in piece else piece.split(","))]
 
 
 def _monitor(url: str, options: MonitorOptions) -> tuple[str, Monitor]:

@@ -38,37 +38,37 @@ def read_name_tables(
     if len(tables) > TABLES_MAX:
         findings.error(origin.where(), f"expected at most {TABLES_MAX} tables, found {len(tables)}")
         return ()
-    read = []
+    name_tables = []
     for key, table in tables.items():
-        with findings.catching(origin, key):
-            read.append(_read_table(key, table, origin.below(key), reader))
-    return tuple(one for one in read if one.templates)
+        with findings.recording_errors(origin, key):
+            name_tables.append(_read_table(key, table, origin.child(key), reader))
+    return tuple(name_table for name_table in name_tables if name_table.templates)
 
 
 def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerReader) -> NameTable:
     if not isinstance(table, dict):
         raise InvalidValue(f"expected a table such as {_EXAMPLE}, {describe_found(table)}")
-    if dotted := _unquoted_domain(key, table):
-        raise InvalidValue(f"a domain must be quoted: write [discover.{json.dumps(dotted)}]")
+    if full_domain := _unquoted_domain(key, table):
+        raise InvalidValue(f"a domain must be quoted: write [discover.{json.dumps(full_domain)}]")
     if (domain := to_name(key)).startswith("*"):
-        fixed = format_key_path(("discover", domain[2:]))
-        raise InvalidValue(f"a table covers all names below its domain: write [{fixed}]")
-    findings, before = reader.findings, reader.findings.count
+        correction = format_key_path(("discover", domain[2:]))
+        raise InvalidValue(f"a table covers all names below its domain: write [{correction}]")
+    findings, errors_before = reader.findings, reader.findings.count
     for invalid_key in table.keys() & {"endpoints", FROM}:
         text = f"is not valid here; list other servers in a targets file, in {DECLARED_FROM}"
         findings.error(origin.where(invalid_key), text)
     providers = of_closest_zone(domain, reader.providers)
-    for zone, others in reader.providers.items():
-        if is_within(zone, domain) and others != providers:
+    for zone, zone_providers in reader.providers.items():
+        if is_within(zone, domain) and zone_providers != providers:
             findings.error(origin.where(), f"contains {zone}, which another provider manages")
     own = {key: value for key, value in table.items() if key in DISCOVER_KEYS}
     limits = read_keys(own, DISCOVER_KEYS, origin, {}, findings)
-    shared = {k: v for k, v in table.items() if k not in (*own, "endpoints", FROM, DECLARED_FROM)}
+    lb_table = {k: v for k, v in table.items() if k not in (*own, "endpoints", FROM, DECLARED_FROM)}
     if DECLARED_FROM in table:
-        shared[FROM] = table[DECLARED_FROM]
+        lb_table[FROM] = table[DECLARED_FROM]
     else:
         findings.error(origin.where(), f"has no sources; set {DECLARED_FROM}")
-    templates = reader.read_template(domain, shared, origin, before)
+    templates = reader.read_template(domain, lb_table, origin, errors_before)
     if secrets_in_headers(templates) or ClientCertificateKeys.client_crt.name in table:
         findings.warn(origin.where(), _SHARED_CREDENTIALS)
     return NameTable(domain, templates, **limits)
@@ -78,9 +78,9 @@ def _unquoted_domain(key: str, table: dict[str, object]) -> str:
     """Return the domain of a table whose dots made TOML nest it; "" for any other table."""
     labels = [key]
     while "." not in key and len(table) == 1 and DECLARED_FROM not in table:
-        ((label, inner),) = table.items()
-        if not isinstance(inner, dict):
+        ((label, child),) = table.items()
+        if not isinstance(child, dict):
             break
         labels.append(label)
-        table = inner
+        table = child
     return ".".join(labels) if labels[1:] else ""

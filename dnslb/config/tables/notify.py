@@ -15,7 +15,7 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret, world_readable_warning
 from dnslb.config.tables.http_options import (
     AUTHORIZATION,
-    LOGIN,
+    LOGIN_KEYS,
     read_headers,
     read_login,
     secrets_in,
@@ -82,15 +82,15 @@ class NotifyConfig:
     @property
     def secrets(self) -> tuple[Secret, ...]:
         texts = secrets_in(self.headers)
-        given = (self.webhook, self.webhook_secret, self.password, self.token, self.heartbeat)
-        return (*texts, *(one for one in given if one is not None))
+        candidates = (self.webhook, self.webhook_secret, self.password, self.token, self.heartbeat)
+        return (*texts, *(secret for secret in candidates if secret is not None))
 
     @property
     def headers(self) -> tuple[tuple[str, SourcedValue], ...]:
         """All configured webhook headers, including Authorization."""
         login = self.login
-        more = ((AUTHORIZATION, SourcedValue("", login.reveal())),) if login else ()
-        return (*self.webhook_headers, *more)
+        auth_headers = ((AUTHORIZATION, SourcedValue("", login.reveal())),) if login else ()
+        return (*self.webhook_headers, *auth_headers)
 
     @property
     def key(self) -> bytes | None:
@@ -110,18 +110,18 @@ def read_notify(
     if not isinstance(table, dict):
         findings.error(origin.where(), f"expected a table [notify], {describe_found(table)}")
         return None
-    read = read_keys(table, NOTIFY_KEYS, origin, environ, findings)
+    settings = read_keys(table, NOTIFY_KEYS, origin, environ, findings)
     header_flag = NotifyKeys.webhook_headers
-    if header_flag.field_name in read:
-        with findings.catching(origin, header_flag.key):
-            headers = read_headers(read.pop(header_flag.field_name), environ)
+    if header_flag.field_name in settings:
+        with findings.recording_errors(origin, header_flag.key):
+            headers = read_headers(settings.pop(header_flag.field_name), environ)
             HttpOptions(headers=headers)  # The constructor validates the headers.
-            read[header_flag.field_name] = headers
+            settings[header_flag.field_name] = headers
             for path in world_readable_files(headers):
                 findings.warn(origin.where(header_flag.key), world_readable_warning(path))
-    if len(read) < len(table.keys() & NOTIFY_KEYS):
+    if len(settings) < len(table.keys() & NOTIFY_KEYS):
         return None
-    config = NotifyConfig(**read)
+    config = NotifyConfig(**settings)
     try:
         config = with_login(config, environ)
         HttpOptions(headers=config.headers)
@@ -139,21 +139,21 @@ def read_notify(
 def _check_destinations(
     config: NotifyConfig, table: Mapping[str, object], origin: FromFile, findings: ProblemCollector
 ) -> None:
-    if config.command and (why := why_not_executable(config.command[0])) is not None:
+    if config.command and (reason := why_not_executable(config.command[0])) is not None:
         # This is not an error, because failover must work even if notifications do not.
-        findings.warn(origin.where("command"), why)
+        findings.warn(origin.where("command"), reason)
     for key in () if config.sends_alerts else _MESSAGE_KEYS:
         if key in table:
             findings.warn(origin.where(key), "has no effect without command or webhook")
     if config.webhook is None:
-        for key in ("webhook-secret", "webhook-headers", *LOGIN):
+        for key in ("webhook-secret", "webhook-headers", *LOGIN_KEYS):
             if key in table:
                 findings.warn(origin.where(key), "has no effect without webhook")
     else:
-        _check_url(config.webhook, origin.below("webhook"), findings)
+        _check_url(config.webhook, origin.child("webhook"), findings)
         _check_key(config, origin, findings)
     if config.heartbeat is not None:
-        _check_url(config.heartbeat, origin.below("heartbeat"), findings)
+        _check_url(config.heartbeat, origin.child("heartbeat"), findings)
 
 
 def with_login(config: NotifyConfig, environ: Mapping[str, str]) -> NotifyConfig:

@@ -55,13 +55,13 @@ def read_octodns(
     if not isinstance(table, dict):
         findings.error(origin.where(), f"expected a table [octodns], {describe_found(table)}")
         return OctodnsTable()
-    own = {key: value for key, value in table.items() if key.startswith(OWN_PREFIX)}
+    dnslb_keys = {key: value for key, value in table.items() if key.startswith(OWN_PREFIX)}
     settings = {
         key: _ArgumentConverter(origin, environ, findings).convert(value, (key,))
         for key, value in table.items()
-        if key not in own
+        if key not in dnslb_keys
     }
-    return OctodnsTable(settings, **read_keys(own, OCTODNS_KEYS, origin, {}, findings))
+    return OctodnsTable(settings, **read_keys(dnslb_keys, OCTODNS_KEYS, origin, {}, findings))
 
 
 class _ArgumentConverter:
@@ -81,16 +81,16 @@ class _ArgumentConverter:
             return None
         match value:
             case dict():
-                return {key: self.convert(inner, (*path, key)) for key, inner in value.items()}
+                return {key: self.convert(child, (*path, key)) for key, child in value.items()}
             case list():
-                return [self.convert(inner, (*path, i)) for i, inner in enumerate(value)]
+                return [self.convert(child, (*path, i)) for i, child in enumerate(value)]
             case str() if value.startswith(("env:", "file:")):
                 return self._secret(value, self._origin.where(*path))
-            case str() if named := _OCTODNS_ENV.fullmatch(value):
+            case str() if env_match := _OCTODNS_ENV.fullmatch(value):
                 self._findings.warn(
                     self._origin.where(*path),
                     "is passed to the octoDNS provider literally; to read the environment "
-                    f'variable, write "env:{named[1]}"',
+                    f'variable, write "env:{env_match[1]}"',
                 )
             case datetime.date() | datetime.time():
                 sentence = "expected a string, found a date or time"
@@ -117,11 +117,11 @@ def secrets_within(value: object) -> Iterator[Secret]:
         case Secret():
             yield value
         case dict():
-            for inner in value.values():
-                yield from secrets_within(inner)
+            for child in value.values():
+                yield from secrets_within(child)
         case list() | tuple():
-            for inner in value:
-                yield from secrets_within(inner)
+            for child in value:
+                yield from secrets_within(child)
         case _:
             pass
 
@@ -135,8 +135,8 @@ def reveal_secrets(value: object) -> Any:
         case Secret():
             return value.reveal()
         case dict():
-            return {key: reveal_secrets(inner) for key, inner in value.items()}
+            return {key: reveal_secrets(child) for key, child in value.items()}
         case list():
-            return [reveal_secrets(inner) for inner in value]
+            return [reveal_secrets(child) for child in value]
         case _:
             return value

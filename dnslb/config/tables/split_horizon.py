@@ -19,18 +19,18 @@ NOT_PUBLISHED = object()
 
 def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
     """Return a load balancer's table with all per-provider values resolved for ``provider``."""
-    own = dict(table)
+    provider_table = dict(table)
     if isinstance(endpoints := table.get("endpoints"), list):
-        own["endpoints"] = [_endpoint_for(one, provider) for one in endpoints]
+        provider_table["endpoints"] = [_endpoint_for(entry, provider) for entry in endpoints]
     if isinstance(fallback := table.get("fallback"), dict):
-        own["fallback"] = fallback.get(provider, [])
+        provider_table["fallback"] = fallback.get(provider, [])
     if isinstance(sources := table.get(FROM), dict):
-        del own[FROM]
+        del provider_table[FROM]
         if provider in sources:
-            own[FROM] = sources[provider]
-        elif own.get("endpoints", []) == []:
-            own["endpoints"] = [NOT_PUBLISHED]
-    return own
+            provider_table[FROM] = sources[provider]
+        elif provider_table.get("endpoints", []) == []:
+            provider_table["endpoints"] = [NOT_PUBLISHED]
+    return provider_table
 
 
 def _published_key(item: Mapping[str, Any]) -> str:
@@ -55,7 +55,7 @@ def is_published(table: Mapping[str, Any]) -> bool:
     ``table`` is the load balancer's table for that provider, from `table_for`.
     """
     endpoints = table.get("endpoints")
-    is_empty = isinstance(endpoints, list) and all(one is NOT_PUBLISHED for one in endpoints)
+    is_empty = isinstance(endpoints, list) and all(entry is NOT_PUBLISHED for entry in endpoints)
     return FROM in table or not (endpoints and is_empty)
 
 
@@ -64,24 +64,24 @@ def find_errors(
 ) -> Iterator[tuple[str | int, str]]:
     """Yield the key or endpoint index and the message of each error in per-provider tables."""
     endpoints = table.get("endpoints")
-    given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
+    entries: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
     for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
-        given.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
-    for location, addresses in given:
+        entries.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
+    for location, addresses in entries:
         if not isinstance(addresses, dict):
             continue
-        what = "per-provider discovery sources" if location == FROM else "per-provider addresses"
+        feature = "per-provider discovery sources" if location == FROM else "per-provider addresses"
         if not any(providers):
             yield (
                 location,
                 (
-                    f"{what} require a [provider.NAME] table that manages this name; add one, "
+                    f"{feature} require a [provider.NAME] table that manages this name; add one, "
                     "such as [provider.inside], and list this name's zone in its zones key"
                 ),
             )
         elif not addresses:
-            yield location, f"expected {what} ({', '.join(providers)}), found none"
-        for one in addresses:
-            if any(providers) and one not in providers:
-                hint = typo_hint(one, providers) or f"; expected {' or '.join(providers)}"
-                yield location, f"{one[:80]!r} is not a provider of this load balancer{hint}"
+            yield location, f"expected {feature} ({', '.join(providers)}), found none"
+        for provider in addresses:
+            if any(providers) and provider not in providers:
+                hint = typo_hint(provider, providers) or f"; expected {' or '.join(providers)}"
+                yield location, f"{provider[:80]!r} is not a provider of this load balancer{hint}"

@@ -18,8 +18,8 @@ from dnslb.config.syntax.flag_types import (
     HOST_HEADER,
     ON_OFF,
     PATH,
+    PERCENTAGE,
     SECRET,
-    SHARE,
     SWITCH,
     TEXT,
     URL,
@@ -42,7 +42,7 @@ from dnslb.model.balancers.discovered_names import NAMES_MAX, NAMESPACE_NAMES_MA
 from dnslb.model.balancers.loadbalancer import (
     ADDRESSES_MAX,
     ALL_DOWN_POLICIES,
-    FAILBACKS,
+    FAILBACK_MODES,
     RECORD_KINDS,
 )
 from dnslb.model.balancers.site_names import to_site
@@ -104,7 +104,7 @@ SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a"
 # ------------------------------------------------------------------------------- load balancers
 
 
-_LAST_RESORT = (
+_LAST_RESORT_HELP = (
     "when all targets are down, the CNAME stays as it is. To fall back to another host, add "
     "it as an endpoint with the highest priority number, such as { monitor = "
     '"https://sorry.example.net/", priority = 9 }'
@@ -120,8 +120,8 @@ class Cname(Enum):
 
     APPLIES = None, ""
     ONE_TARGET = 1, "a CNAME always has exactly one target; remove this key"
-    ALWAYS_KEPT = "keep", _LAST_RESORT
-    NO_FALLBACK = list[str](), _LAST_RESORT
+    ALWAYS_KEPT = "keep", _LAST_RESORT_HELP
+    NO_FALLBACK = list[str](), _LAST_RESORT_HELP
     NO_IDLE_CONNECTION = (
         False,
         (
@@ -399,7 +399,7 @@ class PolicyKeys:
     )
     failback = LbKey(
         "failback",
-        choice(*FAILBACKS),
+        choice(*FAILBACK_MODES),
         "with `manual`, a recovered address waits for your approval",
         cname=Cname.APPLIES,
     )
@@ -425,7 +425,7 @@ class PolicyKeys:
     )
     max_withdraw = LbKey(
         "max-withdraw",
-        SHARE,
+        PERCENTAGE,
         "the share of this name's addresses that may be withdrawn per guard window without "
         "approval",
         cname=Cname.APPLIES,
@@ -452,7 +452,7 @@ class GuardKeys:
 
     max_withdraw_total = Flag[Any](
         "max-withdraw-total",
-        SHARE,
+        PERCENTAGE,
         None,
         "global withdrawal limit: the percentage of all addresses that may be withdrawn per "
         "window without approval",
@@ -596,20 +596,20 @@ _TABLES: dict[str, Iterable[str]] = {
 
 
 _NOTIFY_HINT = "; for Slack and other receivers, see docs/operations/alerting.md"
-_AS_DEFAULT = " or, as the default for all names, above the first table"
+_DEFAULT_HINT = " or, as the default for all names, above the first table"
 
 
-def unknown_key_hint(key: str, known: Iterable[str]) -> str:
+def unknown_key_hint(key: str, known_keys: Iterable[str]) -> str:
     """Return a hint to append to the error for an unknown key, or "".
 
-    The hint names the table that the key belongs in, the guide for it, or a similar ``known`` key.
+    The hint names the table that the key belongs in, the guide for it, or a similar ``known_keys`` key.
     """
     if hint := steering_hint(key):
         return hint
     for table, keys in _TABLES.items():
         if key in keys:
-            return f"; this key belongs in {table}{_AS_DEFAULT if key in DEFAULT_KEYS else ''}"
-    return typo_hint(key, known) or (_NOTIFY_HINT if known is NOTIFY_KEYS else "")
+            return f"; this key belongs in {table}{_DEFAULT_HINT if key in DEFAULT_KEYS else ''}"
+    return typo_hint(key, known_keys) or (_NOTIFY_HINT if known_keys is NOTIFY_KEYS else "")
 
 
 def read_keys(
@@ -619,19 +619,19 @@ def read_keys(
     environ: Mapping[str, str],
     findings: ProblemCollector,
     *,
-    unknown: str = "unknown key",
+    unknown_text: str = "unknown key",
 ) -> dict[str, Any]:
     """Parse a table into values by field name.
 
     Invalid entries are recorded as errors and omitted.
     """
-    read = {}
-    for key, raw in table.items():
+    settings = {}
+    for key, raw_value in table.items():
         if (flag := keys.get(key)) is None:
-            findings.error(origin.where(key), f"{unknown}{unknown_key_hint(key, keys)}")
+            findings.error(origin.where(key), f"{unknown_text}{unknown_key_hint(key, keys)}")
             continue
-        reader = ValueReader(flag.kind, origin.below(key), findings, environ)
-        value = reader.read((raw,))
-        if not reader.failed:
-            read[flag.field_name] = value
-    return read
+        reader = ValueReader(flag.kind, origin.child(key), findings, environ)
+        value = reader.read((raw_value,))
+        if not reader.has_failed:
+            settings[flag.field_name] = value
+    return settings

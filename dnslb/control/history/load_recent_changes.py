@@ -14,29 +14,29 @@ ChangeList = Sequence[messages.Change]
 
 
 async def load_recent_changes(
-    history: HistoryQueries, received: ChangeList, now_wall: float
+    history: HistoryQueries, received_changes: ChangeList, now_wall: float
 ) -> ChangeList:
     """Return the DNS changes applied in the last hour, according to the members' journals.
 
-    ``received`` holds the changes that the previous leader reported. Raises `HistoryUnavailable` if
+    ``received_changes`` holds the changes that the previous leader reported. Raises `HistoryUnavailable` if
     the journal cannot be read.
     """
-    result = await history.changes(now_wall - ENDED_SHOWN_S, received=received)
+    result = await history.changes(now_wall - ENDED_SHOWN_S, received=received_changes)
     return applied_in_last_hour(result.value, now_wall)
 
 
-def applied_in_last_hour(rows: ChangeList, now_wall: float) -> ChangeList:
+def applied_in_last_hour(changes: ChangeList, now_wall: float) -> ChangeList:
     """Return the changes that were applied within the last hour."""
     since_wall = now_wall - ENDED_SHOWN_S
-    return [row for row in rows if (at := row["applied_at"]) and from_time(at) >= since_wall]
+    return [c for c in changes if (time := c["applied_at"]) and from_time(time) >= since_wall]
 
 
 def append_older_changes(
-    own: Iterable[messages.Change], earlier: ChangeList
+    local_changes: Iterable[messages.Change], earlier: ChangeList
 ) -> Iterator[messages.Change]:
     """Yield this instance's changes, then those older changes that are not duplicates of them."""
     known = set()
-    for row in own:
-        known.add((row["id"], row["created_at"]))
-        yield row
-    yield from (row for row in earlier if (row["id"], row["created_at"]) not in known)
+    for change in local_changes:
+        known.add((change["id"], change["created_at"]))
+        yield change
+    yield from (change for change in earlier if (change["id"], change["created_at"]) not in known)

@@ -31,16 +31,16 @@ def _created_wall(change: messages.Change) -> float:
 
 
 def _change_key(change: messages.Change) -> tuple[str, ...]:
-    before, after = sorted(change["before"]), sorted(change["after"])
-    return change["name"], change["type"], *before, "to", *after
+    old_values, new_values = sorted(change["before"]), sorted(change["after"])
+    return change["name"], change["type"], *old_values, "to", *new_values
 
 
 class KnownChanges(NamedTuple):
     """The DNS changes that one member knows about."""
 
-    written: Sequence[messages.Change]
+    own_changes: Sequence[messages.Change]
     """Changes that the member wrote itself."""
-    elsewhere: Sequence[messages.Change]
+    peer_changes: Sequence[messages.Change]
     """Changes by other members, inferred from the replicated state."""
 
 
@@ -50,59 +50,59 @@ def merged_changes(members: Sequence[KnownChanges]) -> list[messages.Change]:
     An inferred change is omitted if the member that wrote it also reports it. The inferred version
     may be dated much later, and may combine several changes.
     """
-    rows = [row for one in members for row in one.written]
-    of_rrset: dict[tuple[str, str], list[messages.Change]] = {}
-    for row in sorted(rows, key=_created_wall):
-        if row["applied_at"] is not None:
-            of_rrset.setdefault((row["name"], row["type"]), []).append(row)
+    changes = [change for member in members for change in member.own_changes]
+    by_rrset: dict[tuple[str, str], list[messages.Change]] = {}
+    for change in sorted(changes, key=_created_wall):
+        if change["applied_at"] is not None:
+            by_rrset.setdefault((change["name"], change["type"]), []).append(change)
     for member in members:
-        others = (row for one in members if one is not member for row in one.written)
-        matched: set[int] = set()
-        for row in _drop_reported_by_writer(member.elsewhere, others):
-            same_rrset = of_rrset.setdefault((row["name"], row["type"]), [])
-            if not _is_already_covered(same_rrset, row, matched):
-                insort(same_rrset, row, key=_created_wall)
-                rows.append(row)
-                matched.add(id(row))
-    return sorted(rows, key=_created_wall, reverse=True)
+        writes = (change for peer in members if peer is not member for change in peer.own_changes)
+        matched_ids: set[int] = set()
+        for change in _drop_reported_by_writer(member.peer_changes, writes):
+            same_rrset = by_rrset.setdefault((change["name"], change["type"]), [])
+            if not _is_already_covered(same_rrset, change, matched_ids):
+                insort(same_rrset, change, key=_created_wall)
+                changes.append(change)
+                matched_ids.add(id(change))
+    return sorted(changes, key=_created_wall, reverse=True)
 
 
 def _drop_reported_by_writer(
-    elsewhere: Iterable[messages.Change], written: Iterable[messages.Change]
+    peer_changes: Iterable[messages.Change], writes: Iterable[messages.Change]
 ) -> Iterator[messages.Change]:
-    known: dict[tuple[str, ...], deque[float]] = {}
-    for row in sorted(written, key=_created_wall):
-        if row["applied_at"] is not None:
-            known.setdefault(_change_key(row), deque()).append(_created_wall(row))
-    for row in sorted(elsewhere, key=_created_wall):
-        if (same := known.get(_change_key(row))) and same[0] <= _created_wall(
-            row
+    times_by_key: dict[tuple[str, ...], deque[float]] = {}
+    for change in sorted(writes, key=_created_wall):
+        if change["applied_at"] is not None:
+            times_by_key.setdefault(_change_key(change), deque()).append(_created_wall(change))
+    for change in sorted(peer_changes, key=_created_wall):
+        if (times := times_by_key.get(_change_key(change))) and times[0] <= _created_wall(
+            change
         ) + CLOCK_SKEW_S_MAX:
-            same.popleft()
+            times.popleft()
         else:
-            yield row
+            yield change
 
 
 def _is_already_covered(
-    rows: Sequence[messages.Change], row: messages.Change, matched: Collection[int]
+    changes: Sequence[messages.Change], change: messages.Change, matched_ids: Collection[int]
 ) -> bool:
-    """Return whether the change ``row``, inferred from stored state, duplicates a change in
-    ``rows``.
+    """Return whether the change ``change``, inferred from stored state, duplicates a change in
+    ``changes``.
 
-    ``rows`` has the known changes of the same RRset. ``row`` is a duplicate if the RRset already
+    ``changes`` has the known changes of the same RRset. ``change`` is a duplicate if the RRset already
     had the same resulting addresses at that time. It is also a duplicate if a change at about that
     time started from the same addresses, because the leader can store one change and then write a
     different one.
 
-    ``matched`` has the Python `id` of each change inferred by the same member as ``row``; those are
+    ``matched_ids`` has the Python `id` of each change inferred by the same member as ``change``; those are
     never duplicates of it.
     """
-    first = bisect_right(rows, _created_wall(row) - CLOCK_SKEW_S_MAX, key=_created_wall)
-    end = bisect_right(rows, _created_wall(row) + CLOCK_SKEW_S_MAX, key=_created_wall)
-    nearby = [one for one in rows[first:end] if id(one) not in matched]
-    before, after = sorted(row["before"]), sorted(row["after"])
-    return any(sorted(one["before"]) == before for one in nearby) or any(
-        sorted(one["after"]) == after for one in (*nearby, *rows[max(end - 1, 0) : end])
+    start = bisect_right(changes, _created_wall(change) - CLOCK_SKEW_S_MAX, key=_created_wall)
+    end = bisect_right(changes, _created_wall(change) + CLOCK_SKEW_S_MAX, key=_created_wall)
+    neighbours = [candidate for candidate in changes[start:end] if id(candidate) not in matched_ids]
+    old_values, new_values = sorted(change["before"]), sorted(change["after"])
+    return any(sorted(candidate["before"]) == old_values for candidate in neighbours) or any(
+        sorted(c["after"]) == new_values for c in (*neighbours, *changes[max(end - 1, 0) : end])
     )
 
 
@@ -115,7 +115,7 @@ class MemberEvents(NamedTuple):
     """The logged events, oldest first."""
 
     def covers(self, wall: float) -> bool:
-        return any(began <= wall and (ended is None or wall < ended) for began, ended in self.runs)
+        return any(start <= wall and (end is None or wall < end) for start, end in self.runs)
 
 
 def merged_events(local: MemberEvents, remote: Mapping[str, MemberEvents]) -> list[LogEntry]:
@@ -125,18 +125,18 @@ def merged_events(local: MemberEvents, remote: Mapping[str, MemberEvents]) -> li
     member logs is taken from the first member that was running at the time. The leader's own record
     of a change replaces those that followers inferred.
     """
-    found = [*local.events]
-    before = [local]
-    for name, one in remote.items():
-        found += (
+    events = [*local.events]
+    prior_members = [local]
+    for name, member in remote.items():
+        events += (
             entry._replace(fields={**entry.fields, "member": name})
-            for entry in one.events
+            for entry in member.events
             if entry.kind not in _DUPLICATED_KINDS
-            or not any(r.covers(entry.at_wall) for r in before)
+            or not any(r.covers(entry.at_wall) for r in prior_members)
         )
-        before.append(one)
-    found.sort(key=lambda entry: entry.at_wall)
-    return [*_drop_inferred_duplicates(found)]
+        prior_members.append(member)
+    events.sort(key=lambda entry: entry.at_wall)
+    return [*_drop_inferred_duplicates(events)]
 
 
 def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
@@ -150,6 +150,6 @@ def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
         if entry.kind == "applied":
             applied.setdefault(change_in_event(entry.message), []).append(entry.at_wall)
     for entry in events:
-        walls = applied.get(change_in_event(entry.message), ()) if entry.kind == "elsewhere" else ()
-        if not any(abs(wall - entry.at_wall) < _WRITE_S_MAX for wall in walls):
+        times = applied.get(change_in_event(entry.message), ()) if entry.kind == "elsewhere" else ()
+        if not any(abs(wall - entry.at_wall) < _WRITE_S_MAX for wall in times):
             yield entry

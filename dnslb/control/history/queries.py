@@ -30,23 +30,23 @@ from dnslb.control.history.merge import (
 from dnslb.control.why import why_message
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.discovered_names import table_of
-from dnslb.model.election.cluster import MemberAnswers
+from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.views.status import ChangeView, LogEntry
 from dnslb.ports import Archive
 
 EVENTS_MAX = 100_000
 """Maximum number of events in one response; the newest are kept."""
-ANSWER_BYTES_MAX = 256 << 20
+RESPONSE_BYTES_MAX = 256 << 20
 """Maximum uncompressed size of another member's response."""
 T = TypeVar("T")
 
-QueryMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberAnswers]]
+QueryMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberResponses]]
 """Sends a query to all other members, each of which responds from its own journal only."""
 
 
-async def query_no_members(path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+async def query_no_members(path: str, parameters: Mapping[str, str]) -> MemberResponses:
     """Return no responses; the `QueryMembers` implementation for an instance without peers."""
-    return MemberAnswers({}, {})
+    return MemberResponses({}, {})
 
 
 class HistoryResult(NamedTuple, Generic[T]):
@@ -69,54 +69,54 @@ class HistoryQueries:
 
     async def why(self, name: str, at_wall: float) -> HistoryResult[messages.Why]:
         """Explain the state of the load balancer ``name`` at a past time."""
-        not_kept: HistoryUnavailable | None = None
-        found: list[_MemberExplanation] = []
+        history_error: HistoryUnavailable | None = None
+        explanations: list[_MemberExplanation] = []
         try:
-            found.append(
+            explanations.append(
                 await self._query_journal(
                     lambda archive: _explain_from_journal(archive, name, at_wall)
                 )
             )
         except HistoryUnavailable as error:
-            not_kept = error
-        others = _MemberResponses({}, {})
-        if not (found and found[0].led and found[0].why["plan_id"]):
+            history_error = error
+        responses = _MemberResponses({}, {})
+        if not (explanations and explanations[0].led and explanations[0].why["plan_id"]):
             parameters = {"at": to_time(at_wall)}
-            others = await self._query_members(f"{PREFIX}/why/{name}", parameters)
-            found += (_MemberExplanation(**reply) for reply in others.by_member.values())
-        if not found:
-            raise not_kept or HistoryUnavailable(
+            responses = await self._query_members(f"{PREFIX}/why/{name}", parameters)
+            explanations += (_MemberExplanation(**reply) for reply in responses.by_member.values())
+        if not explanations:
+            raise history_error or HistoryUnavailable(
                 f"no cluster member has journal data for {name} at {to_time(at_wall)}"
             )
-        best = next((one for one in found if one.led), found[0])
-        for one in found:
-            best.why["plan_id"] = best.why["plan_id"] or one.why["plan_id"]
-            best.why["term"] = one.why["term"] if best.why["term"] is None else best.why["term"]
+        best = next((candidate for candidate in explanations if candidate.led), explanations[0])
+        for entry in explanations:
+            best.why["plan_id"] = best.why["plan_id"] or entry.why["plan_id"]
+            best.why["term"] = entry.why["term"] if best.why["term"] is None else best.why["term"]
         return HistoryResult(
             best.why,
-            "" if best.led else others.gap_warning("the leader's decision and its reasons"),
+            "" if best.led else responses.gap_warning("the leader's decision and its reasons"),
         )
 
     async def changes(
         self,
         since_wall: float,
-        newest: Sequence[ChangeView] = (),
+        live_changes: Sequence[ChangeView] = (),
         received: Sequence[messages.Change] = (),
     ) -> HistoryResult[list[messages.Change]]:
         """Return the DNS changes since ``since_wall``, newest first.
 
         A change inferred from the replicated state is omitted if the member that wrote it responds.
-        ``newest`` holds recent changes that may not be in the journal yet. ``received`` holds
+        ``live_changes`` holds recent changes that may not be in the journal yet. ``received`` holds
         changes reported by a leader that may no longer be running.
         """
-        local, kept_since = await self._query_journal(
+        local_changes, kept_since = await self._query_journal(
             lambda a: (a.changes(since_wall), a.oldest_time())
         )
-        recent = [one for one in reversed(newest) if one.ended_wall >= since_wall]
-        others = await self._query_members(f"{PREFIX}/changes", {"since": to_time(since_wall)})
-        remote = [*others.by_member.values(), *others.received, [*received]]
-        rows = _all_changes([*reversed(local), *recent], remote)
-        return HistoryResult(rows, others.gap_warning("some reasons", since_wall, kept_since))
+        recent = [change for change in reversed(live_changes) if change.ended_wall >= since_wall]
+        responses = await self._query_members(f"{PREFIX}/changes", {"since": to_time(since_wall)})
+        remote_changes = [*responses.by_member.values(), *responses.received, [*received]]
+        changes = _all_changes([*reversed(local_changes), *recent], remote_changes)
+        return HistoryResult(changes, responses.gap_warning("some reasons", since_wall, kept_since))
 
     async def availability(
         self, since_wall: float, now_wall: float
@@ -126,48 +126,48 @@ class HistoryQueries:
             lambda a: (a.timelines(since_wall), a.changes(since_wall), a.oldest_time())
         )
         parameters = {"since": to_time(since_wall)}
-        others = await self._query_members(f"{PREFIX}/availability", parameters)
-        remote = others.by_member.values()
+        responses = await self._query_members(f"{PREFIX}/availability", parameters)
+        remote_replies = responses.by_member.values()
 
-        def add_up() -> list[messages.Availability]:
-            seen = [local[0], *(one["timelines"] for one in remote)]
-            changes = _all_changes(local[1][::-1], (one["changes"] for one in remote))
+        def aggregate() -> list[messages.Availability]:
+            timelines = [local[0], *(reply["timelines"] for reply in remote_replies)]
+            changes = _all_changes(local[1][::-1], (reply["changes"] for reply in remote_replies))
             return [
-                serializers.availability_message(row)
-                for row in compute_availability(seen, changes, now_wall)
+                serializers.availability_message(stats)
+                for stats in compute_availability(timelines, changes, now_wall)
             ]
 
-        rows = await trio.to_thread.run_sync(add_up, abandon_on_cancel=True)
-        missing = others.gap_warning("some outages and withdrawal times", since_wall, local[2])
-        return HistoryResult(rows, missing)
+        rows = await trio.to_thread.run_sync(aggregate, abandon_on_cancel=True)
+        warning = responses.gap_warning("some outages and withdrawal times", since_wall, local[2])
+        return HistoryResult(rows, warning)
 
     async def events(
-        self, since_wall: float, newest: Sequence[LogEntry]
+        self, since_wall: float, live_events: Sequence[LogEntry]
     ) -> HistoryResult[list[LogEntry]]:
         """Return the events since ``since_wall``, oldest first.
 
-        ``newest`` is the in-memory event log, whose entries may not be in the journal yet.
+        ``live_events`` is the in-memory event log, whose entries may not be in the journal yet.
         """
-        known_wall = newest[0].at_wall if newest else math.inf
-        local, kept_since = await self._query_journal(
+        known_wall = live_events[0].at_wall if live_events else math.inf
+        local_events, oldest_wall = await self._query_journal(
             lambda archive: (
                 _read_member_events(archive, since_wall, known_wall),
                 archive.oldest_time(),
             )
         )
-        recent = [entry for entry in newest if entry.at_wall >= since_wall]
-        local = local._replace(events=[*local.events, *recent])
-        others = await self._query_members(f"{PREFIX}/events", {"since": to_time(since_wall)})
+        recent_events = [entry for entry in live_events if entry.at_wall >= since_wall]
+        local_events = local_events._replace(events=[*local_events.events, *recent_events])
+        responses = await self._query_members(f"{PREFIX}/events", {"since": to_time(since_wall)})
 
         def merge() -> list[LogEntry]:
-            remote = {
-                name: MemberEvents(one["runs"], [LogEntry(*entry) for entry in one["events"]])
-                for name, one in others.by_member.items()
+            remote_events = {
+                name: MemberEvents(reply["runs"], [LogEntry(*entry) for entry in reply["events"]])
+                for name, reply in responses.by_member.items()
             }
-            return merged_events(local, remote)[-EVENTS_MAX:]
+            return merged_events(local_events, remote_events)[-EVENTS_MAX:]
 
         events = await trio.to_thread.run_sync(merge, abandon_on_cancel=True)
-        return HistoryResult(events, others.gap_warning("some events", since_wall, kept_since))
+        return HistoryResult(events, responses.gap_warning("some events", since_wall, oldest_wall))
 
     async def serve_peer_query(
         self, path: str, parameters: Mapping[str, str], received: Iterable[messages.Change] = ()
@@ -181,12 +181,12 @@ class HistoryQueries:
         wall = from_time(parameters.get("at") or parameters.get("since", ""))
 
         def reply(archive: Archive) -> bytes:
-            if math.isinf(kept_since := archive.oldest_time()):
+            if math.isinf(oldest_wall := archive.oldest_time()):
                 return b""
             segments = path.split("/")[2:]
-            message = {"told": _run_local_query(archive, segments, wall), "kept_since": kept_since}
+            message = {"told": _run_local_query(archive, segments, wall), "kept_since": oldest_wall}
             if segments == ["changes"]:
-                message["heard"] = [one for one in received if one["applied_at"]]
+                message["heard"] = [change for change in received if change["applied_at"]]
             return zlib.compress(serializers.to_json(message))
 
         try:
@@ -199,17 +199,17 @@ class HistoryQueries:
         try:
             return await trio.to_thread.run_sync(query, self._archive, abandon_on_cancel=True)
         except OSError as error:
-            why = f"{error.filename}: {error.strerror}" if error.strerror else error
-            raise HistoryUnavailable(f"the journal cannot be read: {why}") from error
+            reason = f"{error.filename}: {error.strerror}" if error.strerror else error
+            raise HistoryUnavailable(f"the journal cannot be read: {reason}") from error
 
     async def _query_members(self, path: str, parameters: Mapping[str, str]) -> _MemberResponses:
         """Send a history query to the other members and decode their responses."""
         payloads, unreachable = await self._send_query(path, parameters)
 
-        def read() -> _MemberResponses:
+        def decode_responses() -> _MemberResponses:
             by_member: dict[str, Any] = {}
-            received: list[list[messages.Change]] = []
-            kept_since = math.inf
+            received_changes: list[list[messages.Change]] = []
+            oldest_wall = math.inf
             for name, data in sorted(payloads.items()):
                 try:
                     reply = _decompress_json(data) if data else None
@@ -221,11 +221,11 @@ class HistoryQueries:
                     continue
                 if reply is not None:
                     by_member[name] = reply["told"]
-                    received.append(reply.get("heard", []))  # Older releases omit this key.
-                    kept_since = min(kept_since, reply["kept_since"])
-            return _MemberResponses(by_member, unreachable, kept_since, received)
+                    received_changes.append(reply.get("heard", []))  # Older releases omit this key.
+                    oldest_wall = min(oldest_wall, reply["kept_since"])
+            return _MemberResponses(by_member, unreachable, oldest_wall, received_changes)
 
-        return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(decode_responses, abandon_on_cancel=True)
 
 
 class _MemberResponses(NamedTuple):
@@ -241,19 +241,19 @@ class _MemberResponses(NamedTuple):
     """For each member, the changes reported to it by a leader that may no longer be running."""
 
     def gap_warning(
-        self, what: str, since_wall: float = math.inf, kept_since: float = math.inf
+        self, subject: str, since_wall: float = math.inf, oldest_wall: float = math.inf
     ) -> str:
         """Return a warning about gaps in the merged result, or "" if there are none.
 
-        ``what`` names the data that only an unreachable member may have. ``since_wall`` is the
-        start of the requested period, and ``kept_since`` the start of the local journal.
+        ``subject`` names the data that only an unreachable member may have. ``since_wall`` is the
+        start of the requested period, and ``oldest_wall`` the start of the local journal.
         """
         sentences = []
-        if since_wall < (begins := min(kept_since, self.kept_since)) < math.inf:
-            sentences.append(f"the journal has no data before {to_time(begins)}")
+        if since_wall < (start_wall := min(oldest_wall, self.kept_since)) < math.inf:
+            sentences.append(f"the journal has no data before {to_time(start_wall)}")
         if self.unreachable:
-            members = ", ".join(f"{name} ({why})" for name, why in sorted(self.unreachable.items()))
-            sentences.append(f"could not query {members}, so {what} may be missing")
+            members = ", ".join(f"{name} ({err})" for name, err in sorted(self.unreachable.items()))
+            sentences.append(f"could not query {members}, so {subject} may be missing")
         return "; ".join(sentences)
 
 
@@ -281,19 +281,19 @@ def _run_local_query(archive: Archive, segments: Sequence[str], wall: float) -> 
 
 
 def _decompress_json(data: bytes) -> Any:
-    return json.loads(zlib.decompressobj().decompress(data, ANSWER_BYTES_MAX))
+    return json.loads(zlib.decompressobj().decompress(data, RESPONSE_BYTES_MAX))
 
 
 def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _MemberExplanation:
-    status, then = archive.status_at(at_wall)
+    status, past_time = archive.status_at(at_wall)
     view = status.loadbalancers.get(name)
     if view is None:
-        how = "declared" if table_of(name, status.name_tables) else "configured"
-        raise HistoryUnavailable(f"load balancer {name} was not {how} at {to_time(at_wall)}")
-    why = why_message(status, view, then)
+        origin = "declared" if table_of(name, status.name_tables) else "configured"
+        raise HistoryUnavailable(f"load balancer {name} was not {origin} at {to_time(at_wall)}")
+    explanation = why_message(status, view, past_time)
     if status.lease is None:
-        why["term"] = archive.term_at(at_wall)
-    return _MemberExplanation(why, led=status.lease is not None)
+        explanation["term"] = archive.term_at(at_wall)
+    return _MemberExplanation(explanation, led=status.lease is not None)
 
 
 def _read_member_events(
@@ -304,24 +304,22 @@ def _read_member_events(
 
 
 def _own_changes(oldest_first: Iterable[ChangeView]) -> list[messages.Change]:
-    by_identity = {(one.id, one.created_wall): one for one in oldest_first}
-    return [
-        serializers.change_message(one) for one in by_identity.values() if one.state != "superseded"
-    ]
+    by_identity = {(change.id, change.created_wall): change for change in oldest_first}
+    return [serializers.change_message(c) for c in by_identity.values() if c.state != "superseded"]
 
 
 def _all_changes(
-    local: Iterable[ChangeView], remote: Iterable[list[messages.Change]]
+    local_changes: Iterable[ChangeView], remote_changes: Iterable[list[messages.Change]]
 ) -> list[messages.Change]:
     """Merge local changes (oldest first) with those of other members; return them newest first."""
     members: list[KnownChanges] = []
-    known: set[tuple[str, str]] = set()
-    for reply in (_own_changes(local), *remote):
-        written: list[messages.Change] = []
+    seen_keys: set[tuple[str, str]] = set()
+    for reply in (_own_changes(local_changes), *remote_changes):
+        own_writes: list[messages.Change] = []
         for change in reply:
             identity = change["id"], change["created_at"]
-            if not is_applied_by_peer(change) and identity not in known:
-                known.add(identity)
-                written.append(change)
-        members.append(KnownChanges(written, [*filter(is_applied_by_peer, reply)]))
+            if not is_applied_by_peer(change) and identity not in seen_keys:
+                seen_keys.add(identity)
+                own_writes.append(change)
+        members.append(KnownChanges(own_writes, [*filter(is_applied_by_peer, reply)]))
     return merged_changes(members)

@@ -22,15 +22,19 @@ def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str
     ``incidents`` are in the order in which they opened, so only a critical one displaces another.
     """
     series: dict[tuple[str, ...], int] = {}
-    listed: Counter[str] = Counter()
-    for scope, one in sorted(incidents, key=lambda pair: SEVERITIES.index(pair[1].severity)):
-        listed[scope] += 1
-        if listed[scope] <= INCIDENTS_MAX:
-            cause = one.summary
+    scope_counts: Counter[str] = Counter()
+    for scope, incident in sorted(incidents, key=lambda pair: SEVERITIES.index(pair[1].severity)):
+        scope_counts[scope] += 1
+        if scope_counts[scope] <= INCIDENTS_MAX:
+            cause = incident.summary
             if len(cause) > _CAUSE_LENGTH_MAX:
                 cause = f"{cause[: _CAUSE_LENGTH_MAX - 3]}..."
-            identity = (one.kind, alert_title(one.kind, one.severity), one.subject or "dnslb")
-            series[one.id, scope, one.severity, *identity, cause] = len(one.problems)
+            identity = (
+                incident.kind,
+                alert_title(incident.kind, incident.severity),
+                incident.subject or "dnslb",
+            )
+            series[incident.id, scope, incident.severity, *identity, cause] = len(incident.problems)
     return series
 
 
@@ -40,22 +44,22 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     Several alerts of a kind share the subject of the oldest, because a new label value would be a
     new page.
     """
-    urgent = [row for row in alerts if row.severity != "info"]
-    causes = {row.subject for row in urgent if row.part_of is None}
+    urgent_alerts = [alert for alert in alerts if alert.severity != "info"]
+    causes = {alert.subject for alert in urgent_alerts if alert.part_of is None}
     groups: dict[tuple[str, str], list[StatusAlert]] = {}
-    for row in urgent:
-        if row.part_of not in causes:
-            groups.setdefault((row.kind, row.severity), []).append(row)
+    for alert in urgent_alerts:
+        if alert.part_of not in causes:
+            groups.setdefault((alert.kind, alert.severity), []).append(alert)
     counts = {}
-    for (kind, severity), rows in groups.items():
-        subject = _subject(rows[0]) or "dnslb"
-        count = sum((row.facts or NO_FACTS).omitted or 1 for row in rows)
+    for (kind, severity), group in groups.items():
+        subject = _subject(group[0]) or "dnslb"
+        count = sum((alert.facts or NO_FACTS).omitted or 1 for alert in group)
         counts[kind, severity, alert_title(kind, severity), subject] = count
     return counts
 
 
-def _subject(row: StatusAlert) -> str:
-    facts = row.facts or NO_FACTS
-    if row.kind == Kind.OUTAGE:
-        return outage_subject(row.subject, row.severity, facts.names)
-    return facts.shown_subject or display_subject(row.kind, row.subject, facts.server)
+def _subject(alert: StatusAlert) -> str:
+    facts = alert.facts or NO_FACTS
+    if alert.kind == Kind.OUTAGE:
+        return outage_subject(alert.subject, alert.severity, facts.names)
+    return facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server)

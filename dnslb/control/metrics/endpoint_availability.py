@@ -19,7 +19,7 @@ from dnslb.model.votes.health import VerdictState
 
 ENDPOINTS_MAX = 1000
 """The number of endpoints above which per-endpoint metrics are off, unless explicitly enabled."""
-WAITING_MAX = 1000
+QUEUED_UPDATES_MAX = 1000
 """The maximum number of queued statuses.
 
 Beyond it the oldest are dropped, so short outages may be missed.
@@ -31,11 +31,11 @@ Views = Mapping[str, LoadBalancerView]
 class _StatusUpdate(NamedTuple):
     """A queued status update.
 
-    ``applied`` has the DNS changes that the provider has just accepted.
+    ``applied_changes`` has the DNS changes that the provider has just accepted.
     """
 
     views: Views
-    applied: Sequence[ChangeView]
+    applied_changes: Sequence[ChangeView]
     mono: float
 
 
@@ -43,7 +43,7 @@ class _StatusUpdate(NamedTuple):
 class EndpointTotals:
     """The availability and withdrawal totals of one endpoint."""
 
-    seen: AvailabilityStats
+    stats: AvailabilityStats
     withdrawals: int = 0
     """How many times the endpoint's address was withdrawn from DNS while the endpoint was down."""
     withdrawal_s: float = 0.0
@@ -52,43 +52,43 @@ class EndpointTotals:
     """
 
     def record_state(self, state: VerdictState | None, mono: float) -> None:
-        self.seen.record_transition(state, max(mono, self.seen.since))
+        self.stats.record_transition(state, max(mono, self.stats.since))
 
 
 class EndpointTally:
     """Accumulates per-endpoint availability metrics from successive statuses.
 
-    ``wanted`` turns them on or off; None turns them on for up to `ENDPOINTS_MAX` endpoints.
+    ``is_enabled`` turns them on or off; None turns them on for up to `ENDPOINTS_MAX` endpoints.
     """
 
-    def __init__(self, wanted: bool | None = None) -> None:
-        self._wanted = wanted
-        self._waiting: deque[_StatusUpdate] = deque(maxlen=WAITING_MAX)
+    def __init__(self, is_enabled: bool | None = None) -> None:
+        self._is_enabled = is_enabled
+        self._queue: deque[_StatusUpdate] = deque(maxlen=QUEUED_UPDATES_MAX)
         self._not_empty = trio.Event()
-        self._newest: Views = {}
+        self._latest_views: Views = {}
         self._views: Views = {}
         self._totals_by_balancer: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
 
     def is_enabled_for(self, views: Views) -> bool:
         """Return whether per-endpoint metrics are enabled for these load balancers."""
-        if self._wanted is not None:
-            return self._wanted
+        if self._is_enabled is not None:
+            return self._is_enabled
         # This runs for every status, so stop summing as soon as the limit is exceeded.
         totals = accumulate(view.total for view in views.values())
         return all(total <= ENDPOINTS_MAX for total in totals)
 
-    def put(self, views: Views, applied: Sequence[ChangeView], mono: float) -> None:
+    def put(self, views: Views, applied_changes: Sequence[ChangeView], mono: float) -> None:
         """Queue a status update without blocking."""
-        before, self._newest = self._newest, views
-        if self._wanted is not False and (views is not before or applied):
-            self._waiting.append(_StatusUpdate(views, applied, mono))
+        old_views, self._latest_views = self._latest_views, views
+        if self._is_enabled is not False and (views is not old_views or applied_changes):
+            self._queue.append(_StatusUpdate(views, applied_changes, mono))
             self._not_empty.set()
 
     async def run(self) -> None:
         """Process queued status updates until cancelled."""
         while True:
-            while self._waiting:
-                await self._add(self._waiting.popleft())
+            while self._queue:
+                await self._add(self._queue.popleft())
             self._not_empty = trio.Event()
             await self._not_empty.wait()
 
@@ -100,33 +100,33 @@ class EndpointTally:
             for view in changed_views(self._views, before):
                 self._update_states(view, update.mono)
                 await trio.lowlevel.checkpoint()
-        for change in update.applied:
+        for change in update.applied_changes:
             self._record_withdrawals(change, update.mono)
         await trio.lowlevel.checkpoint()
 
     def _update_states(self, view: LoadBalancerView, mono: float) -> None:
-        known = self._totals_by_balancer.get(view.name, {})
+        old_totals = self._totals_by_balancer.get(view.name, {})
         if view.frozen is not None:  # a frozen load balancer lists no endpoints
-            for totals in known.values():
+            for totals in old_totals.values():
                 totals.record_state("unknown", mono)
-            self._totals_by_balancer[view.name] = known
+            self._totals_by_balancer[view.name] = old_totals
             return
-        found = self._totals_by_balancer[view.name] = {}
-        for one in view.endpoints:
-            key = one.endpoint.label, one.endpoint.address
-            totals = known.get(key) or EndpointTotals(AvailabilityStats(view.name))
-            if totals.seen.state != one.verdict.state:
-                totals.record_state(one.verdict.state, mono)
-            found[key] = totals
+        new_totals = self._totals_by_balancer[view.name] = {}
+        for endpoint_view in view.endpoints:
+            key = endpoint_view.endpoint.label, endpoint_view.endpoint.address
+            totals = old_totals.get(key) or EndpointTotals(AvailabilityStats(view.name))
+            if totals.stats.state != endpoint_view.verdict.state:
+                totals.record_state(endpoint_view.verdict.state, mono)
+            new_totals[key] = totals
 
     def _record_withdrawals(self, change: ChangeView, mono: float) -> None:
-        removed = {*change.before} - {*change.after} if change.cause == "health" else ()
+        removals = {*change.before} - {*change.after} if change.cause == "health" else ()
         for (_, address), totals in (
-            self._totals_by_balancer.get(change.key.name, {}).items() if removed else ()
+            self._totals_by_balancer.get(change.key.name, {}).items() if removals else ()
         ):
-            if address in removed and totals.seen.out_since is not None:
+            if address in removals and totals.stats.out_since is not None:
                 totals.withdrawals += 1
-                totals.withdrawal_s += max(0.0, mono - totals.seen.out_since)
+                totals.withdrawal_s += max(0.0, mono - totals.stats.out_since)
 
     def totals(self, mono: float) -> Iterator[tuple[tuple[str, str, str], EndpointTotals]]:
         """Yield each endpoint's totals up to ``mono``, keyed by load balancer, endpoint and
@@ -134,5 +134,5 @@ class EndpointTally:
         """
         for lb, endpoints in self._totals_by_balancer.items():
             for (endpoint, address), totals in endpoints.items():
-                totals.record_state(totals.seen.state, mono)
+                totals.record_state(totals.stats.state, mono)
                 yield (lb, endpoint, address), totals

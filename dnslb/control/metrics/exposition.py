@@ -43,10 +43,10 @@ class Family:
 
     def pieces(self) -> Iterator[str]:
         """Yield the metric's text in chunks that each take a millisecond or two to produce."""
-        yield _head(self.name, self.kind, self.help)
+        yield _metric_header(self.name, self.kind, self.help)
         lines: list[str] = []
         for values, value in self.samples.items():
-            lines.append(f"{self.name}{_labels(self.labels, values)} {number(value)}\n")
+            lines.append(f"{self.name}{_labels(self.labels, values)} {format_number(value)}\n")
             if len(lines) >= LINES_MAX:
                 yield "".join(lines)
                 lines.clear()
@@ -84,16 +84,16 @@ class Histogram:
         yield self.text()
 
     def text(self) -> str:
-        lines = [_head(self.name, "histogram", self._help)]
+        lines = [_metric_header(self.name, "histogram", self._help)]
         total = 0
         for bound, count in zip((*self._bounds, math.inf), self._counts, strict=True):
             total += count
-            lines.append(f'{self.name}_bucket{{le="{number(bound)}"}} {total}\n')
-        lines.append(f"{self.name}_sum {number(self._sum)}\n{self.name}_count {total}\n")
+            lines.append(f'{self.name}_bucket{{le="{format_number(bound)}"}} {total}\n')
+        lines.append(f"{self.name}_sum {format_number(self._sum)}\n{self.name}_count {total}\n")
         return "".join(lines)
 
 
-def number(value: float) -> str:
+def format_number(value: float) -> str:
     """Format a sample value: whole numbers without a fraction, and infinities and NaN by name."""
     if type(value) is int:
         return str(value)
@@ -104,12 +104,12 @@ def number(value: float) -> str:
     return str(int(value)) if value == int(value) and abs(value) < 1e15 else repr(float(value))
 
 
-def escaped(value: str) -> str:
+def escape_label(value: str) -> str:
     """Escape a label value for the text format."""
     return value if value.isalnum() else value.translate(_LABEL_ESCAPES)
 
 
-def _head(name: str, kind: str, help_: str) -> str:
+def _metric_header(name: str, kind: str, help_: str) -> str:
     return f"# HELP {name} {help_.translate(_HELP_ESCAPES)}\n# TYPE {name} {kind}\n"
 
 
@@ -118,4 +118,4 @@ def _labels(names: tuple[str, ...], values: tuple[str, ...]) -> str:
     if not names:
         return ""
     pairs = zip(names, values, strict=True)
-    return "{" + ",".join(f'{name}="{escaped(value)}"' for name, value in pairs) + "}"
+    return "{" + ",".join(f'{name}="{escape_label(value)}"' for name, value in pairs) + "}"

@@ -35,7 +35,7 @@ from dnslb.model.views.status import (
     StatusAlert,
     ZoneView,
 )
-from dnslb.model.votes.health import VOTE_WORDS
+from dnslb.model.votes.health import VOTE_STATES
 from dnslb.net.system.log_queue import dropped_log_lines
 
 SYNC_MS_BOUNDS = tuple(20.0 * 2**k for k in range(10))
@@ -54,7 +54,7 @@ class CheckCounters(NamedTuple):
     started: int = 0
     missed: int = 0
     """The number of checks that were skipped because the prober was overloaded."""
-    held: int = 0
+    idle_connections: int = 0
     """The number of connections currently kept open between checks."""
 
 
@@ -79,7 +79,7 @@ class Counters:
     """Returns the current counters of the built-in health checks."""
     incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
     """Returns the open incidents, each with its scope."""
-    refused: Counter[tuple[str, str]] = field(default_factory=Counter)
+    refused_clients: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of rejected clients, by listener and reason."""
     endpoints: EndpointTally = field(default_factory=EndpointTally)
     """The availability of each endpoint."""
@@ -139,7 +139,7 @@ class BuildInfo:
     election: str
     provider: str
     instance_id: str
-    started: Now
+    start_time: Now
 
 
 @dataclass(frozen=True)
@@ -223,19 +223,19 @@ def families(
     status: Status, cluster: ClusterView, counters: Counters, build: BuildInfo, now: Now
 ) -> Iterator[Family | Histogram]:
     """Yield the current values of all daemon metrics, in the order in which they are defined."""
-    scrape = _Scrape(counters, build.started.wall, status, cluster, build, now)
+    scrape = _Scrape(counters, build.start_time.wall, status, cluster, build, now)
     for metric in _METRICS:
-        found = metric.family(scrape) if isinstance(metric, _Metric) else metric(scrape)
-        if found is not None:
-            yield found
+        family = metric.family(scrape) if isinstance(metric, _Metric) else metric(scrape)
+        if family is not None:
+            yield family
 
 
 def agent_families(counters: Counters, started_wall: float) -> Iterator[Family]:
     """Yield the current values of a standalone agent's metrics."""
     scrape = _ProcessScrape(counters, started_wall)
     for metric in (*_PROCESS, *_CHECKS):
-        if (found := metric.family(scrape)) is not None:
-            yield found
+        if (family := metric.family(scrape)) is not None:
+            yield family
 
 
 def by_label(counters: Mapping[str, float], name: str) -> dict[str, float]:
@@ -250,74 +250,74 @@ def total(counters: Mapping[str, float], *names: str) -> float:
 
 
 def _all_errors(s: _Scrape) -> float:
-    internal = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.faults
-    return s.total(*DNS_ERRORS, *OTHER_ERRORS) + internal
+    own_errors = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.faults
+    return s.total(*DNS_ERRORS, *OTHER_ERRORS) + own_errors
 
 
-def _votes(s: _Scrape) -> dict[tuple[str, ...], float]:
+def _votes(scrape: _Scrape) -> dict[tuple[str, ...], float]:
     return {
-        (agent.name, word): agent.report.votes.count(byte)
-        for agent in s.agents
+        (agent.name, vote): agent.report.votes.count(byte)
+        for agent in scrape.agents
         if agent.fresh and agent.report is not None
-        for byte, word in enumerate(VOTE_WORDS)
+        for byte, vote in enumerate(VOTE_STATES)
     }
 
 
-def _endpoints_up(s: _Scrape) -> dict[tuple[str, ...], float] | None:
-    if s.endpoints is None:
+def _endpoints_up(scrape: _Scrape) -> dict[tuple[str, ...], float] | None:
+    if scrape.endpoints is None:
         return None
     return {
-        (lb.name, one.endpoint.label, one.endpoint.address): one.verdict.state == "up"
-        for lb in s.lbs
-        for one in lb.endpoints
-        if one.verdict.state != "unknown"
+        (lb.name, view.endpoint.label, view.endpoint.address): view.verdict.state == "up"
+        for lb in scrape.lbs
+        for view in lb.endpoints
+        if view.verdict.state != "unknown"
     }
 
 
-def _of_endpoints(
+def _per_endpoint(
     read: Callable[[EndpointTotals], float],
 ) -> Callable[[_Scrape], Mapping[tuple[str, ...], float] | None]:
     def by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
-        return None if s.endpoints is None else {k: read(one) for k, one in s.endpoints.items()}
+        return None if s.endpoints is None else {k: read(sums) for k, sums in s.endpoints.items()}
 
     return by_endpoint
 
 
-def _verdicts(s: _Scrape) -> dict[str, float] | None:
-    verdicts = s.status.verdicts
-    return None if verdicts is None else {word: verdicts.get(word, 0) for word in VOTE_WORDS}
+def _verdicts(scrape: _Scrape) -> dict[str, float] | None:
+    verdicts = scrape.status.verdicts
+    return None if verdicts is None else {state: verdicts.get(state, 0) for state in VOTE_STATES}
 
 
 def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
     """Return all alerts except those of the kind "outage", which only summarize other alerts."""
-    return (row for row in status.attention if row.kind != OUTAGE)
+    return (alert for alert in status.attention if alert.kind != OUTAGE)
 
 
-def _count(found: Iterator[str], words: Sequence[str]) -> dict[str, float]:
-    """Count how often each of ``words`` occurs in ``found``, including zero counts."""
-    counts = Counter(found)
-    return {word: counts[word] for word in words}
+def _count(values: Iterator[str], labels: Sequence[str]) -> dict[str, float]:
+    """Count how often each of ``labels`` occurs in ``values``, including zero counts."""
+    counts = Counter(values)
+    return {label: counts[label] for label in labels}
 
 
-def _lease_held(s: _Scrape) -> bool:
-    return s.status.lease is not None and s.status.lease.is_valid_at(s.now.boot)
+def _lease_held(scrape: _Scrape) -> bool:
+    return scrape.status.lease is not None and scrape.status.lease.is_valid_at(scrape.now.boot)
 
 
-def _lease_remaining_s(s: _Scrape) -> float | None:
-    lease = s.status.lease
-    return None if lease is None else max(lease.good_until_boot - s.now.boot, 0.0)
+def _lease_remaining_s(scrape: _Scrape) -> float | None:
+    lease = scrape.status.lease
+    return None if lease is None else max(lease.good_until_boot - scrape.now.boot, 0.0)
 
 
-def _oldest_changes(s: _Scrape) -> dict[str, float]:
-    oldest: dict[str, float] = {}
-    for change in s.status.changes:
+def _oldest_changes(scrape: _Scrape) -> dict[str, float]:
+    by_state: dict[str, float] = {}
+    for change in scrape.status.changes:
         if change.state in CHANGE_STATES and not change.dropped:
-            oldest[change.state] = min(change.created_wall, oldest.get(change.state, math.inf))
-    return oldest
+            by_state[change.state] = min(change.created_wall, by_state.get(change.state, math.inf))
+    return by_state
 
 
-def _build_labels(s: _Scrape) -> dict[tuple[str, ...], float]:
-    build = s.build
+def _build_labels(scrape: _Scrape) -> dict[tuple[str, ...], float]:
+    build = scrape.build
     return {(build.version, build.election, build.provider, build.instance_id): 1.0}
 
 
@@ -354,7 +354,7 @@ _CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
         "dnslb_held_connections",
         "Idle connections that the built-in agent keeps open to endpoints, to detect failures "
         "sooner.",
-        lambda s: s.counters.checks().held,
+        lambda s: s.counters.checks().idle_connections,
     ),
     _counter(
         "dnslb_checks_total",
@@ -447,7 +447,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_lb_dead_endpoints",
         "Endpoints that the agents report as down, not counting those drained or forced down.",
-        lambda s: {lb.name: lb.dead for lb in s.lbs},
+        lambda s: {lb.name: lb.down_count for lb in s.lbs},
         by=("lb",),
     ),
     _gauge(
@@ -465,32 +465,32 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_endpoint_down_seconds_total",
         "Total time for which the endpoint was down.",
-        _of_endpoints(lambda one: one.seen.down_s),
+        _per_endpoint(lambda totals: totals.stats.down_s),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_outages_total",
         "Number of times the endpoint went down.",
-        _of_endpoints(lambda one: one.seen.outages),
+        _per_endpoint(lambda totals: totals.stats.outages),
         by=_ENDPOINT,
     ),
     _gauge(
         "dnslb_endpoint_outage_seconds_max",
         "The endpoint's longest outage since startup.",
-        _of_endpoints(lambda one: one.seen.longest_s),
+        _per_endpoint(lambda totals: totals.stats.longest_s),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawals_total",
         "Times that this instance withdrew the endpoint from DNS while it was down.",
-        _of_endpoints(lambda one: one.withdrawals),
+        _per_endpoint(lambda totals: totals.withdrawals),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawal_seconds_total",
         "Total time from the endpoint going down until the provider accepted its withdrawal, "
         "summed over all outages.",
-        _of_endpoints(lambda one: one.withdrawal_s),
+        _per_endpoint(lambda totals: totals.withdrawal_s),
         by=_ENDPOINT,
     ),
     _gauge(
@@ -570,13 +570,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_attention",
         "Firing alerts, by severity.",
-        lambda s: _count((row.severity for row in _alerts_without_outages(s.status)), SEVERITIES),
+        lambda s: _count((a.severity for a in _alerts_without_outages(s.status)), SEVERITIES),
         by=("severity",),
     ),
     _gauge(
         "dnslb_attention_rows",
         "Firing alerts, by kind (as in `dnslbctl --json status`) and severity; absent if none.",
-        lambda s: Counter((row.kind, row.severity) for row in _alerts_without_outages(s.status)),
+        lambda s: Counter((a.kind, a.severity) for a in _alerts_without_outages(s.status)),
         by=("kind", "severity"),
     ),
     _gauge(
@@ -595,7 +595,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_incidents",
         "Open incidents.",
-        lambda s: _count((one.severity for _, one in s.counters.incidents()), SEVERITIES[:2]),
+        lambda s: _count((item.severity for _, item in s.counters.incidents()), SEVERITIES[:2]),
         by=("severity",),
     ),
     _gauge(
@@ -603,7 +603,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Current outages (groups of endpoints that failed together). The individual alerts of "
         "an outage are counted in `dnslb_attention`.",
         lambda s: _count(
-            (row.severity for row in s.status.attention if row.kind == OUTAGE), SEVERITIES
+            (alert.severity for alert in s.status.attention if alert.kind == OUTAGE), SEVERITIES
         ),
         by=("severity",),
     ),
@@ -613,9 +613,9 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "another critical alert explains why.",
         lambda s: _count(
             (
-                "true" if row.part_of else "false"
-                for row in s.status.attention
-                if row.kind == FAILOVER_BLOCKED
+                "true" if alert.part_of else "false"
+                for alert in s.status.attention
+                if alert.kind == FAILOVER_BLOCKED
             ),
             ("true", "false"),
         ),
@@ -665,9 +665,9 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_zone_server_lag_seconds",
         "Age of the oldest DNS update that this name server does not serve yet.",
         lambda s: {
-            (z.name, lag.server): max(s.now.wall - lag.since_wall, 0.0)
-            for z in s.zones
-            for lag in z.lagging
+            (zone.name, lag.server): max(s.now.wall - lag.since_wall, 0.0)
+            for zone in s.zones
+            for lag in zone.lagging
             if lag.is_fault
         },
         by=("zone", "server"),
@@ -733,7 +733,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_refused_total",
         "Incoming connections and requests that dnslb rejected or closed, by listener and reason.",
-        lambda s: s.counters.refused,
+        lambda s: s.counters.refused_clients,
         by=("listener", "reason"),
     ),
     _counter(
@@ -748,7 +748,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge("dnslb_dry_run", "1 if running with `--dry-run`.", lambda s: s.status.dry_run),
     _gauge(
-        "dnslb_start_time_seconds", "When this process started.", lambda s: s.build.started.wall
+        "dnslb_start_time_seconds", "When this process started.", lambda s: s.build.start_time.wall
     ),
     _gauge(
         "dnslb_build_info",

@@ -39,6 +39,6 @@ def memory_bytes_max() -> float:
     return _limit(resource.RLIMIT_AS)
 
 
-def _limit(which: int) -> float:
-    soft, _ = resource.getrlimit(which)
-    return _UNLIMITED if soft == resource.RLIM_INFINITY else soft
+def _limit(resource_id: int) -> float:
+    soft_limit, _ = resource.getrlimit(resource_id)
+    return _UNLIMITED if soft_limit == resource.RLIM_INFINITY else soft_limit

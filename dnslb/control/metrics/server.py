@@ -33,7 +33,7 @@ LIMITS = HttpLimits(
 )
 """The limits for the HTTP server that serves these routes."""
 
-NotReady = Callable[[], str | None]
+ReadyCheck = Callable[[], str | None]
 """Returns why the daemon is not ready (such as starting or stopping), or None when it is ready."""
 
 
@@ -44,7 +44,7 @@ def make_handler(
     counters: Counters,
     build: BuildInfo,
     clock: Clock,
-    not_ready: NotReady,
+    not_ready: ReadyCheck,
 ) -> Handler:
     """Create the HTTP handler for a daemon's metrics port.
 
@@ -52,11 +52,11 @@ def make_handler(
     changes several times a second.
     """
 
-    def read() -> Iterator[Family | Histogram]:
-        shown = replace(status.value, lease=lease())
-        return families(shown, cluster(), counters, build, clock.now())
+    def collect() -> Iterator[Family | Histogram]:
+        current_status = replace(status.value, lease=lease())
+        return families(current_status, cluster(), counters, build, clock.now())
 
-    return _routes(read, not_ready)
+    return _routes(collect, not_ready)
 
 
 def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
@@ -66,12 +66,12 @@ def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
     return _routes(lambda: agent_families(counters, started_wall), lambda: None)
 
 
-def _routes(read: Callable[[], Iterator[Family | Histogram]], not_ready: NotReady) -> Handler:
+def _routes(collect: Callable[[], Iterator[Family | Histogram]], not_ready: ReadyCheck) -> Handler:
     async def metrics(request: ServerRequest) -> Response:
         parts = []
-        for family in read():
-            for piece in family.pieces():
-                parts.append(piece)
+        for family in collect():
+            for chunk in family.pieces():
+                parts.append(chunk)
                 await trio.lowlevel.checkpoint()
         return Response(200, "".join(parts).encode(), CONTENT_TYPE)
 
@@ -79,8 +79,8 @@ def _routes(read: Callable[[], Iterator[Family | Histogram]], not_ready: NotRead
         return Response.text(200, "ok")
 
     async def readyz(request: ServerRequest) -> Response:
-        why_not = not_ready()
-        return Response.text(200, "ready") if why_not is None else Response.text(503, why_not)
+        reason = not_ready()
+        return Response.text(200, "ready") if reason is None else Response.text(503, reason)
 
     return Routes(
         {

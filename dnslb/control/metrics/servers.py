@@ -17,13 +17,13 @@ def unavailable_servers(status: Status) -> dict[tuple[str, str], int]:
     that each scrape and each member selects the same ones.
     """
     uses = Counter(
-        (down.address.removesuffix("."), "down")
+        (down_address.address.removesuffix("."), "down")
         for lb in status.loadbalancers.values()
-        for down in lb.down_addresses
+        for down_address in lb.down_addresses
     )
     uses.update(
-        (one.target.removesuffix("."), one.kind)
-        for one in status.operator.overrides.values()
-        if one.kind != "force-up"
+        (override.target.removesuffix("."), override.kind)
+        for override in status.operator.overrides.values()
+        if override.kind != "force-up"
     )
     return dict.fromkeys(heapq.nsmallest(SERVERS_MAX, uses, key=lambda key: (-uses[key], key)), 1)

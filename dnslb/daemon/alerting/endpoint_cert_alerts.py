@@ -11,7 +11,7 @@ from dnslb.api.text import join_limited
 from dnslb.model.votes.health import Report
 from dnslb.ports import Alerts
 
-EXPIRES = Kind.CERTIFICATE_EXPIRES
+EXPIRY_KIND = Kind.CERTIFICATE_EXPIRES
 ALERTS_MAX = 20
 _NEXT_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
 
@@ -23,18 +23,18 @@ class ExpiringCertificates:
         self._alerts = alerts
         self._expiries_by_agent: dict[str, Mapping[str, float]] = {}
         self._days: frozenset[str] = frozenset()
-        self._own: Mapping[str, float] = {}
+        self._own_expiries: Mapping[str, float] = {}
 
-    def set_own(self, expiring: Mapping[str, float]) -> None:
+    def set_own_expiries(self, expiries: Mapping[str, float]) -> None:
         """Update the alerts for this instance's client certificates, given by path."""
-        if expiring == self._own:
+        if expiries == self._own_expiries:
             return
-        for path in self._own.keys() - expiring.keys():
-            self._alerts.clear(EXPIRES, path)
-        self._own = expiring
-        for path, ends_wall in expiring.items():
-            sentence = client_certificate_expiry(path, ends_wall)
-            self._alerts.put("warning", EXPIRES, path, sentence, "renew the client certificate")
+        for path in self._own_expiries.keys() - expiries.keys():
+            self._alerts.clear(EXPIRY_KIND, path)
+        self._own_expiries = expiries
+        for path, expires_wall in expiries.items():
+            sentence = client_certificate_expiry(path, expires_wall)
+            self._alerts.put("warning", EXPIRY_KIND, path, sentence, "renew the client certificate")
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
         """Update the alerts from a health report.
@@ -45,29 +45,29 @@ class ExpiringCertificates:
             # Wait for a complete report, because a newly started agent has not seen all
             # certificates yet.
             return
-        reported = {
+        by_agent = {
             name: expiries for name, expiries in self._expiries_by_agent.items() if name in agents
         }
-        reported.pop(report.agent, None)
+        by_agent.pop(report.agent, None)
         if report.expiring and report.agent in agents:
             monitors = report.monitors.monitors
-            reported[report.agent] = {monitors[i].url: at for i, at in report.expiring.items()}
-        if reported != self._expiries_by_agent:
-            self._expiries_by_agent = reported
+            by_agent[report.agent] = {monitors[i].url: time for i, time in report.expiring.items()}
+        if by_agent != self._expiries_by_agent:
+            self._expiries_by_agent = by_agent
             self._update_alerts()
 
     def _update_alerts(self) -> None:
         expiries: dict[str, float] = {}
-        for one in self._expiries_by_agent.values():
-            for url, at in one.items():
-                expiries[url] = min(at, expiries.get(url, at))
+        for agent_expiries in self._expiries_by_agent.values():
+            for url, time in agent_expiries.items():
+                expiries[url] = min(time, expiries.get(url, time))
         by_day: dict[str, list[str]] = {}
-        for url, at in sorted(expiries.items(), key=lambda item: (item[1], item[0])):
-            by_day.setdefault(datetime.fromtimestamp(at, UTC).date().isoformat(), []).append(url)
+        for url, time in sorted(expiries.items(), key=lambda item: (item[1], item[0])):
+            by_day.setdefault(datetime.fromtimestamp(time, UTC).date().isoformat(), []).append(url)
         days = list(by_day)[:ALERTS_MAX]
         for day in self._days.difference(days):
-            self._alerts.clear(EXPIRES, day)
+            self._alerts.clear(EXPIRY_KIND, day)
         self._days = frozenset(days)
         for day in days:
             sentence = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
-            self._alerts.put("warning", EXPIRES, day, sentence, _NEXT_STEP)
+            self._alerts.put("warning", EXPIRY_KIND, day, sentence, _NEXT_STEP)

@@ -10,17 +10,17 @@ from dnslb.model.views.status import NO_FACTS, OUTAGE, Status, StatusAlert
 def label_of(alert: StatusAlert, lb: str | None = None) -> str:
     """Return an alert's title and subject; ``lb`` is the load balancer it concerns, if known."""
     facts = alert.facts or NO_FACTS
-    shown = display_subject(alert.kind, alert.subject, facts.server)
+    subject = display_subject(alert.kind, alert.subject, facts.server)
     if alert.kind == OUTAGE:
         names = facts.names or ([lb] if lb else [])
-        shown = facts.shown_subject or outage_subject(alert.subject, alert.severity, names)
+        subject = facts.shown_subject or outage_subject(alert.subject, alert.severity, names)
         if facts.is_only_held and alert.severity == "critical":
-            return alert_label(Kind.HELD_WITHDRAWAL, alert.severity, shown)
+            return alert_label(Kind.HELD_WITHDRAWAL, alert.severity, subject)
     elif lb and has_change_id(alert.kind):
-        shown += f" for {lb}"
-    elif facts.shown_subject not in ("", shown):
-        shown = f"{shown} for {facts.shown_subject}" if facts.held else facts.shown_subject
-    return alert_label(alert.kind, alert.severity, shown)
+        subject += f" for {lb}"
+    elif facts.shown_subject not in ("", subject):
+        subject = f"{subject} for {facts.shown_subject}" if facts.held else facts.shown_subject
+    return alert_label(alert.kind, alert.severity, subject)
 
 
 def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
@@ -31,14 +31,14 @@ def with_shown_subject(alert: StatusAlert, status: Status) -> StatusAlert:
     """
     if alert.kind != OUTAGE or alert.facts is None:
         return alert
-    known = (status.loadbalancers.get(name) for name in alert.facts.names)
-    views = [view for view in known if view is not None and view.down_addresses]
+    candidates = (status.loadbalancers.get(name) for name in alert.facts.names)
+    views = [view for view in candidates if view is not None and view.down_addresses]
     if not views:
         return alert
-    shared = set.intersection(*({one.address for one in view.down_addresses} for view in views))
-    if (address := alert.subject.partition(" ")[0]) not in shared:
-        address = shared.pop() if len(shared) == 1 else ""
+    addrs = set.intersection(*({entry.address for entry in view.down_addresses} for view in views))
+    if (address := alert.subject.partition(" ")[0]) not in addrs:
+        address = addrs.pop() if len(addrs) == 1 else ""
     down = [view.name for view in views if view.state == "down" and alert.severity == "critical"]
-    held = {change.key.name for change in status.changes if change.id in alert.facts.held}
-    shown = outage_subject(address, alert.severity, down or sorted(held) or alert.facts.names)
-    return alert._replace(facts=alert.facts._replace(shown_subject=shown))
+    held_lbs = {change.key.name for change in status.changes if change.id in alert.facts.held}
+    subject = outage_subject(address, alert.severity, down or sorted(held_lbs) or alert.facts.names)
+    return alert._replace(facts=alert.facts._replace(shown_subject=subject))

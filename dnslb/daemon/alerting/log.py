@@ -48,22 +48,22 @@ log = logging.getLogger("dnslb.alerts")
 class AlertLog:
     """Writes the alerts of each status to the log.
 
-    ``mono`` reads the monotonic clock. ``why_unchecked`` takes the kind and subject of an ended
+    ``mono`` reads the monotonic clock. ``unchecked_reason`` takes the kind and subject of an ended
     alert, and returns a clause for its log line if the cluster cannot evaluate it, or else "".
     """
 
     def __init__(
         self,
         mono: Callable[[], float],
-        why_unchecked: Callable[[str, str], str] = lambda _kind, _subject: "",
+        unchecked_reason: Callable[[str, str], str] = lambda _kind, _subject: "",
     ) -> None:
         self._mono = mono
-        self._why_unchecked = why_unchecked
+        self._unchecked_reason = unchecked_reason
         self._changes = AlertChanges()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
-        self._logged: dict[AlertKey, StatusAlert] = {}
+        self._logged_alerts: dict[AlertKey, StatusAlert] = {}
         """Each firing alert as it was last logged, for the label in the line that resolves it."""
         self._last_seen_with: dict[AlertKey, Container[AlertKey]] = {}
         """For each firing alert, the alerts of the last status that listed it."""
@@ -76,12 +76,12 @@ class AlertLog:
 
     def observe(self, status: Status) -> None:
         """Log what changed since the previous status. Costs nothing if the alerts are the same."""
-        before, self._status = self._status, status
+        old_status, self._status = self._status, status
         if status.lease is not None:
             self._lease_lost_mono = -math.inf
-        elif before is not None and before.lease is not None:
+        elif old_status is not None and old_status.lease is not None:
             self._lease_lost_mono = self._mono()
-        if before is None or status.attention is not before.attention:
+        if old_status is None or status.attention is not old_status.attention:
             self._write(status)
 
     async def run(self) -> None:
@@ -99,10 +99,10 @@ class AlertLog:
                 continue
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
-                about, older = self._fields_by_alert.pop(key), self._last_seen_with.pop(key)
-                self._log_ended(self._logged.pop(key), about, older, status)
+                context, older_keys = self._fields_by_alert.pop(key), self._last_seen_with.pop(key)
+                self._log_ended(self._logged_alerts.pop(key), context, older_keys, status)
             else:
-                self._logged[key] = with_shown_subject(line.alert, status)
+                self._logged_alerts[key] = with_shown_subject(line.alert, status)
                 self._fields_by_alert[key] = subjects.fields(line.alert)
                 _log_active(line, self._fields_by_alert[key])
         active = {(other_alert.kind, other_alert.subject) for other_alert in status.attention}
@@ -111,70 +111,70 @@ class AlertLog:
     def _log_ended(
         self,
         alert: StatusAlert,
-        about: Mapping[str, str],
-        older: Container[AlertKey],
+        context: Mapping[str, str],
+        older_keys: Container[AlertKey],
         status: Status,
     ) -> None:
-        """Log that an alert has ended; ``older`` has the alerts that it was last listed with."""
+        """Log that an alert has ended; ``older_keys`` has the alerts that it was last listed with."""
         if self._is_stopping:
             return
-        fields = _fields(alert, "resolved", about)
-        lb = about.get("lb")
+        fields = _fields(alert, "resolved", context)
+        lb = context.get("lb")
         label = label_of(alert, lb)
-        if (successor := find_successor(alert, lb, older, status)) is not None:
+        if (successor := find_successor(alert, lb, older_keys, status)) is not None:
             successor = with_shown_subject(successor, status)
             text = f"alert replaced: {_describe_replacement(alert, lb, successor)}"
-        elif why := self._why_not_evaluated(alert, about, status) or why_still_true(
-            alert, about, status
+        elif reason := self._why_not_evaluated(alert, context, status) or why_still_true(
+            alert, context, status
         ):
-            text = f"alert closed: {label}; {why}"
+            text = f"alert closed: {label}; {reason}"
         else:
             text = f"alert resolved: {label}"
             if lb and lb not in status.loadbalancers:
                 is_discovered = table_of(lb, status.name_tables)
-                how = "is not declared" if is_discovered else "was removed from the configuration"
-                text += f"; {lb} {how}"
+                cause = "is not declared" if is_discovered else "was removed from the configuration"
+                text += f"; {lb} {cause}"
             if alert.kind == Kind.NOT_PUBLISHED and alert.subject != MORE:
-                fields |= _event_fields(alert, about) | {"event": "caught-up"}
+                fields |= _event_fields(alert, context) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
 
     def _why_not_evaluated(
-        self, alert: StatusAlert, about: Mapping[str, str], status: Status
+        self, alert: StatusAlert, context: Mapping[str, str], status: Status
     ) -> str | None:
         """Explain why this instance cannot tell whether an ended alert is still true, or None."""
-        why = self._why_unchecked(alert.kind, alert.subject)
-        if not why and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
-            why = "the next leader raises it again if it still applies"
-        if not why:
-            missing = missing_evidence(alert, about, status)
-            return missing and f"cannot be checked while {missing}"
+        reason = self._unchecked_reason(alert.kind, alert.subject)
+        if not reason and self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
+            reason = "the next leader raises it again if it still applies"
+        if not reason:
+            evidence_gap = missing_evidence(alert, context, status)
+            return evidence_gap and f"cannot be checked while {evidence_gap}"
         # A change in the cluster ended the alert, so its return does not count as flapping.
         self._changes.forget((alert.kind, alert.subject))
-        return why
+        return reason
 
 
 def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusAlert) -> str:
     if has_change_id(alert.kind) and successor.kind == alert.kind:
         return f"held change {alert.subject} is now change {successor.subject}"
     is_same = successor.subject == alert.subject
-    new = alert_title(successor.kind, successor.severity) if is_same else label_of(successor)
-    return f"{label_of(alert, lb)}, now reported as: {new}"
+    new_label = alert_title(successor.kind, successor.severity) if is_same else label_of(successor)
+    return f"{label_of(alert, lb)}, now reported as: {new_label}"
 
 
-def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
+def _log_active(change: AlertChange, context: Mapping[str, str]) -> None:
     transition, alert = change.transition, change.alert
-    fields = _fields(alert, "firing", about)
+    fields = _fields(alert, "firing", context)
     if alert.part_of is not None:
         fields["part_of"] = alert.part_of
     if transition != "updated":
-        fields |= _event_fields(alert, about)
+        fields |= _event_fields(alert, context)
     fields["next"] = alert.next
     text = f"alert {transition}: {alert.sentence}"
     if transition == "flapping":
         text = f"alert firing: {alert.sentence} (this alert is flapping)"
-    elif (before := change.before) is not None and before.sentence == alert.sentence:
-        lowered = f"severity lowered from {before.severity} to {alert.severity}"
-        text = f"alert updated: {lowered}; {alert.sentence}"
+    elif (old_alert := change.old_alert) is not None and old_alert.sentence == alert.sentence:
+        severity_note = f"severity lowered from {old_alert.severity} to {alert.severity}"
+        text = f"alert updated: {severity_note}; {alert.sentence}"
     log.log(_LEVELS[alert.severity], "%s", text, extra={"fields": fields})
 
 
@@ -189,12 +189,12 @@ def _log_backlog(backlog: Backlog) -> None:
     )
 
 
-def _fields(alert: StatusAlert, state: str, about: Mapping[str, str]) -> dict[str, str]:
+def _fields(alert: StatusAlert, state: str, context: Mapping[str, str]) -> dict[str, str]:
     identity = {"kind": alert.kind, "subject": alert.subject}
-    return {**identity, "state": state, "severity": alert.severity, **about}
+    return {**identity, "state": state, "severity": alert.severity, **context}
 
 
-def _event_fields(alert: StatusAlert, about: Mapping[str, str]) -> dict[str, str]:
+def _event_fields(alert: StatusAlert, context: Mapping[str, str]) -> dict[str, str]:
     """Return the log fields of the event that corresponds to this alert.
 
     The alert is logged instead of that event, so it carries the event's fields, which log filters
@@ -204,7 +204,7 @@ def _event_fields(alert: StatusAlert, about: Mapping[str, str]) -> dict[str, str
     if alert.subject == MORE or not event:
         return {}
     if event == "held":
-        addresses = about.get("address", "").replace(",", ", ")
+        addresses = context.get("address", "").replace(",", ", ")
         return {"event": event, "id": alert.subject, "addresses": addresses}
     if alert.kind == Kind.NOT_PUBLISHED:
         return {"event": event, "server": alert.subject.partition(" at ")[2]}

@@ -29,25 +29,25 @@ class AlertSubjects:
 
         Addresses are comma-separated.
         """
-        lb, addresses = self._about(alert)
+        lb, addresses = self._lb_and_addresses(alert)
         fields = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
         return {name: value for name, value in fields.items() if value}
 
-    def _about(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
+    def _lb_and_addresses(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
         status, first_word = self._status, alert.subject.partition(" ")[0]
         scope = entry_of(alert.kind).scope
         if scope == "change" and alert.subject in self._changes:
             change = self._changes[alert.subject]
             return change.key.name, set(change.before) ^ set(change.after)
         if scope == "override":
-            return self._of_override(alert.subject)
+            return self._override_scope(alert.subject)
         if alert.kind == OUTAGE:
             return self._outage_scope(alert.subject, first_word)
         view = status.loadbalancers.get(first_word)
         if view is None or (first_word in status.zones and scope != "name"):
             return "", ()
-        down = view.down_addresses if _reports_failed_addresses(alert) else ()
-        return view.name, (one.address for one in down)
+        down_addresses = view.down_addresses if _reports_failed_addresses(alert) else ()
+        return view.name, (entry.address for entry in down_addresses)
 
     def _outage_scope(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
         """Return the load balancer (if only one is affected) and the address of an outage alert.
@@ -55,15 +55,15 @@ class AlertSubjects:
         An outage is named after the address that failed first, and may span many load balancers.
         Once that address has recovered, the addresses that are still down take its place.
         """
-        effects = (row for row in self._status.attention if row.part_of == subject)
-        names = {row.subject for row in effects if _reports_failed_addresses(row)}
-        is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
+        effects = (alert for alert in self._status.attention if alert.part_of == subject)
+        names = {alert.subject for alert in effects if _reports_failed_addresses(alert)}
+        is_single_lb = len(names) == 1 and names <= self._status.loadbalancers.keys()
         views = (self._status.loadbalancers.get(name) for name in names)
-        down = {one.address for view in views if view is not None for one in view.down_addresses}
-        addresses = down if down and first_address not in down else {first_address}
-        return (names.pop() if is_one else ""), addresses
+        addrs = {item.address for view in views if view is not None for item in view.down_addresses}
+        addresses = addrs if addrs and first_address not in addrs else {first_address}
+        return (names.pop() if is_single_lb else ""), addresses
 
-    def _of_override(self, subject: str) -> tuple[str, Iterable[str]]:
+    def _override_scope(self, subject: str) -> tuple[str, Iterable[str]]:
         overrides = [o for o in self._status.operator.overrides.values() if o.endpoint == subject]
         view = self._status.loadbalancers.get(overrides[0].lb) if overrides else None
         if view is None:
@@ -71,7 +71,7 @@ class AlertSubjects:
         lb = view.name if len(overrides) == 1 else ""
         if is_ip_address(subject):
             return lb, [subject]
-        return lb, (one.endpoint.address for one in view.endpoints if one.override == overrides[0])
+        return lb, (e.endpoint.address for e in view.endpoints if e.override == overrides[0])
 
     @cached_property
     def _changes(self) -> dict[str, ChangeView]:

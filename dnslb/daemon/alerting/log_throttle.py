@@ -3,7 +3,7 @@
 Each pass compares the active alerts with what was last logged about them. A line that a limit holds
 back is therefore delayed, not lost: a later pass finds the same difference, unless it has vanished.
 
-- A new or more severe alert is logged at once. A new `info` alert is logged only after `INFO_S`.
+- A new or more severe alert is logged at once. A new `info` alert is logged only after `INFO_DELAY_S`.
 - A resolved or less severe alert is also logged at once. If the alert is flapping, it must first
   stay that way for `STABLE_S`.
 - Changes of an alert's text are logged at growing intervals, since many texts contain a counter.
@@ -20,12 +20,12 @@ from typing import Literal, NamedTuple
 
 from dnslb.model.views.status import MORE, SEVERITIES, Severity, StatusAlert
 
-BURST = 20
+BURST_LINES = 20
 LINES_PER_S = 1.0
-"""The sustained rate of alert log lines, after an initial burst of `BURST` lines."""
+"""The sustained rate of alert log lines, after an initial burst of `BURST_LINES` lines."""
 BACKLOG_S = 60.0
 """The minimum time between two log lines reporting that a rate limit is delaying alerts."""
-INFO_S = 2.0
+INFO_DELAY_S = 2.0
 """How long an `info` alert must last before it is logged.
 
 Shorter ones are routine: at startup, every load balancer has one until its first health check.
@@ -53,7 +53,7 @@ class AlertChange(NamedTuple):
 
     transition: Transition
     alert: StatusAlert
-    before: StatusAlert | None = None
+    old_alert: StatusAlert | None = None
     """The last logged version of an alert that has become less severe."""
 
 
@@ -66,34 +66,34 @@ class Backlog(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Logged:
+class _LogState:
     """The last logged state of one alert. Times are monotonic."""
 
     alert: StatusAlert | None = None
     """The alert as last logged; None once it has been logged as resolved."""
-    at: float = 0.0
+    logged_mono: float = 0.0
     """When the last line about this alert was logged."""
-    updates: int = 0
+    update_count: int = 0
     """The number of text changes logged since the alert's severity last changed."""
     recoveries: tuple[float, ...] = ()
     """The last times that the alert was logged as resolved or less severe; at most
     `FLAP_RECOVERIES`.
     """
     is_flapping: bool = False
-    better_since: float | None = None
+    improved_since: float | None = None
     """The time since which the alert has been resolved, or less severe than last logged, without
     interruption; None if it is neither.
     """
 
     def recent_recoveries(self, mono: float) -> int:
-        return sum(mono - at < FLAP_WINDOW_S for at in self.recoveries)
+        return sum(mono - recovered_at < FLAP_WINDOW_S for recovered_at in self.recoveries)
 
 
 class AlertChanges:
     """Turns successive lists of active alerts into rate-limited log lines."""
 
     def __init__(self) -> None:
-        self._logged: dict[AlertKey, _Logged] = {}
+        self._log_states: dict[AlertKey, _LogState] = {}
         self._info_since: dict[AlertKey, float] = {}
         self._burst_refilled_at: dict[_Limit, float] = {}
         """When each rate limit will allow a full burst again."""
@@ -101,53 +101,53 @@ class AlertChanges:
 
     def advance(self, alerts: Iterable[StatusAlert], mono: float) -> list[AlertChange | Backlog]:
         """Return the lines to log now. Call it when the alerts change, and once a second."""
-        active = {(alert.kind, alert.subject): alert for alert in alerts}
+        active_alerts = {(alert.kind, alert.subject): alert for alert in alerts}
         self._info_since = {
             key: self._info_since.get(key, mono)
-            for key, alert in active.items()
+            for key, alert in active_alerts.items()
             if alert.severity == "info"
         }
         lines: list[AlertChange | Backlog] = []
-        delayed = Counter[tuple[str, Severity]]()
-        for key in [*active, *(key for key in self._logged if key not in active)]:
-            change = self._due(key, active.get(key), mono)
+        delayed_counts = Counter[tuple[str, Severity]]()
+        for key in [*active_alerts, *(key for key in self._log_states if key not in active_alerts)]:
+            change = self._due(key, active_alerts.get(key), mono)
             if change is None:
                 continue
             if self._admit(change, mono):
                 self._record(key, change, mono)
                 lines.append(change)
             elif change.transition in ("firing", "flapping"):
-                delayed[change.alert.kind, change.alert.severity] += 1
-        return [*lines, *self._backlogs(delayed, mono)]
+                delayed_counts[change.alert.kind, change.alert.severity] += 1
+        return [*lines, *self._backlogs(delayed_counts, mono)]
 
     def forget(self, key: AlertKey) -> None:
         """Forget an alert that ended without a recovery, so that its return is not flapping."""
-        self._logged.pop(key, None)
+        self._log_states.pop(key, None)
 
     def _due(self, key: AlertKey, alert: StatusAlert | None, mono: float) -> AlertChange | None:
         """Return the transition that should be logged for this alert now, ignoring rate limits."""
-        logged = self._logged.get(key) or _Logged()
-        before = logged.alert
-        if before is not None and _rank(alert) < _rank(before):
-            if logged.better_since is None:
-                logged.better_since = mono
-            if logged.is_flapping and mono - logged.better_since < STABLE_S:
+        state = self._log_states.get(key) or _LogState()
+        old_alert = state.alert
+        if old_alert is not None and _rank(alert) < _rank(old_alert):
+            if state.improved_since is None:
+                state.improved_since = mono
+            if state.is_flapping and mono - state.improved_since < STABLE_S:
                 return None
             if alert is None:
-                return AlertChange("resolved", before)
-            return AlertChange("updated", alert, before)
-        logged.better_since = None
+                return AlertChange("resolved", old_alert)
+            return AlertChange("updated", alert, old_alert)
+        state.improved_since = None
         if alert is None:
-            if not logged.recent_recoveries(mono):
-                del self._logged[key]
+            if not state.recent_recoveries(mono):
+                del self._log_states[key]
             return None
-        if before is None or _rank(alert) > _rank(before):
-            if alert.severity == "info" and mono - self._info_since[key] < INFO_S:
+        if old_alert is None or _rank(alert) > _rank(old_alert):
+            if alert.severity == "info" and mono - self._info_since[key] < INFO_DELAY_S:
                 return None
-            is_flapping = logged.recent_recoveries(mono) >= FLAP_RECOVERIES
+            is_flapping = state.recent_recoveries(mono) >= FLAP_RECOVERIES
             return AlertChange("flapping" if is_flapping else "firing", alert)
-        wait_s = UPDATE_S[min(logged.updates, len(UPDATE_S) - 1)]
-        if alert.sentence != before.sentence and mono - logged.at >= wait_s:
+        wait_s = UPDATE_S[min(state.update_count, len(UPDATE_S) - 1)]
+        if alert.sentence != old_alert.sentence and mono - state.logged_mono >= wait_s:
             return AlertChange("updated", alert)
         return None
 
@@ -157,26 +157,26 @@ class AlertChanges:
         # This summary alert gives the size of a mass failure, so it is never delayed.
         if alert.subject == MORE:
             return True
-        limit = (alert.kind, alert.severity, transition)
-        full_at = max(self._burst_refilled_at.get(limit, mono), mono)
-        if (full_at - mono) * LINES_PER_S > BURST - 0.5:
+        limit_key = (alert.kind, alert.severity, transition)
+        full_at = max(self._burst_refilled_at.get(limit_key, mono), mono)
+        if (full_at - mono) * LINES_PER_S > BURST_LINES - 0.5:
             return False
-        self._burst_refilled_at[limit] = full_at + 1 / LINES_PER_S
+        self._burst_refilled_at[limit_key] = full_at + 1 / LINES_PER_S
         return True
 
     def _record(self, key: AlertKey, change: AlertChange, mono: float) -> None:
-        logged = self._logged.setdefault(key, _Logged())
+        state = self._log_states.setdefault(key, _LogState())
         alert = None if change.transition == "resolved" else change.alert
-        logged.updates = logged.updates + 1 if _rank(alert) == _rank(logged.alert) else 0
-        if _rank(alert) < _rank(logged.alert):
-            logged.recoveries = (*logged.recoveries, mono)[-FLAP_RECOVERIES:]
-            logged.is_flapping = False
+        state.update_count = state.update_count + 1 if _rank(alert) == _rank(state.alert) else 0
+        if _rank(alert) < _rank(state.alert):
+            state.recoveries = (*state.recoveries, mono)[-FLAP_RECOVERIES:]
+            state.is_flapping = False
         elif change.transition == "flapping":
-            logged.is_flapping = True
-        logged.alert, logged.at, logged.better_since = alert, mono, None
+            state.is_flapping = True
+        state.alert, state.logged_mono, state.improved_since = alert, mono, None
 
-    def _backlogs(self, delayed: Counter[tuple[str, Severity]], mono: float) -> Iterator[Backlog]:
-        for group, alerts in delayed.items():
+    def _backlogs(self, counts: Counter[tuple[str, Severity]], mono: float) -> Iterator[Backlog]:
+        for group, alerts in counts.items():
             if group not in self._backlog_at or mono - self._backlog_at[group] >= BACKLOG_S:
                 self._backlog_at[group] = mono
                 yield Backlog(*group, alerts)

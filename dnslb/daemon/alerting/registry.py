@@ -34,16 +34,16 @@ the same outage.
 class ActiveAlerts:
     """The daemon's firing alerts, keyed by kind and subject.
 
-    Raising an alert again keeps its start time. ``wall`` reads the wall clock in seconds.
+    Raising an alert again keeps its start time. ``wall_clock`` reads the wall clock in seconds.
     ``on_change`` is called whenever an alert fires, changes or resolves.
     """
 
-    def __init__(self, wall: Callable[[], float], on_change: Callable[[], None]) -> None:
-        self._wall = wall
+    def __init__(self, wall_clock: Callable[[], float], on_change: Callable[[], None]) -> None:
+        self._wall_clock = wall_clock
         self._on_change = on_change
-        self._rows: dict[tuple[str, str], StatusAlert] = {}
+        self._alerts: dict[tuple[str, str], StatusAlert] = {}
         self._merged_inputs: object = None
-        self._merged: tuple[StatusAlert, ...] = ()
+        self._merged_alerts: tuple[StatusAlert, ...] = ()
 
     def put(
         self,
@@ -54,21 +54,21 @@ class ActiveAlerts:
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
-        older = self._rows.get((kind, subject))
-        since_wall = self._wall() if older is None else older.since_wall
+        old_alert = self._alerts.get((kind, subject))
+        since_wall = self._wall_clock() if old_alert is None else old_alert.since_wall
         alert = StatusAlert(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
-        if alert != older:
-            self._rows = {**self._rows, (kind, subject): alert}
+        if alert != old_alert:
+            self._alerts = {**self._alerts, (kind, subject): alert}
             self._on_change()
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
-        remaining = {
+        remaining_alerts = {
             key: alert
-            for key, alert in self._rows.items()
+            for key, alert in self._alerts.items()
             if key[0] != kind or subject not in (None, key[1])
         }
-        if len(remaining) != len(self._rows):
-            self._rows = remaining
+        if len(remaining_alerts) != len(self._alerts):
+            self._alerts = remaining_alerts
             self._on_change()
 
     def merge_into(self, status: Status) -> Status:
@@ -76,27 +76,31 @@ class ActiveAlerts:
 
         The leader knows more about an outage, so its outage alert replaces this instance's.
         """
-        inputs = (status.attention, self._rows)
+        inputs = (status.attention, self._alerts)
         if inputs != self._merged_inputs:
-            self._merged_inputs, self._merged = inputs, self._merge(status)
-        return replace(status, attention=self._merged)
+            self._merged_inputs, self._merged_alerts = inputs, self._merge(status)
+        return replace(status, attention=self._merged_alerts)
 
     def without_local_alerts(self, alerts: Iterable[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts that also apply to other instances, dropping the local ones."""
         return [
-            r for r in alerts if entry_of(r.kind).is_shared or (r.kind, r.subject) not in self._rows
+            r
+            for r in alerts
+            if entry_of(r.kind).is_shared or (r.kind, r.subject) not in self._alerts
         ]
 
     def _merge(self, status: Status) -> tuple[StatusAlert, ...]:
-        outage_starts = [alert.since_wall for alert in self._rows.values() if alert.kind == OUTAGE]
+        outage_starts = [
+            alert.since_wall for alert in self._alerts.values() if alert.kind == OUTAGE
+        ]
         same_outage_until_wall = max(outage_starts, default=-math.inf) + _SAME_OUTAGE_S
-        known = {
+        kept_keys = {
             (alert.kind, alert.subject)
             for alert in status.attention
             if alert.kind != OUTAGE or alert.since_wall > same_outage_until_wall
         }
-        alerts = [alert for alert in status.attention if (alert.kind, alert.subject) in known]
-        alerts += (alert for key, alert in self._rows.items() if key not in known)
+        alerts = [alert for alert in status.attention if (alert.kind, alert.subject) in kept_keys]
+        alerts += (alert for key, alert in self._alerts.items() if key not in kept_keys)
         alerts.sort(key=alert_sort_key)
         return tuple(link_to_root_causes(alerts, status.zones))
 
@@ -123,18 +127,18 @@ class ProviderAlerts:
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         self._firing_keys.add((kind, subject))
-        self._alerts.put(severity, kind, self._named(subject), sentence, next_step, facts)
+        self._alerts.put(severity, kind, self._with_provider(subject), sentence, next_step, facts)
 
     def clear(self, kind: Kind | PeerKind, subject: str | None = None) -> None:
-        for one in [
-            one for one in self._firing_keys if one[0] == kind and subject in (None, one[1])
+        for key in [
+            key for key in self._firing_keys if key[0] == kind and subject in (None, key[1])
         ]:
-            self._firing_keys.remove(one)
-            self._alerts.clear(kind, self._named(one[1]))
+            self._firing_keys.remove(key)
+            self._alerts.clear(kind, self._with_provider(key[1]))
 
     def clear_all(self) -> None:
         for kind in {kind for kind, _ in self._firing_keys}:
             self.clear(kind)
 
-    def _named(self, subject: str) -> str:
+    def _with_provider(self, subject: str) -> str:
         return f"{subject} ({self._provider})"

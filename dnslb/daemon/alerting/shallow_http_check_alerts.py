@@ -45,20 +45,20 @@ class ResponseOriginAlerts:
         """Update the alerts from a report, and forget agents that are not in ``agents``."""
         if not report.complete:
             return  # A newly started agent has not seen all responses yet.
-        last, before = self._latest.get(report.agent, (None, frozenset()))
-        is_same = last is not None and _has_same_results(last, report)
-        new_findings = before if is_same else _find(report, lbs)
+        last_report, old_findings = self._latest.get(report.agent, (None, frozenset()))
+        is_same = last_report is not None and _has_same_results(last_report, report)
+        new_findings = old_findings if is_same else _find_shallow_checks(report, lbs)
         self._latest[report.agent] = report, new_findings
-        removed = [name for name in self._latest if name not in agents]
-        for name in removed:
+        removed_agents = [name for name in self._latest if name not in agents]
+        for name in removed_agents:
             del self._latest[name]
-        if removed or (new_findings is not before and new_findings != before):
-            self._update_alerts(frozenset(one for _, some in self._latest.values() for one in some))
+        if removed_agents or (new_findings is not old_findings and new_findings != old_findings):
+            self._update_alerts(frozenset(f for _, some in self._latest.values() for f in some))
 
     def _update_alerts(self, findings: _Findings) -> None:
         for note, kind in {**_WARNINGS, **_NOTICES}.items():
             monitors = sorted(
-                (monitor for one, monitor in findings if one == note), key=checked_url
+                (monitor for origin, monitor in findings if origin == note), key=checked_url
             )
             if not monitors:
                 self._alerts.clear(kind)
@@ -72,12 +72,12 @@ class ResponseOriginAlerts:
                 self._alerts.put("info", kind, _SUBJECT, text, advice)
 
 
-def _has_same_results(last: Report, report: Report) -> bool:
-    is_same_list = last.monitors is report.monitors and last.origins is report.origins
-    return is_same_list and last.votes == report.votes
+def _has_same_results(last_report: Report, report: Report) -> bool:
+    is_same_list = last_report.monitors is report.monitors and last_report.origins is report.origins
+    return is_same_list and last_report.votes == report.votes
 
 
-def _find(report: Report, lbs: Collection[LoadBalancer]) -> _Findings:
+def _find_shallow_checks(report: Report, lbs: Collection[LoadBalancer]) -> _Findings:
     """Return the checks in a report that pass without reaching the application.
 
     A site with ``options-path`` is left out even while that check fails or has not started yet,
@@ -86,14 +86,14 @@ def _find(report: Report, lbs: Collection[LoadBalancer]) -> _Findings:
     if not report.origins:
         return frozenset()
     monitors = report.monitors.monitors
-    covered = {
-        _site(one.monitor) for lb in lbs if lb.visits.options_path for one in lb.visits.servers
+    covered_sites = {
+        _site(s.monitor) for lb in lbs if lb.visits.options_path for s in lb.visits.servers
     } - {_site(monitors[i]) for i in report.origins if is_options_check(monitors[i])}
     return frozenset(
         (note, monitors[i])
         for i, note in report.origins.items()
         if report.votes[i] == UP
-        and _site(monitors[i]) not in covered
+        and _site(monitors[i]) not in covered_sites
         and not _is_reached_by_another_check(report, i)
     )
 
@@ -106,10 +106,10 @@ def _is_reached_by_another_check(report: Report, index: int) -> bool:
     """Return whether another HTTP check with the same address, port and Host header passes and
     appears to reach the application.
     """
-    listed = report.monitors
-    monitor = listed.monitors[index]
+    monitor_list = report.monitors
+    monitor = monitor_list.monitors[index]
     return any(
-        report.votes[i := listed.index_of[other]] == UP and i not in report.origins
-        for other in listed.by_host_port[monitor.host, monitor.port]
-        if other.protocol in HTTP_PROTOCOLS and other.host_header == monitor.host_header
+        report.votes[i := monitor_list.index_of[other_index]] == UP and i not in report.origins
+        for other_index in monitor_list.by_host_port[monitor.host, monitor.port]
+        if other_index.protocol in HTTP_PROTOCOLS and other_index.host_header == monitor.host_header
     )

@@ -65,13 +65,13 @@ class ServiceCheckNotices:
             if reason.kind in _TEXTS and report.votes[i] == UP and monitors[i].service
         )
         seen = {**self._warnings_by_agent, report.agent: warnings}
-        seen = {agent: some for agent, some in seen.items() if some and agent in agents}
+        seen = {agent: entries for agent, entries in seen.items() if entries and agent in agents}
         if seen == self._warnings_by_agent:
             return
         self._warnings_by_agent = seen
         for kind, (sentence, step) in _TEXTS.items():
             if errors := {
-                u: e for some in seen.values() for of, u, e in sorted(some) if of == kind
+                url: e for entries in seen.values() for of, url, e in sorted(entries) if of == kind
             }:
                 urls = sorted(errors)
                 # Quote one error, and name only the endpoints that return it.

@@ -51,47 +51,47 @@ def with_all_names(status: Status, reply: RespondToCommand) -> RespondToCommand:
     return replace(reply, lbs=(*reply.lbs, *sorted(names.difference(reply.lbs))))
 
 
-def followed(status: Status, command: Command, reply: RespondToCommand) -> RespondToCommand:
+def with_wait_names(status: Status, command: Command, reply: RespondToCommand) -> RespondToCommand:
     """Return ``reply`` with the names to wait for. A URL, a port or ``--lb`` limits them."""
     selector = normalize_selector(command.subjects[0])
-    is_whole = command.lb is None and (selector in reply.addresses or site_in(selector))
-    return with_all_names(status, reply) if command.kind == "drain" and is_whole else reply
+    is_unscoped = command.lb is None and (selector in reply.addresses or site_in(selector))
+    return with_all_names(status, reply) if command.kind == "drain" and is_unscoped else reply
 
 
 def affected_records(status: Status, reply: RespondToCommand) -> Iterator[Record]:
     """Yield the records of the addresses in ``reply`` at the names in it."""
     traces = _traces(status, frozenset(reply.addresses))
     for name in reply.lbs:
-        view, listed = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
-        for one in view.endpoints if view else ():
-            listed.setdefault(one.endpoint.address, []).append(one)
+        view, by_address = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
+        for entry in view.endpoints if view else ():
+            by_address.setdefault(entry.endpoint.address, []).append(entry)
         for address in reply.addresses:
             if view is None:
                 yield from _released(status, name, address) if (name, address) in traces else ()
                 continue
-            is_in = None if view.published is None else address in view.published
-            if is_in or address in listed or (name, address) in traces:
-                endpoints = tuple(listed.get(address, ()))
-                yield Record(name, address, view.zone or "", is_in, view.ttl, view, endpoints)
+            is_in_dns = None if view.published is None else address in view.published
+            if is_in_dns or address in by_address or (name, address) in traces:
+                endpoints = tuple(by_address.get(address, ()))
+                yield Record(name, address, view.zone or "", is_in_dns, view.ttl, view, endpoints)
 
 
 def _released(status: Status, name: str, address: str) -> Iterator[Record]:
     """Yield the record at a name that is not configured, unless dnslb has given it up."""
     key = RRsetKey(name, rtype_of(address))
-    written = (one for one in status.changes if one.key == key and one.applied_wall is not None)
-    if (owned := status.released_rrsets.get(key)) is not None:
-        yield Record(name, address, owned.zone, address in owned.addresses, owned.ttl)
-    elif (last := next(written, None)) is not None and address not in last.after:
-        yield Record(name, address, last.zone, False, last.ttl_before)
+    writes = (c for c in status.changes if c.key == key and c.applied_wall is not None)
+    if (rrset := status.released_rrsets.get(key)) is not None:
+        yield Record(name, address, rrset.zone, address in rrset.addresses, rrset.ttl)
+    elif (last_write := next(writes, None)) is not None and address not in last_write.after:
+        yield Record(name, address, last_write.zone, False, last_write.ttl_before)
 
 
 def _traces(status: Status, addresses: frozenset[str]) -> set[tuple[str, str]]:
     """Return each name and address that has an override, a recent change or a released record."""
     seen: list[tuple[str, Iterable[str]]]
-    seen = [(one.key.name, (*one.before, *one.after)) for one in status.changes]
-    seen += [(key.name, one.addresses) for key, one in status.released_rrsets.items()]
+    seen = [(change.key.name, (*change.before, *change.after)) for change in status.changes]
+    seen += [(key.name, rrset.addresses) for key, rrset in status.released_rrsets.items()]
     for key, withdrawn in status.withdrawn.items():
-        seen += [(key.name, (address,)) for address, until in withdrawn if until > status.at.wall]
+        seen += [(key.name, (address,)) for address, expiry in withdrawn if expiry > status.at.wall]
     seen += [(name, (address,)) for name, address, _, _ in status.released_addresses]
-    traces = {(name, one) for name, values in seen for one in addresses.intersection(values)}
+    traces = {(name, value) for name, values in seen for value in addresses.intersection(values)}
     return traces.union(pair for pair in status.operator.by_address if pair[1] in addresses)

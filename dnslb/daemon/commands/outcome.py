@@ -15,7 +15,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited, plural
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.alerts.changes import SINGLE_NAME_KINDS
-from dnslb.decide.status.zone_view import WRITTEN_SOON
+from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.names import longest_zone, to_qualified_name
@@ -29,11 +29,11 @@ from dnslb.model.views.status import (
     ZoneView,
 )
 
-Published = Mapping[str, tuple[str, ...] | None]
+AddressesByLb = Mapping[str, tuple[str, ...] | None]
 """The addresses in DNS for each load balancer; None while they are unknown."""
 
 
-def published_of(status: Status) -> Published:
+def published_of(status: Status) -> AddressesByLb:
     return {name: view.published for name, view in status.loadbalancers.items()}
 
 
@@ -53,15 +53,15 @@ def is_settled(
         scope = command.subjects[0] if command.subjects else ANY_SCOPE
         return not any(status.zones[zone].in_flight for zone in _zones_of(status, scope))
     if command.kind == "sync":
-        zones = [status.zones[name] for name in _synced(status, command)]
+        zones = [status.zones[name] for name in _synced_zones(status, command)]
         is_read = all(_has_sync_finished(zone, since_wall) for zone in zones)
         return is_read and _IN_PROGRESS not in _sync_obstacles(status, command)
     if command.kind == "release" and command.delete:
-        waiting = [name for name in reply.lbs if name in status.released]
-        return all(why_not_deleted(status, name) for name in waiting)
+        pending_names = [name for name in reply.lbs if name in status.released]
+        return all(why_not_deleted(status, name) for name in pending_names)
     if command.kind == "clear" and any(
-        e.verdict.state == "up" and (e.settles_wall or math.inf) < since_wall + timeout_s
-        for e in endpoints_awaiting_recovery(status, reply)
+        entry.verdict.state == "up" and (entry.settles_wall or math.inf) < since_wall + timeout_s
+        for entry in endpoints_awaiting_recovery(status, reply)
     ):
         return False
     return all(_why_out_of_sync(status, name) != _IN_PROGRESS for name in reply.lbs)
@@ -75,14 +75,14 @@ def endpoints_awaiting_recovery(status: Status, reply: RespondToCommand) -> Iter
         view = status.loadbalancers.get(name)
         if view is None or view.frozen is not None:
             continue
-        for one in view.endpoints:
-            is_targeted = one.endpoint.address in reply.addresses and one.override is None
-            if is_targeted and not one.published and one.counts_as in ("dead", "unknown"):
-                yield one
+        for entry in view.endpoints:
+            is_targeted = entry.endpoint.address in reply.addresses and entry.override is None
+            if is_targeted and not entry.published and entry.counts_as in ("dead", "unknown"):
+                yield entry
 
 
 def describe_result(
-    before: Published,
+    dns_before: AddressesByLb,
     status: Status,
     command: Command,
     reply: RespondToCommand,
@@ -102,23 +102,23 @@ def describe_result(
     if command.kind == "resume":
         return tuple(_describe_resumed(status))
     if command.kind == "release":
-        deleted = [name for name in reply.lbs if name not in status.released]
-        waiting = [name for name in reply.lbs if name in status.released]
+        deleted_names = [name for name in reply.lbs if name not in status.released]
+        pending_names = [name for name in reply.lbs if name in status.released]
         return (
-            *(f"the records of {name} were deleted" for name in deleted),
+            *(f"the records of {name} were deleted" for name in deleted_names),
             *(
                 f"the records of {name} are not deleted yet: "
                 f"{why_not_deleted(status, name) or _IN_PROGRESS}"
-                for name in waiting
+                for name in pending_names
             ),
         )
     if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
-        return tuple(_describe_site(before, status, reply))
+        return tuple(_describe_site(dns_before, status, reply))
     return tuple(
         sentence
         for name in reply.lbs
         for address in reply.addresses
-        if (sentence := _describe_address(before, status, command, name, address)) is not None
+        if (sentence := _describe_address(dns_before, status, command, name, address)) is not None
     )
 
 
@@ -129,48 +129,48 @@ _OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 
 
 def _describe_address(
-    before: Published, status: Status, command: Command, name: str, address: str
+    old_dns: AddressesByLb, status: Status, command: Command, name: str, address: str
 ) -> str | None:
     view = status.loadbalancers.get(name)
-    was, withdraws = address in (before.get(name) or ()), command.kind in ("drain", "force-down")
+    was, withdraws = address in (old_dns.get(name) or ()), command.kind in ("drain", "force-down")
     is_listed = view is not None and any(e.endpoint.address == address for e in view.endpoints)
     if view is None or not (is_listed or (was and withdraws)):
         return None
     if view.published is None:
-        return f"the current DNS records of {name} are not known yet{_because(status, name)}"
-    shown, wanted = address.removesuffix("."), address in view.desired
-    if has_unconfirmed_write(status, view) and wanted == (address in view.published):
+        return f"the current DNS records of {name} are not known yet{_reason(status, name)}"
+    label, is_desired = address.removesuffix("."), address in view.desired
+    if has_unconfirmed_write(status, view) and is_desired == (address in view.published):
         return (
-            f"dnslb cannot confirm yet whether {shown} is in DNS for {name}{_because(status, name)}"
+            f"dnslb cannot confirm yet whether {label} is in DNS for {name}{_reason(status, name)}"
         )
     if address in view.published:
-        if not wanted:
-            return f"{shown} is still in DNS for {name}{_because(status, name)}"
+        if not is_desired:
+            return f"{label} is still in DNS for {name}{_reason(status, name)}"
         return _describe_selected(view, command, address, was_published=was)
-    if wanted:
-        return f"{shown} is not yet in DNS for {name}{_because(status, name)}"
+    if is_desired:
+        return f"{label} is not yet in DNS for {name}{_reason(status, name)}"
     if was:
-        return f"{shown} was withdrawn from DNS for {name}"
+        return f"{label} was withdrawn from DNS for {name}"
     if withdraws:
-        already = "is" if before.get(name) is None else "was already"
-        return f"{shown} {already} out of DNS for {name}"
-    return f"{shown} stays out of DNS for {name}: {_why_not_desired(view, address)}"
+        state_phrase = "is" if old_dns.get(name) is None else "was already"
+        return f"{label} {state_phrase} out of DNS for {name}"
+    return f"{label} stays out of DNS for {name}: {_why_not_desired(view, address)}"
 
 
 def _describe_selected(
     view: LoadBalancerView, command: Command, address: str, *, was_published: bool
 ) -> str:
     """Describe an address that is in DNS, and is meant to be."""
-    shown, name = address.removesuffix("."), view.name
+    label, name = address.removesuffix("."), view.name
     if command.kind in ("drain", "force-down"):
-        why = view.sentence
+        reason = view.sentence
         if view.rule == "keep":
-            why = "every endpoint is down or drained, so it is the last resort"
-        why += _switch_advice(view)
-        return f"{shown} stays in DNS for {name} despite the {command.kind}: {why}"
-    text = f"{shown} {'is still' if was_published else 'is now'} in DNS for {name}"
-    matching = (one for one in view.endpoints if one.endpoint.address == address)
-    if all(one.counts_as == "dead" for one in matching):
+            reason = "every endpoint is down or drained, so it is the last resort"
+        reason += _switch_advice(view)
+        return f"{label} stays in DNS for {name} despite the {command.kind}: {reason}"
+    text = f"{label} {'is still' if was_published else 'is now'} in DNS for {name}"
+    matches = (entry for entry in view.endpoints if entry.endpoint.address == address)
+    if all(entry.counts_as == "dead" for entry in matches):
         return f"{text}, although it is down; see dnslbctl why {name}"
     return text
 
@@ -178,56 +178,56 @@ def _describe_selected(
 def _switch_advice(view: LoadBalancerView) -> str:
     """Return the command that moves a CNAME to a standby of unknown health; "" if there is none."""
     standbys = [
-        one.endpoint
-        for one in view.endpoints
-        if one.endpoint.monitor.cname and one.counts_as == "unknown" and one.override is None
+        entry.endpoint
+        for entry in view.endpoints
+        if entry.endpoint.monitor.cname and entry.counts_as == "unknown" and entry.override is None
     ]
     if not standbys:
         return ""
-    target = min(standbys, key=lambda one: one.priority).address.removesuffix(".")
+    target = min(standbys, key=lambda standby: standby.priority).address.removesuffix(".")
     return f"; to switch without a check, run dnslbctl force-up {target} --reason REASON --for 1h"
 
 
-def _describe_site(before: Published, status: Status, reply: RespondToCommand) -> Iterable[str]:
+def _describe_site(before: AddressesByLb, status: Status, reply: RespondToCommand) -> Iterable[str]:
     """Yield the result of a site-wide command: how many addresses changed, and where DNS still
     differs.
     """
     site = frozenset(reply.addresses)
     counts: Counter[tuple[bool, str]] = Counter()
-    open_: dict[str, list[str]] = {}
+    names_by_reason: dict[str, list[str]] = {}
     for name in reply.lbs:
         view = status.loadbalancers.get(name)
         if view is None:
             continue
-        was, now = set(before.get(name) or ()), set(view.published or ())
+        old_addresses, now = set(before.get(name) or ()), set(view.published or ())
         # The command can also change other addresses, such as a standby or a last resort.
         is_known = before.get(name) is not None and view.published is not None
-        for address in was ^ now if is_known else (was ^ now) & site:
+        for address in old_addresses ^ now if is_known else (old_addresses ^ now) & site:
             counts[address in site, "added to" if address in now else "withdrawn from"] += 1
-        if why := _why_out_of_sync(status, name):
-            open_.setdefault(why, []).append(name)
-    for (is_of_site, verb), count in sorted(counts.items(), reverse=True):
-        where = "" if is_of_site else " outside this site"
-        yield f"{plural(count, 'address', 'addresses')}{where} {verb} DNS"
-    if not (counts or open_):
+        if reason := _why_out_of_sync(status, name):
+            names_by_reason.setdefault(reason, []).append(name)
+    for (is_of_site, action), count in sorted(counts.items(), reverse=True):
+        suffix = "" if is_of_site else " outside this site"
+        yield f"{plural(count, 'address', 'addresses')}{suffix} {action} DNS"
+    if not (counts or names_by_reason):
         yield "no DNS change was needed"
-    for why, names in open_.items():
-        yield f"DNS has not been updated for {join_limited(names)}: {why}"
+    for reason, names in names_by_reason.items():
+        yield f"DNS has not been updated for {join_limited(names)}: {reason}"
 
 
 def _why_not_desired(view: LoadBalancerView, address: str) -> str:
     """Explain why one of the load balancer's addresses is not among its desired records."""
-    one = next(e for e in view.endpoints if e.endpoint.address == address)
-    if one.override is None or one.override.kind != "force-up":
-        return one.reason
-    if one.counts_as != "living" and one.endpoint.monitor.cname is not None:
+    endpoint_view = next(e for e in view.endpoints if e.endpoint.address == address)
+    if endpoint_view.override is None or endpoint_view.override.kind != "force-up":
+        return endpoint_view.reason
+    if endpoint_view.counts_as != "living" and endpoint_view.endpoint.monitor.cname is not None:
         return "force-up applies only to a target that the agents can resolve"
     return view.sentence
 
 
-def _because(status: Status, name: str) -> str:
-    why = _why_out_of_sync(status, name)
-    return f": {why}" if why else ""
+def _reason(status: Status, name: str) -> str:
+    reason = _why_out_of_sync(status, name)
+    return f": {reason}" if reason else ""
 
 
 def _why_out_of_sync(status: Status, name: str) -> str | None:
@@ -235,11 +235,11 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
     view = status.loadbalancers.get(name)
     if view is None:
         return None
-    is_wanted = view.published is not None and set(view.published) == set(view.desired)
-    if is_wanted and not has_unconfirmed_write(status, view):
+    is_in_sync = view.published is not None and set(view.published) == set(view.desired)
+    if is_in_sync and not has_unconfirmed_write(status, view):
         return None
-    if (why := why_stopped(status, view)) is not None:
-        return why
+    if (reason := why_stopped(status, view)) is not None:
+        return reason
     change = _blocking_change(status, view)
     if change is not None and change.state == "held":
         return why_held(change)
@@ -252,7 +252,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
         return status.gate
     if view.zone is None:
         return "dnslb has not found the name's zone at the provider"
-    return _why_left_alone(status, name) or _IN_PROGRESS
+    return _unmanaged_reason(status, name) or _IN_PROGRESS
 
 
 def _is_affected(zone: ZoneView, view: LoadBalancerView) -> bool:
@@ -287,8 +287,8 @@ def why_held(change: ChangeView) -> str:
 
 def why_not_deleted(status: Status, name: str) -> str | None:
     """Return what blocks the deletion of a released name's records, or None if nothing does."""
-    if (why := _why_left_alone(status, name)) is not None:
-        return why
+    if (reason := _unmanaged_reason(status, name)) is not None:
+        return reason
     zone = status.zones.get(longest_zone(name, status.zones) or "")
     if zone is None:
         return "dnslb has not found the name's zone at the provider"
@@ -297,7 +297,7 @@ def why_not_deleted(status: Status, name: str) -> str | None:
     return _why_paused(status, zone.name, name)
 
 
-def _why_left_alone(status: Status, name: str) -> str | None:
+def _unmanaged_reason(status: Status, name: str) -> str | None:
     alerts = (alert for alert in status.attention if alert.kind in SINGLE_NAME_KINDS)
     return next(
         (alert.sentence for alert in alerts if alert.subject.partition(" ")[0] == name), None
@@ -318,16 +318,16 @@ def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | Non
 
     Changes that add an address that is not yet desired are ignored.
     """
-    matching = [
+    candidates = [
         change
         for change in status.changes
         if change.key.name == view.name
         and frozenset(change.after).difference(change.before).issubset(view.desired)
     ]
     for state in ("held", "failed"):
-        newest = [change for change in matching if change.state == state]
-        if newest:
-            return max(newest, key=lambda change: change.created_wall)
+        matches = [change for change in candidates if change.state == state]
+        if matches:
+            return max(matches, key=lambda change: change.created_wall)
     return None
 
 
@@ -338,31 +338,31 @@ _QUOTED_KINDS = SINGLE_NAME_KINDS | {Kind.ZONE_ERROR}
 """The kinds of alerts whose cause the result of a zone's sync already gives."""
 
 
-def _synced(status: Status, command: Command) -> list[str]:
+def _synced_zones(status: Status, command: Command) -> list[str]:
     return sorted({zone for s in command.subjects or ("",) for zone in _zones_of(status, s)})
 
 
 def is_sync_clean(status: Status, command: Command) -> bool:
     """Return whether the synced zones have the desired records, and no critical problem."""
-    has_error = any(status.zones[zone].error is not None for zone in _synced(status, command))
+    has_error = any(status.zones[zone].error is not None for zone in _synced_zones(status, command))
     return not (has_error or _sync_obstacles(status, command) or _critical_alerts(status, command))
 
 
 def _sync_obstacles(status: Status, command: Command) -> set[str]:
     """Return the reasons why names in the synced zones differ from their desired records."""
-    zones = frozenset(_synced(status, command))
+    zones = frozenset(_synced_zones(status, command))
     names = (name for name, view in status.loadbalancers.items() if view.zone in zones)
-    return {why for name in names if (why := _why_out_of_sync(status, name))}
+    return {reason for name in names if (reason := _why_out_of_sync(status, name))}
 
 
 def _critical_alerts(status: Status, command: Command) -> list[StatusAlert]:
     """Return the critical alerts, except those about zones that ``command`` does not sync."""
-    others = status.zones.keys() - _synced(status, command)
+    other_zones = status.zones.keys() - _synced_zones(status, command)
     return [
         alert
         for alert in status.attention
         if alert.severity == "critical"
-        and longest_zone(alert.subject.partition(" ")[0], status.zones) not in others
+        and longest_zone(alert.subject.partition(" ")[0], status.zones) not in other_zones
     ]
 
 
@@ -374,7 +374,7 @@ def _has_sync_finished(zone: ZoneView, since_wall: float) -> bool:
     if (zone.failed_wall or 0.0) >= since_wall:
         return True
     is_read = (zone.last_read_wall or 0.0) >= since_wall
-    return is_read and (zone.error is None or zone.blocked not in (None, *WRITTEN_SOON))
+    return is_read and (zone.error is None or zone.blocked not in (None, *TRANSIENT_BLOCK_TEXTS))
 
 
 def _zones_of(status: Status, subject: str) -> list[str]:
@@ -404,11 +404,11 @@ def _describe_sync(status: Status, command: Command, since_wall: float) -> Itera
     for change in status.changes:
         if change.cause == "drift" and change.before != change.after:
             drifts[change.zone].append(change)
-    for name in _synced(status, command):
+    for name in _synced_zones(status, command):
         yield from _describe_zone(status, status.zones[name], views[name], drifts[name], since_wall)
     alerts = _critical_alerts(status, command)
-    alerts = [one for one in alerts if not (one.part_of or one.kind in _QUOTED_KINDS)]
-    yield from (f"critical: {one.sentence}" for one in alerts[:_REPAIRS_MAX])
+    alerts = [alert for alert in alerts if not (alert.part_of or alert.kind in _QUOTED_KINDS)]
+    yield from (f"critical: {alert.sentence}" for alert in alerts[:_REPAIRS_MAX])
     if len(alerts) > _REPAIRS_MAX:
         yield f"{len(alerts)} critical alerts in all; see dnslbctl status"
 
@@ -427,39 +427,39 @@ def _describe_zone(
     if zone.error is not None:
         yield f"the sync of zone {zone.name} failed: {zone.error}"
         return
-    differing: dict[str, list[str]] = {}
+    names_by_reason: dict[str, list[str]] = {}
     for view in views:
-        if why := _why_out_of_sync(status, view.name):
-            differing.setdefault(why, []).append(view.name)
-    updating = set(differing.pop(_IN_PROGRESS, ()))
+        if reason := _why_out_of_sync(status, view.name):
+            names_by_reason.setdefault(reason, []).append(view.name)
+    updating_names = set(names_by_reason.pop(_IN_PROGRESS, ()))
     repairs = [
         change
         for change in drifts
         if (change.applied_wall or 0.0) >= since_wall
-        or (change.state in ("pending", "applying") and change.key.name in updating)
+        or (change.state in ("pending", "applying") and change.key.name in updating_names)
     ]
-    in_sync = " and is now in sync" if repairs else " and is in sync"
-    yield f"zone {zone.name} was re-read{'' if differing or updating else in_sync}"
+    sync_note = " and is now in sync" if repairs else " and is in sync"
+    yield f"zone {zone.name} was re-read{'' if names_by_reason or updating_names else sync_note}"
     yield from map(_describe_repair, repairs[:_REPAIRS_MAX])
     if len(repairs) > _REPAIRS_MAX:
         yield f"{len(repairs)} records in all were changed outside dnslb; see dnslbctl changes"
-    if others := sorted(updating - {change.key.name for change in repairs}):
-        yield f"dnslb is updating {join_limited(others)} to the desired records"
-    for why, names in differing.items():
-        if why == _why_left_alone(status, names[0]):
-            yield why  # an alert's message, which includes the name
+    if other_names := sorted(updating_names - {change.key.name for change in repairs}):
+        yield f"dnslb is updating {join_limited(other_names)} to the desired records"
+    for reason, names in names_by_reason.items():
+        if reason == _unmanaged_reason(status, names[0]):
+            yield reason  # an alert's message, which includes the name
         else:
-            yield f"DNS has not been updated for {join_limited(names)}: {why}"
+            yield f"DNS has not been updated for {join_limited(names)}: {reason}"
 
 
 def _describe_repair(change: ChangeView) -> str:
     """Describe how dnslb restores a record that was changed externally."""
-    added = [one.removesuffix(".") for one in change.after if one not in change.before]
-    withdrawn = [one.removesuffix(".") for one in change.before if one not in change.after]
+    additions = [value.removesuffix(".") for value in change.after if value not in change.before]
+    withdrawals = [value.removesuffix(".") for value in change.before if value not in change.after]
     is_done = change.applied_wall is not None
-    adds, withdraws = ("added", "withdrew") if is_done else ("adding", "withdrawing")
-    verbs = ((adds, added), (withdraws, withdrawn))
-    steps = "; ".join(f"{verb} {join_limited(values)}" for verb, values in verbs if values)
+    add_verb, withdraw_verb = ("added", "withdrew") if is_done else ("adding", "withdrawing")
+    actions = ((add_verb, additions), (withdraw_verb, withdrawals))
+    steps = "; ".join(f"{action} {join_limited(values)}" for action, values in actions if values)
     text = f"{change.key} was changed outside dnslb; {'restored' if is_done else 'restoring'} it"
     return f"{text} ({steps})" if steps else text
 
@@ -469,5 +469,5 @@ def _describe_resumed(status: Status) -> Iterable[str]:
     for change in status.changes:
         is_paused = status.pauses_on(change.zone, change.key.name)
         if change.state in ("pending", "applying") and not is_paused:
-            after = ", ".join(value.removesuffix(".") for value in change.after)
-            yield f"{change.key} will be {f'set to {after}' if after else 'deleted'}"
+            new_values = ", ".join(value.removesuffix(".") for value in change.after)
+            yield f"{change.key} will be {f'set to {new_values}' if new_values else 'deleted'}"

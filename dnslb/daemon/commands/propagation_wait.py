@@ -18,7 +18,7 @@ from dnslb.daemon.commands.outcome import why_held, why_not_deleted, why_stopped
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.overrides import effective_override, find_override
 from dnslb.decide.status import explanations
-from dnslb.decide.status.change_history import DONE_MAX
+from dnslb.decide.status.change_history import FINISHED_CHANGES_MAX
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.cname import MANAGED_RTYPES
@@ -39,40 +39,40 @@ def why_blocked(status: Status, command: Command, reply: RespondToCommand) -> st
             "addresses to wait for; check DNS and wait out the TTL yourself"
         )
     reasons = (
-        _why_record_blocked(status, command, one) for one in _records(status, command, reply)
+        _why_record_blocked(status, command, record) for record in _records(status, command, reply)
     )
     return next(filter(None, reasons), None)
 
 
 def _why_record_blocked(status: Status, command: Command, record: Record) -> str | None:
-    override, shown = _override_on(status, record), record.address.removesuffix(".")
+    override, label = _override_on(status, record), record.address.removesuffix(".")
     name, view, is_published = record.name, record.view, bool(record.is_published)
     if command.kind == "clear" and override is not None:
-        return f"{shown} is still {explanations.describe_override(override)}"
+        return f"{label} is still {explanations.describe_override(override)}"
     site = site_in(command.subjects[0])
-    is_covered = any(site in (None, one.endpoint.site) for one in record.endpoints)
+    is_covered = any(site in (None, entry.endpoint.site) for entry in record.endpoints)
     if command.kind == "drain" and override is None and is_covered:
         if (command.expires_wall or math.inf) <= status.at.wall:
             return (
-                f"the drain of {shown} in {name} expired before it had propagated; "
+                f"the drain of {label} in {name} expired before it had propagated; "
                 f"{_LONGER_DRAIN_ADVICE}"
             )
         return (
-            f"the drain of {shown} in {name} was cleared by another command, or never covered "
+            f"the drain of {label} in {name} was cleared by another command, or never covered "
             "that name; see dnslbctl overrides"
         )
     if view is None:
         if is_published and name not in status.operator.deletions:
-            return f"{shown} is still in DNS for {explanations.describe_released(name)}"
-        why = why_not_deleted(status, name) if is_published else None
+            return f"{label} is still in DNS for {explanations.describe_released(name)}"
+        msg = why_not_deleted(status, name) if is_published else None
     elif command.kind == "drain" and is_published and record.is_wanted:
-        why = _why_kept(record, view, override)
-        return why and f"{shown} stays in DNS for {name}: {why}"
+        msg = _why_kept(record, view, override)
+        return msg and f"{label} stays in DNS for {name}: {msg}"
     else:
-        why = (
+        msg = (
             _why_stopped(status, view, record.address) if is_published != record.is_wanted else None
         )
-    return why and f"{shown} is {'still' if is_published else 'not yet'} in DNS for {name}: {why}"
+    return msg and f"{label} is {'still' if is_published else 'not yet'} in DNS for {name}: {msg}"
 
 
 def _why_kept(record: Record, view: LoadBalancerView, override: Override | None) -> str | None:
@@ -93,38 +93,36 @@ def _why_kept(record: Record, view: LoadBalancerView, override: Override | None)
 def _records(status: Status, command: Command, reply: RespondToCommand) -> Iterator[Record]:
     """Yield the records to wait for. Only a configured address can return to DNS."""
     records = affected_records(status, reply)
-    return (one for one in records if one.endpoints or command.kind == "drain")
+    return (record for record in records if record.endpoints or command.kind == "drain")
 
 
 def is_override_active(status: Status, reply: RespondToCommand) -> bool:
     """Return whether every configured address that the command named still has an override."""
-    return all(
-        _override_on(status, one) for one in affected_records(status, reply) if one.endpoints
-    )
+    return all(_override_on(status, r) for r in affected_records(status, reply) if r.endpoints)
 
 
 def expiry(status: Status, command: Command, reply: RespondToCommand) -> float | None:
     """Return when the first of the overrides on the command's addresses expires, or None."""
-    overrides = [_override_on(status, one) for one in affected_records(status, reply)]
+    overrides = [_override_on(status, record) for record in affected_records(status, reply)]
     if command.kind != "drain" or not all(overrides):
         return command.expires_wall
-    return min((one.expires_wall for one in overrides if one and one.expires_wall), default=None)
+    return min((o.expires_wall for o in overrides if o and o.expires_wall), default=None)
 
 
 def _override_on(status: Status, record: Record) -> Override | None:
     operator, name = status.operator, record.name
-    overrides = [find_override(operator, name, one.endpoint) for one in record.endpoints]
+    overrides = [find_override(operator, name, entry.endpoint) for entry in record.endpoints]
     overrides += operator.by_address.get((name, record.address), ()) if not overrides else ()
     return effective_override(overrides) or next(filter(None, overrides), None)
 
 
 def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | None:
-    if (why := why_stopped(status, view)) is not None:
-        return why
+    if (reason := why_stopped(status, view)) is not None:
+        return reason
     key = RRsetKey(view.name, rtype_of(address))
-    held = (change for change in status.changes if change.state == "held" and change.key == key)
-    matching = (one for one in held if (address in one.before) != (address in one.after))
-    return next(map(why_held, matching), None)
+    holds = (change for change in status.changes if change.state == "held" and change.key == key)
+    matches = (item for item in holds if (address in item.before) != (address in item.after))
+    return next(map(why_held, matches), None)
 
 
 def effective_wall(
@@ -138,37 +136,37 @@ def effective_wall(
     """
     times_wall, is_drain = [since_wall], command.kind == "drain"
     done = [c for c in status.changes if c.state in ("applied", "published")]
-    if len(done) >= DONE_MAX:
+    if len(done) >= FINISHED_CHANGES_MAX:
         since_wall = max(since_wall, done[-1].ended_wall)
     if is_drain and not reply.addresses:
         return None
     for record in _records(status, command, reply):
         is_wanted = record.is_wanted
-        if command.kind == "clear" and all(one.counts_as != "living" for one in record.endpoints):
+        if command.kind == "clear" and all(view.counts_as != "living" for view in record.endpoints):
             return None
         if is_drain and is_wanted:
             return None
-        matching = [change for change in done if change.key == record.key]
-        served_wall = _served_since_wall(status, record, matching, since_wall)
+        record_changes = [change for change in done if change.key == record.key]
+        served_wall = _served_since_wall(status, record, record_changes, since_wall)
         if served_wall is None:
             return None
         times_wall.append(served_wall)
         if (zone := status.zones.get(record.zone)) is not None and record.name in zone.proxied:
             times_wall.append(served_wall + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
-            times_wall += _cache_expiries(record, matching, served_wall)
+            times_wall += _cache_expiries(record, record_changes, served_wall)
             times_wall += _other_expiries(status, record, served_wall)
     return max([*times_wall, *_released_expiries(status, reply, done)] if is_drain else times_wall)
 
 
 def _released_expiries(
-    status: Status, reply: RespondToCommand, done: list[ChangeView]
+    status: Status, reply: RespondToCommand, writes: list[ChangeView]
 ) -> Iterator[float]:
-    """Yield upper bounds for the cache expiries at released names that ``done`` does not show."""
+    """Yield upper bounds for the cache expiries at released names that ``writes`` does not show."""
     for name, address, ttl, until_wall in status.released_addresses:
         if address in reply.addresses and name in reply.lbs:
-            with_address = (one for one in done if one.key.name == name and address in one.before)
-            if all(one.ttl_before < ttl for one in with_address):
+            with_address = (c for c in writes if c.key.name == name and address in c.before)
+            if all(write.ttl_before < ttl for write in with_address):
                 yield until_wall
 
 
@@ -178,8 +176,8 @@ def _other_expiries(status: Status, record: Record, served_wall: float) -> Itera
         yield zone.vanished.get((record.name, record.address), 0.0)
     # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
     for rtype in MANAGED_RTYPES:
-        if (old := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
-            yield from (old.until_wall, served_wall + old.served_ttl)
+        if (old_ttl := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
+            yield from (old_ttl.until_wall, served_wall + old_ttl.served_ttl)
 
 
 def _served_since_wall(
@@ -196,13 +194,13 @@ def _served_since_wall(
         return None
     if zone is not None and record.name in zone.unconfirmed_names:
         return None
-    since = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
-    if seen := [one.published_wall for one in since if one.published_wall is not None]:
-        return min(seen)
+    writes = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
+    if times := [write.published_wall for write in writes if write.published_wall is not None]:
+        return min(times)
     if zone is None or zone.unverified is not None or record.name in zone.proxied:
-        return since[-1].ended_wall if since else since_wall
+        return writes[-1].ended_wall if writes else since_wall
     if zone.is_answered and not zone.lagging:
-        return status.at.wall if since else max(since_wall, zone.confirmed_wall)
+        return status.at.wall if writes else max(since_wall, zone.confirmed_wall)
     return None
 
 
@@ -231,8 +229,8 @@ def why_too_late(status: Status, reply: RespondToCommand, left_s: float, *, is_o
         f"it is not yet safe to stop, because {user} the address for another "
         f"{format_duration(math.ceil(left_s))}, longer than {limit}"
     )
-    unverified = next(_verification_gaps(status, reply), None)
-    return text if unverified is None else f"{text}. Also, {unverified}"
+    verification_gap = next(_verification_gaps(status, reply), None)
+    return text if verification_gap is None else f"{text}. Also, {verification_gap}"
 
 
 def describe_propagation(
@@ -241,23 +239,23 @@ def describe_propagation(
     """Return the closing lines of a successful wait: what was verified in DNS, and what could not
     be.
     """
-    unverified, others = [*_verification_gaps(status, reply)], [*_uncovered(status, command, reply)]
+    gaps, notes = [*_verification_gaps(status, reply)], [*_unselected_notes(status, command, reply)]
     if command.kind == "drain" and not _all_proxied(status, reply):
-        end = "cached responses have expired"
-        what = "the address" if len(reply.addresses) == 1 else "these addresses"
-        what += f" for {join_limited(reply.lbs)}" if others else ""
-        end = end if unverified else f"no name server returns {what} any more, and {end}"
-        return (*others, *unverified, end)
-    return (*others, *(unverified or ["all name servers return the updated records"]))
+        ending = "cached responses have expired"
+        subject = "the address" if len(reply.addresses) == 1 else "these addresses"
+        subject += f" for {join_limited(reply.lbs)}" if notes else ""
+        ending = ending if gaps else f"no name server returns {subject} any more, and {ending}"
+        return (*notes, *gaps, ending)
+    return (*notes, *(gaps or ["all name servers return the updated records"]))
 
 
-def _uncovered(status: Status, command: Command, reply: RespondToCommand) -> Iterator[str]:
+def _unselected_notes(status: Status, command: Command, reply: RespondToCommand) -> Iterator[str]:
     """Yield a line for each drained address that stays in DNS for names that were not selected."""
     if command.kind != "drain":
         return
     records = [*affected_records(status, with_all_names(status, reply))]
     for address in reply.addresses:
-        if names := [one.name for one in records if one.is_published and one.address == address]:
+        if names := [r.name for r in records if r.is_published and r.address == address]:
             yield (
                 f"{address.removesuffix('.')} is still in DNS for {join_limited(names)}, which "
                 "this command does not cover"
@@ -277,9 +275,9 @@ def _verification_gaps(status: Status, reply: RespondToCommand) -> Iterator[str]
                 f"dnslb cannot query some name servers of {name}, so the change was not "
                 f"verified on them: {join_limited(zone.unasked)}"
             )
-        if proxied := sorted(zone.proxied.intersection(reply.lbs)):
+        if proxied_names := sorted(zone.proxied.intersection(reply.lbs)):
             yield (
-                f"the change of {join_limited(proxied)} was verified through the "
+                f"the change of {join_limited(proxied_names)} was verified through the "
                 "provider's API; a proxied name does not wait for a TTL"
             )
 
@@ -289,7 +287,7 @@ def _all_proxied(status: Status, reply: RespondToCommand) -> bool:
     return {name for zone in zones for name in zone.proxied}.issuperset(reply.lbs)
 
 
-def lagging(status: Status, reply: RespondToCommand) -> Iterator[str]:
+def describe_lagging(status: Status, reply: RespondToCommand) -> Iterator[str]:
     """Yield a line for each name server that does not serve the written records yet."""
     for name in _zones(status, reply):
         zone = status.zones.get(name)
@@ -297,4 +295,4 @@ def lagging(status: Status, reply: RespondToCommand) -> Iterator[str]:
 
 
 def _zones(status: Status, reply: RespondToCommand) -> Iterable[str]:
-    return dict.fromkeys(one.zone for one in affected_records(status, reply))
+    return dict.fromkeys(record.zone for record in affected_records(status, reply))

@@ -14,9 +14,9 @@ from itertools import count
 import trio
 
 from dnslb.daemon.commands import propagation_wait as waiting
-from dnslb.daemon.commands.affected_records import followed
+from dnslb.daemon.commands.affected_records import with_wait_names
 from dnslb.daemon.commands.outcome import (
-    Published,
+    AddressesByLb,
     describe_result,
     endpoints_awaiting_recovery,
     is_settled,
@@ -66,25 +66,25 @@ class DaemonOperations:
         self._post_event = post_event
         self._check_endpoints = check_endpoints
         self._tickets = count(1)
-        self._waiting: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
+        self._pending_commands: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self._lease_acquired_wall = clock.now().wall
         """When this instance acquired the lease.
 
         The status lists no DNS changes from before that time.
         """
-        self.stopping = False
+        self.is_stopping = False
 
     def record_lease_acquired(self) -> None:
         self._lease_acquired_wall = self._clock.now().wall
 
     def stop(self) -> None:
         """Reject further commands."""
-        self.stopping = True
+        self.is_stopping = True
 
-    def answer(self, reply: RespondToCommand) -> None:
+    def deliver_reply(self, reply: RespondToCommand) -> None:
         """Pass the controller's reply to the waiting command, unless that has already timed out."""
-        if (waiting := self._waiting.get(reply.ticket)) is not None:
-            event, replies = waiting
+        if (waiter := self._pending_commands.get(reply.ticket)) is not None:
+            event, replies = waiter
             replies.append(reply)
             event.set()
 
@@ -102,9 +102,9 @@ class DaemonOperations:
 
         Raises `CommandRefused` if the controller rejects the command.
         """
-        before, received = published_of(self.status.value), self._clock.now()
+        dns_before, received_at = published_of(self.status.value), self._clock.now()
         if command.for_s is not None:
-            command = replace(command, expires_wall=received.wall + command.for_s)
+            command = replace(command, expires_wall=received_at.wall + command.for_s)
         reply: RespondToCommand | None = None
         limit = f"{round(timeout_s, 1):g} s"
         timeout_notes: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
@@ -119,19 +119,19 @@ class DaemonOperations:
                 with trio.move_on_after(CHECK_S_MAX):
                     await self.status.wait_value(lambda status: status.gate is None)
             # A command that a member of an older release forwarded has no stamp yet.
-            stamp = earliest(command.stamp, self._stamp(received.boot))
+            stamp = earliest(command.stamp, self._stamp(received_at.boot))
             reply = await self._submit(replace(command, stamp=stamp))
             if not reply.ok:
                 raise (CommandInDoubt if reply.uncertain else CommandRefused)(reply.sentence)
             accepted = reply
             if command.wait:
                 return await self._wait_propagated(
-                    command, reply, before, received, timeout_scope.deadline
+                    command, reply, dns_before, received_at, timeout_scope.deadline
                 )
             if command.kind == "clear":
                 await self._wait_checked(reply)
             await self.status.wait_value(
-                lambda status: is_settled(status, command, accepted, received.wall, timeout_s)
+                lambda status: is_settled(status, command, accepted, received_at.wall, timeout_s)
             )
             timeout_notes = ()
         if reply is None:
@@ -142,29 +142,29 @@ class DaemonOperations:
             return CommandReply(False, (sentence,))
         status = self.status.value
         if command.wait:
-            reply = followed(status, command, reply)
-        detail = describe_result(before, status, command, reply, received.wall)
+            reply = with_wait_names(status, command, reply)
+        detail = describe_result(dns_before, status, command, reply, received_at.wall)
         if command.wait:
-            lagging = waiting.lagging(status, reply)
-            return CommandReply(False, (*timeout_notes, *detail, *lagging), waited=True)
-        clean = None
+            lag_notes = waiting.describe_lagging(status, reply)
+            return CommandReply(False, (*timeout_notes, *detail, *lag_notes), waited=True)
+        is_clean = None
         if command.kind == "sync":
-            clean = not timeout_notes and is_sync_clean(self.status.value, command)
-        return CommandReply(True, (reply.sentence, *detail, *timeout_notes), clean=clean)
+            is_clean = not timeout_notes and is_sync_clean(self.status.value, command)
+        return CommandReply(True, (reply.sentence, *detail, *timeout_notes), clean=is_clean)
 
     def _current_selector(self, subject: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
         selector, overrides = normalize_selector(subject), self.status.value.operator.overrides
-        former = (one for one in overrides.values() if one.has_lost_check or one.check)
-        selected = (o for o in former if selector in Endpoint.from_id(o.check or o.endpoint).names)
-        return next((one.target for one in selected), selector)
+        former = (entry for entry in overrides.values() if entry.has_lost_check or entry.check)
+        matches = (o for o in former if selector in Endpoint.from_id(o.check or o.endpoint).names)
+        return next((match.target for match in matches), selector)
 
     async def _wait_propagated(
         self,
         command: Command,
         reply: RespondToCommand,
-        before: Published,
-        received: Now,
+        dns_before: AddressesByLb,
+        arrival: Now,
         deadline: float,
     ) -> CommandReply:
         """Wait until clients see the command's effect in DNS, or until that is impossible by
@@ -174,40 +174,40 @@ class DaemonOperations:
         continue.
         """
         done_wall: float | None = None
-        why: str | None = None
+        blocker: str | None = None
         # After a retry, the drain in effect began before this request.
         command = replace(command, expires_wall=waiting.expiry(self.status.value, command, reply))
-        while why is None:
+        while blocker is None:
             status, revision = self.status.value, self.status.revision
             if status.lease is None:
                 raise WaitInterrupted(
                     "the override was saved, but this instance is no longer the leader; "
                     "repeat the command to keep waiting for DNS"
                 )
-            reply = followed(status, command, reply)
+            reply = with_wait_names(status, command, reply)
             effective_wall = waiting.effective_wall(
                 status, command, reply, self._lease_acquired_wall
             )
             done_wall = effective_wall and min(effective_wall, done_wall or effective_wall)
             # Convert to monotonic time, because the wall clock may be stepped while we wait.
-            done_mono = math.inf if done_wall is None else received.mono + done_wall - received.wall
+            done_mono = math.inf if done_wall is None else arrival.mono + done_wall - arrival.wall
             if done_mono <= self._clock.now().mono:
                 break
-            why = waiting.why_blocked(status, command, reply)
-            if why is None and done_wall is not None:
-                is_over = done_wall > (command.expires_wall or math.inf)
-                if is_over or done_mono > deadline:
+            blocker = waiting.why_blocked(status, command, reply)
+            if blocker is None and done_wall is not None:
+                expires_first = done_wall > (command.expires_wall or math.inf)
+                if expires_first or done_mono > deadline:
                     left_s = max(done_mono - self._clock.now().mono, 0.0)
-                    why = waiting.why_too_late(status, reply, left_s, is_over=is_over)
-            if why is None:
+                    blocker = waiting.why_too_late(status, reply, left_s, is_over=expires_first)
+            if blocker is None:
                 with trio.move_on_at(done_mono):
                     await self.status.wait_changed(revision)
-        if why is not None:
+        if blocker is not None:
             is_in_effect = command.kind == "clear" or waiting.is_override_active(status, reply)
             return CommandReply(
-                False, (reply.sentence, why) if is_in_effect else (why,), waited=True
+                False, (reply.sentence, blocker) if is_in_effect else (blocker,), waited=True
             )
-        detail = describe_result(before, status, command, reply)
+        detail = describe_result(dns_before, status, command, reply)
         propagation = waiting.describe_propagation(status, command, reply)
         return CommandReply(True, (reply.sentence, *detail, *propagation), waited=True)
 
@@ -217,7 +217,7 @@ class DaemonOperations:
         The other members check them as soon as they learn that the override has ended.
         """
         status = self.status.value
-        checks = [one.endpoint.monitor for one in endpoints_awaiting_recovery(status, reply)]
+        checks = [entry.endpoint.monitor for entry in endpoints_awaiting_recovery(status, reply)]
         longest_s = max((m.timeout_s for m in checks if len(status.agents) > 1), default=0.0)
         with trio.move_on_after(min(longest_s, CHECK_S_MAX) + REPORT_DELAY_S_MAX):
             await self.status.wait_value(
@@ -225,21 +225,21 @@ class DaemonOperations:
             )
 
     async def _submit(self, command: Command) -> RespondToCommand:
-        if self.stopping:
+        if self.is_stopping:
             raise InstanceStopping("this instance is stopping; nothing was changed")
-        if len(self._waiting) >= COMMANDS_MAX:
+        if len(self._pending_commands) >= COMMANDS_MAX:
             raise CommandRefused(
                 f"the command was not run because {COMMANDS_MAX} commands are already pending; "
                 "try again"
             )
         ticket = next(self._tickets)
         event, replies = trio.Event(), list[RespondToCommand]()
-        self._waiting[ticket] = (event, replies)
+        self._pending_commands[ticket] = (event, replies)
         try:
             self._post_event(CommandReceived(ticket, command))
             await event.wait()
         finally:
-            del self._waiting[ticket]
+            del self._pending_commands[ticket]
         return replies[0]
 
 
@@ -249,13 +249,13 @@ class LeaderOperations:
     ``coordinator`` routes a command to the leader, which may be this member.
     """
 
-    def __init__(self, local: Operations, coordinator: Coordinator) -> None:
-        self.status, self.log = local.status, local.log
-        self._local = local
+    def __init__(self, local_operations: Operations, coordinator: Coordinator) -> None:
+        self.status, self.log = local_operations.status, local_operations.log
+        self._local_operations = local_operations
         self._coordinator = coordinator
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
-        return await self._coordinator.stamp(age_s, timeout_s, self._local)
+        return await self._coordinator.stamp(age_s, timeout_s, self._local_operations)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         return await self._coordinator.perform(command, timeout_s)

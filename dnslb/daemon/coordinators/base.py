@@ -17,7 +17,7 @@ from dnslb.errors import CommandRefused
 from dnslb.model.applied_commands import AppliedCommands
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
-from dnslb.model.election.cluster import Backup, MemberAnswers
+from dnslb.model.election.cluster import Backup, MemberResponses
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import Report
@@ -143,9 +143,9 @@ class Coordinator:
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run an operator command, locally or on the leader. Raises `CommandRefused`."""
-        return await self._daemon.perform(command, timeout_s)
+        return await self._daemon.execute_command(command, timeout_s)
 
-    async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
+    async def forward_read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
         """Forward a control API read to the leader; return None if this instance should respond
         itself.
 
@@ -153,9 +153,9 @@ class Coordinator:
         """
         return None
 
-    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         """Send a control API read to every other member, and return each member's own response."""
-        return MemberAnswers({}, {})
+        return MemberResponses({}, {})
 
     async def snapshot(self) -> Backup:
         """Return a backup of the stored state that can be restored elsewhere.

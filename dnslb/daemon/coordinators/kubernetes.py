@@ -47,8 +47,8 @@ class KubernetesCoordinator(Coordinator):
             daemon.alerts,
             self._lease,
             daemon.newest_epoch,
-            note=daemon.note,
-            hand_over=self._step_aside,
+            record_event=daemon.record_event,
+            hand_over=self._step_down,
         )
         identity = LeaseIdentity(
             namespace=namespace,
@@ -68,16 +68,16 @@ class KubernetesCoordinator(Coordinator):
             counters.kubernetes_errors += 1
 
         context = ElectorContext(
-            client, store, daemon.workers, daemon.note, daemon.alerts, count_error
+            client, store, daemon.workers, daemon.record_event, daemon.alerts, count_error
         )
         elector = self._elector = KubernetesElector(identity, election, context, clock)
         cluster = self._cluster = KubernetesCluster(
-            identity, __version__, election, clock, self._lease, takes_part=not config.dry_run
+            identity, __version__, election, clock, self._lease, is_participant=not config.dry_run
         )
         self._identity = identity
         super().__init__(daemon, store, elector, cluster)
-        about_lease = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
-        self.own_alerts = frozenset((*about_lease, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
+        lease_kinds = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
+        self.own_alerts = frozenset((*lease_kinds, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
         self.successors = self._successors = LeaseSuccessors(
             identity, client, elector, daemon.probe
         )
@@ -85,7 +85,7 @@ class KubernetesCoordinator(Coordinator):
     def _lease(self) -> Lease | None:
         return self._elector.lease
 
-    async def _step_aside(self, reason: str) -> None:
+    async def _step_down(self, reason: str) -> None:
         await self._elector.step_down(reason)
 
     async def open(self) -> None:
@@ -141,4 +141,4 @@ class KubernetesCoordinator(Coordinator):
                 f"of the Lease {identity.subject}); use kubectl exec -n {identity.namespace} "
                 f"{leader} -- dnslbctl ..."
             )
-        return await self._daemon.perform(command, timeout_s)
+        return await self._daemon.execute_command(command, timeout_s)

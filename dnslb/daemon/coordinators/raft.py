@@ -26,7 +26,7 @@ from dnslb.election.raft.status.members import MemberInfo
 from dnslb.election.state_directory_monitor import STATE_DIRECTORY
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
-from dnslb.model.election.cluster import Backup, MemberAnswers
+from dnslb.model.election.cluster import Backup, MemberResponses
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import Report
@@ -51,7 +51,7 @@ class RaftCoordinator(Coordinator):
         """The cancel scope of the task that keeps this member from leading while its configuration
         has an error. A successful reload cancels the scope.
         """
-        self._is_faulty = bool(config.faults)
+        self._is_faulty = bool(config.lb_errors)
         self._new_epoch = raft.new_epoch
         self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
         options = MemberOptions(
@@ -60,24 +60,24 @@ class RaftCoordinator(Coordinator):
             directory=raft.directory,
             profile=raft.profile,
             bootstrap=raft.bootstrap and not config.dry_run,
-            first_members={one: str(address) for one, address in raft.first_members},
+            initial_members={member_id: str(address) for member_id, address in raft.first_members},
             dry_run=config.dry_run,
-            moved={str(old): str(new) for old, new in raft.moved},
+            moved={str(old_address): str(new_address) for old_address, new_address in raft.moved},
         )
         self._member = member = RaftElection(
             options,
             replace(daemon, voters=self._change_voters),
             clock,
             random.SystemRandom(),
-            dial=self._listener.tls.secured(dial_tcp),
+            dial=self._listener.tls.with_tls(dial_tcp),
             verify_peer=self._listener.tls.verify_peer,
         )
         super().__init__(daemon, member.store, member.watched_elector, member)
         self.successors = member.successors
-        self._voting = VotingAgents(config.instance_id, member.voters)
-        self.voters, self.sources = self._voting.agents, (member.source,)
-        about_cluster = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
-        self.own_alerts = frozenset((*about_cluster, CONFIG_REFUSED, STATE_DIRECTORY))
+        self._voting_agents = VotingAgents(config.instance_id, member.voters)
+        self.voters, self.sources = self._voting_agents.agents, (member.source,)
+        cluster_kinds = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
+        self.own_alerts = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY))
         member.announce_config_digest(config.digest, partial(digest_parts, config))
         # Use the latest membership in the Raft log, even if it is not committed, because the other
         # members already count those voters.
@@ -110,17 +110,17 @@ class RaftCoordinator(Coordinator):
         if not self._is_participant:
             await super().serve(handlers, task_status)
             return
-        async with trio.open_nursery() as serving:
-            await serving.start(self._listener.serve, handlers, self._member.node.transport.accept)
+        async with trio.open_nursery() as tasks:
+            await tasks.start(self._listener.serve, handlers, self._member.node.transport.accept)
             with self._serve_scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._listener.tls.watch, self._member.own_alerts)
                     if self._is_faulty:
-                        nursery.start_soon(self._let_others_lead)
+                        nursery.start_soon(self._yield_leadership)
                     await nursery.start(self._member.run)
                     task_status.started()
 
-    async def _let_others_lead(self) -> None:
+    async def _yield_leadership(self) -> None:
         with self._faulty_config_scope:
             await self._member.yield_to_other_config()
 
@@ -138,7 +138,7 @@ class RaftCoordinator(Coordinator):
         await self._member.watch.check()
 
     def close_connections(self) -> None:
-        self._listener.shut()
+        self._listener.stop_serving()
         self._member.node.transport.hang_up_all()
         self._serve_scope.cancel()
 
@@ -174,10 +174,10 @@ class RaftCoordinator(Coordinator):
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         return await self._member.router.perform(command, timeout_s)
 
-    async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
+    async def forward_read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
         return await self._member.read(path, parameters) if self._is_participant else None
 
-    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         if not self._is_participant:
             return await super().read_members(path, parameters)
         return await self._member.forwarding.query_members(path, parameters)
@@ -187,13 +187,13 @@ class RaftCoordinator(Coordinator):
 
     def share_report(self, report: Report) -> None:
         self._member.source.relay(report)
-        if self._voting.add_report(report):
-            self._daemon.voters(self._voting.agents)
+        if self._voting_agents.add_report(report):
+            self._daemon.voters(self._voting_agents.agents)
 
     def _change_voters(self, voters: tuple[str, ...]) -> None:
         """Update the voting agents after a committed change of the Raft membership."""
-        self._voting.change(voters)
-        self._daemon.voters(self._voting.agents)
+        self._voting_agents.change(voters)
+        self._daemon.voters(self._voting_agents.agents)
 
     @property
     def shared_reports(self) -> tuple[Report, ...]:
@@ -217,24 +217,24 @@ class VotingAgents:
     def __init__(self, instance_id: str, voters: tuple[str, ...]) -> None:
         self._instance_id = instance_id
         self._voters = voters
-        self._newcomers: frozenset[str] = frozenset()
+        self._new_voters: frozenset[str] = frozenset()
 
     @property
     def agents(self) -> tuple[str, ...]:
-        return tuple(one for one in self._voters if one not in self._newcomers)
+        return tuple(voter for voter in self._voters if voter not in self._new_voters)
 
     def change(self, voters: tuple[str, ...]) -> None:
         """Record the voters of a newly committed Raft membership."""
-        before = frozenset(self._voters)
-        new = frozenset(voters) - before if before else frozenset()
-        self._newcomers = (self._newcomers & frozenset(voters)) | (new - {self._instance_id})
+        old_voters = frozenset(self._voters)
+        joiners = frozenset(voters) - old_voters if old_voters else frozenset()
+        self._new_voters = (self._new_voters & frozenset(voters)) | (joiners - {self._instance_id})
         self._voters = voters
 
     def add_report(self, report: Report) -> bool:
         """Start counting a new voter on its first complete report; return whether the agents
         changed.
         """
-        if report.agent not in self._newcomers or not report.complete:
+        if report.agent not in self._new_voters or not report.complete:
             return False
-        self._newcomers -= {report.agent}
+        self._new_voters -= {report.agent}
         return True

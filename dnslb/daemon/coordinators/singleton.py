@@ -35,7 +35,7 @@ class SingletonCoordinator(Coordinator):
         self._directory = StateDirectory(config.state_dir)
         self._store = StateFileStore(self._directory.path / STATE_NAME, clock, self._directory)
         self._directory_monitor = StateDirectoryMonitor(
-            self._directory, self._store, daemon.alerts, daemon.note, _RESTART_ADVICE
+            self._directory, self._store, daemon.alerts, daemon.record_event, _RESTART_ADVICE
         )
         elector = SingletonElector(
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""

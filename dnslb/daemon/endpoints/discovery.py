@@ -22,7 +22,7 @@ from dnslb.daemon.endpoints import own_wildcard
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import resolution_step
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
-from dnslb.daemon.endpoints.name_capacity import Released
+from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_discovery import NameDiscovery
 from dnslb.daemon.endpoints.target_file import FIX_STEP, TargetFile, read_endpoints
 from dnslb.errors import DnslbError
@@ -53,13 +53,13 @@ class _Index:
     them.
     """
 
-    def __init__(self, stored: DiscoveredTargets) -> None:
-        self.stored = stored
+    def __init__(self, by_source: DiscoveredTargets) -> None:
+        self.by_source = by_source
         # The stored declarations of names also have rows without a host.
-        self.count = sum(1 for targets in stored.values() for target in targets if target.host)
+        self.count = sum(1 for targets in by_source.values() for target in targets if target.host)
         # The discovered addresses of each host name.
         self.hosts: dict[str, list[str]] = {}
-        for targets in stored.values():
+        for targets in by_source.values():
             for target in targets:
                 self.hosts.setdefault(target.name, []).append(target.host)
 
@@ -86,7 +86,7 @@ class Discovery:
         down_addresses: Callable[[str], Collection[str]] = lambda name: (),
         kubeconfig: Path | None = None,
         report_readable: Callable[[tuple[str, ...]], None] = lambda sources: None,
-        released: Callable[[], Released] = lambda: None,
+        released: Callable[[], ReleasedRRsets] = lambda: None,
     ) -> None:
         self._clock = clock
         self._alerts = alerts
@@ -99,12 +99,12 @@ class Discovery:
         self._sources: frozenset[str] = frozenset()
         self._balancers_by_source: dict[str, list[str]] = {}
         self._is_leader = False
-        self._watched: Watchable[frozenset[str]] = Watchable(frozenset())
+        self._watched_sources: Watchable[frozenset[str]] = Watchable(frozenset())
         self._names: dict[str, dict[str, RecordTracker[str]]] = {}
         self._wildcard_tests: dict[str, dict[str, own_wildcard.WildcardTest]] = {}
         self._services: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile[ListedTarget]] = {}
-        self._lookups = trio.CapacityLimiter(LOOKUPS_MAX)
+        self._lookup_limiter = trio.CapacityLimiter(LOOKUPS_MAX)
         self._responded_sources: set[str] = set()
         self._all_responded = trio.Event()
         self._name_discovery = NameDiscovery(
@@ -112,13 +112,13 @@ class Discovery:
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.stored: DiscoveredTargets = {}
-        self._indexed = _Index(self.stored)
+        self._index_cache = _Index(self.stored)
 
-    def use_stored(self, stored: DiscoveredTargets) -> None:
-        self.stored = stored
-        self._name_discovery.use_stored(stored)
+    def use_stored(self, targets: DiscoveredTargets) -> None:
+        self.stored = targets
+        self._name_discovery.use_stored(targets)
 
-    async def wait_answered(self) -> None:
+    async def wait_for_sources(self) -> None:
         """Wait until every discovery source has failed, or its results are in effect."""
         await self._name_discovery.is_settled.wait_value(bool)
         while not self._sources <= self._responded_sources:
@@ -133,93 +133,93 @@ class Discovery:
                 self._balancers_by_source[source].append(lb.name)
         self._loadbalancers = settings.loadbalancers
         for watch in self._watches.values():
-            watch.set_users(self._loadbalancers)
+            watch.set_loadbalancers(self._loadbalancers)
         self._all_responded.set()
         self._all_responded = trio.Event()
         self._update_watched()
 
-    def set_leading(self, leads: bool) -> None:
+    def set_leading(self, is_leader: bool) -> None:
         """Start or stop polling as this instance gains or loses leadership.
 
         Cached lookups are dropped, because they may be stale by the time it leads again.
         """
-        if leads != self._is_leader:
-            self._is_leader = leads
-            self._name_discovery.set_leading(leads)
+        if is_leader != self._is_leader:
+            self._is_leader = is_leader
+            self._name_discovery.set_leading(is_leader)
             self._names, self._services, self._files, self._wildcard_tests = {}, {}, {}, {}
             self._update_watched()
 
     def _update_watched(self) -> None:
         sources = self._sources if self._is_leader else frozenset()
-        for source in self._watched.value - sources:
+        for source in self._watched_sources.value - sources:
             self._alerts.clear(ALERT, source)
-        if sources != self._watched.value:
-            self._watched.set(sources)
+        if sources != self._watched_sources.value:
+            self._watched_sources.set(sources)
 
     async def run(self) -> None:
         """Poll the configured discovery sources until cancelled.
 
         A reload starts and stops only the sources that it adds and removes.
         """
-        running: dict[str, trio.CancelScope] = {}
+        task_scopes: dict[str, trio.CancelScope] = {}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._remember_contexts)
             nursery.start_soon(self._name_discovery.run)
             while True:
-                revision, sources = self._watched.revision, self._watched.value
-                for source in running.keys() - sources:
-                    running.pop(source).cancel()
+                revision, sources = self._watched_sources.revision, self._watched_sources.value
+                for source in task_scopes.keys() - sources:
+                    task_scopes.pop(source).cancel()
                     self._watches.pop(source, None)
-                for source in sources - running.keys():
+                for source in sources - task_scopes.keys():
                     if source.startswith(K8S):
                         self._watches[source] = SourceWatch(read_place(source), self._kubeconfigs)
-                        self._watches[source].set_users(self._loadbalancers)
-                    running[source] = trio.CancelScope()
-                    nursery.start_soon(self._run_source, source, running[source])
-                await self._watched.wait_changed(revision)
+                        self._watches[source].set_loadbalancers(self._loadbalancers)
+                    task_scopes[source] = trio.CancelScope()
+                    nursery.start_soon(self._run_source, source, task_scopes[source])
+                await self._watched_sources.wait_changed(revision)
 
     async def _remember_contexts(self) -> None:
         """Note the current contexts at startup, also on a member that leads only much later."""
         sources = self._sources | self._name_discovery.sources
-        for path in {read_place(one).kubeconfig for one in sources if one.startswith(K8S)}:
-            remember = self._kubeconfigs.remember_context
-            await trio.to_thread.run_sync(remember, path, abandon_on_cancel=True)
+        for path in {read_place(source).kubeconfig for source in sources if source.startswith(K8S)}:
+            remember_context = self._kubeconfigs.remember_context
+            await trio.to_thread.run_sync(remember_context, path, abandon_on_cancel=True)
 
     async def _run_source(self, source: str, scope: trio.CancelScope) -> None:
         with scope:
             async with trio.open_nursery() as nursery:
                 if (watch := self._watches.get(source)) is not None:
                     nursery.start_soon(watch.run)
-                await self._follow(source)
+                await self._follow_source(source)
 
-    async def _follow(self, source: str) -> None:
+    async def _follow_source(self, source: str) -> None:
         watch = self._watches.get(source)
         changed_mono: float | None = None
-        known: tuple[Target, ...] = ()
+        known_targets: tuple[Target, ...] = ()
         while True:
             revision = watch.changes.revision if watch else 0
             targets, problems = await self._poll_source(source)
-            if self.stored.get(source, ()) != known:
+            if self.stored.get(source, ()) != known_targets:
                 # An earlier result was stored, so the store works although the source changes.
                 changed_mono = None
-            known, is_unstored = self.stored.get(source, ()), False
-            if targets and set(targets) != set(known):
+            known_targets, is_unstored = self.stored.get(source, ()), False
+            if targets and set(targets) != set(known_targets):
                 now_mono = self._clock.now().mono
                 changed_mono = changed_mono or now_mono
                 is_unstored = now_mono >= changed_mono + STORE_S_MAX
                 self._report_targets({source: targets})
             else:
                 changed_mono = None
-            known = self.stored.get(source, ())
+            known_targets = self.stored.get(source, ())
             if is_unstored:
                 text = (
                     f"the new endpoint list from {source} is not in effect yet, because dnslb "
                     f"could not save it within {STORE_S_MAX:g} s"
                 )
                 step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
-                self._raise_alert(source, text, len(known), step)
+                self._raise_alert(source, text, len(known_targets), step)
             else:
-                self._report_problems(source, problems, len(known))
+                self._report_problems(source, problems, len(known_targets))
             if problems or is_unstored or (targets and changed_mono is None):
                 self._responded_sources.add(source)
                 if self._sources <= self._responded_sources:
@@ -237,11 +237,11 @@ class Discovery:
         No targets means that there is no usable result.
         """
         try:
-            rows, problems = await self._list_entries(source)
+            items, problems = await self._list_entries(source)
         except DnslbError as error:
             return (), [str(error)]
-        resolved = await self._resolve(source, rows, problems)
-        hosts = {row: resolved[row.name] if row.name else (row.target.host,) for row in rows}
+        addrs_of = await self._resolve(source, items, problems)
+        hosts = {item: addrs_of[item.name] if item.name else (item.target.host,) for item in items}
         # Check the limits on the number of endpoints first, so that an oversized list is never
         # built.
         own_count = sum(map(len, hosts.values()))
@@ -251,60 +251,60 @@ class Discovery:
             (own_count + other_count, ENDPOINTS_MAX),
         ):
             if count > limit:
-                return self._with_current_cordons(source, rows), [
+                return self._with_current_cordons(source, items), [
                     (
                         f"the endpoint list from {source} is ignored: it would bring the total to "
                         f"{count} endpoints, above the limit of {limit}"
                     )
                 ]
-        targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
+        targets = (row.target._replace(host=host) for row, group in hosts.items() for host in group)
         return tuple(dict.fromkeys(targets)), problems
 
     async def _resolve(
-        self, source: str, rows: Sequence[ListedTarget], problems: list[str]
+        self, source: str, entries: Sequence[ListedTarget], problems: list[str]
     ) -> dict[str, tuple[str, ...]]:
-        """Return the addresses of each host name in ``rows``, and add errors to ``problems``."""
-        before = self._names.get(source, {})
-        names = dict.fromkeys(row.name for row in rows if row.name)
-        lookups = {name: before.get(name) or self._lookup(source, name) for name in names}
+        """Return the addresses of each host name in ``entries``, and add errors to ``problems``."""
+        old_lookups = self._names.get(source, {})
+        names = dict.fromkeys(entry.name for entry in entries if entry.name)
+        lookups = {name: old_lookups.get(name) or self._lookup(source, name) for name in names}
         self._names[source] = lookups
         tests = self._update_wildcard_tests(source, names)
-        resolved: dict[str, tuple[str, ...]] = {}
+        addresses: dict[str, tuple[str, ...]] = {}
 
-        async def find(name: str, lookup: RecordTracker[str]) -> None:
-            async with self._lookups:
-                resolved[name] = await lookup.records()
+        async def resolve_name(name: str, lookup: RecordTracker[str]) -> None:
+            async with self._lookup_limiter:
+                addresses[name] = await lookup.records()
                 if test := tests.get(name):
                     await test.refresh()
             if test and test.origin != "other":
                 problems.insert(0, test.problem)
-                known = self._index().hosts.get(name.removesuffix("."), ())
+                addrs = self._index().hosts.get(name.removesuffix("."), ())
                 is_own = test.origin == "wildcard"
-                resolved[name] = () if is_own else tuple(dict.fromkeys((*known, *resolved[name])))
+                addresses[name] = () if is_own else tuple(dict.fromkeys((*addrs, *addresses[name])))
             elif lookup.problem:
                 problems.append(f"{name.removesuffix('.')} {lookup.problem}")
-            if resolved[name] and (watch := self._watches.get(source)) is not None:
-                resolved[name] = tuple(
-                    one for one in resolved[name] if is_published(watch.source, one)
+            if addresses[name] and (watch := self._watches.get(source)) is not None:
+                addresses[name] = tuple(
+                    address for address in addresses[name] if is_published(watch.source, address)
                 )
-                if not resolved[name] and len(rows) == len(names):
+                if not addresses[name] and len(entries) == len(names):
                     kind = watch.source.publish
                     problems.append(f"{name.removesuffix('.')} has no address for publish={kind}")
 
         async with trio.open_nursery() as nursery:
             for name, lookup in lookups.items():
-                nursery.start_soon(find, name, lookup)
-        return resolved
+                nursery.start_soon(resolve_name, name, lookup)
+        return addresses
 
     def _update_wildcard_tests(
         self, source: str, names: Collection[str]
     ) -> dict[str, own_wildcard.WildcardTest]:
         """Return a test for each host name that lies below a wildcard which uses this source."""
-        before, tests = self._wildcard_tests.get(source, {}), {}
-        users = [one for one in self._balancers_by_source.get(source, ()) if one.startswith("*.")]
-        for name in names if users else ():
-            if wildcard := own_wildcard.covering_wildcard(name, users):
-                test = before.get(name)
+        old_tests, tests = self._wildcard_tests.get(source, {}), {}
+        wildcards = [lb for lb in self._balancers_by_source.get(source, ()) if lb.startswith("*.")]
+        for name in names if wildcards else ():
+            if wildcard := own_wildcard.covering_wildcard(name, wildcards):
+                test = old_tests.get(name)
                 if test is None or test.wildcard != wildcard:
                     test = own_wildcard.WildcardTest(name, wildcard, self._resolver(), self._clock)
                 tests[name] = test
@@ -312,14 +312,14 @@ class Discovery:
         return tests
 
     def _with_current_cordons(
-        self, source: str, rows: Sequence[ListedTarget]
+        self, source: str, entries: Sequence[ListedTarget]
     ) -> tuple[Target, ...]:
-        """Return a Kubernetes source's stored targets with the cordons in ``rows``; else ()."""
+        """Return a Kubernetes source's stored targets with the cordons in ``entries``; else ()."""
         if source not in self._watches:
             return ()
-        current = {row.target._replace(path=""): row.target for row in rows}
-        stored = self.stored.get(source, ())
-        return tuple(current.get(one._replace(path=""), one) for one in stored)
+        current_targets = {entry.target._replace(path=""): entry.target for entry in entries}
+        targets = self.stored.get(source, ())
+        return tuple(current_targets.get(target._replace(path=""), target) for target in targets)
 
     async def _list_entries(self, source: str) -> tuple[Sequence[ListedTarget], list[str]]:
         """Return a source's entries, with host names still unresolved, and any errors.
@@ -339,22 +339,22 @@ class Discovery:
             return [ListedTarget(source, Target("", name=source.removesuffix(".")))], []
         name = source.removeprefix(SRV)
         if (lookup := self._services.get(source)) is None:
-            known = [SrvRecord(t.name, t.port, t.priority) for t in self.stored.get(source, ())]
+            records = [SrvRecord(t.name, t.port, t.priority) for t in self.stored.get(source, ())]
             query, is_down = (
                 partial(self._resolver().find_services, name),
                 partial(self._is_service_down, source),
             )
-            lookup = self._services[source] = RecordTracker(query, known, self._clock, is_down)
-        async with self._lookups:
+            lookup = self._services[source] = RecordTracker(query, records, self._clock, is_down)
+        async with self._lookup_limiter:
             services = await lookup.records()
-        rows = [
+        entries = [
             ListedTarget(
-                f"{one.host}.",
-                Target("", one.port, name=one.host, priority=min(one.priority, PRIORITY_MAX)),
+                f"{srv.host}.",
+                Target("", srv.port, name=srv.host, priority=min(srv.priority, PRIORITY_MAX)),
             )
-            for one in services
+            for srv in services
         ]
-        return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
+        return entries, [f"{name} {lookup.problem}"] if lookup.problem else []
 
     def _stored_entries(self, source: str, own_names: Collection[str]) -> list[ListedTarget]:
         """Rebuild a source's last list of addresses and host names from its stored endpoints.
@@ -362,25 +362,25 @@ class Discovery:
         With it, dnslb keeps looking up those host names while the source itself is unavailable.
         """
         entries = (
-            ListedTarget(f"{one.name}.", one._replace(host=""))
-            if one.name and one.name not in own_names
-            else ListedTarget("", one)
-            for one in self.stored.get(source, ())
+            ListedTarget(f"{target.name}.", target._replace(host=""))
+            if target.name and target.name not in own_names
+            else ListedTarget("", target)
+            for target in self.stored.get(source, ())
         )
         return list(dict.fromkeys(entries))
 
     def _lookup(self, source: str, name: str) -> RecordTracker[str]:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
-        known = list(self._index().hosts.get(name.removesuffix("."), ()))
+        known_hosts = list(self._index().hosts.get(name.removesuffix("."), ()))
         query = partial(self._resolver().find_addresses, name)
         return RecordTracker(
-            query, known, self._clock, partial(self._is_unhealthy_everywhere, source)
+            query, known_hosts, self._clock, partial(self._is_unhealthy_everywhere, source)
         )
 
     def _index(self) -> _Index:
-        if self._indexed.stored is not self.stored:
-            self._indexed = _Index(self.stored)
-        return self._indexed
+        if self._index_cache.by_source is not self.stored:
+            self._index_cache = _Index(self.stored)
+        return self._index_cache
 
     def _is_unhealthy_everywhere(self, source: str, address: str) -> bool:
         """Return whether the address is unhealthy in every load balancer that uses this discovery
@@ -395,20 +395,20 @@ class Discovery:
         """Return whether all addresses of an SRV target are unhealthy."""
         lookup = self._names.get(source, {}).get(f"{service.host}.")
         return lookup is not None and all(
-            self._is_unhealthy_everywhere(source, one) for one in lookup.known
+            self._is_unhealthy_everywhere(source, address) for address in lookup.known
         )
 
-    def _report_problems(self, source: str, problems: Collection[str], known: int) -> None:
+    def _report_problems(self, source: str, problems: Collection[str], known_count: int) -> None:
         if not problems:
             self._report_warnings(source)
             return
-        first, *other_count = problems
-        if other_count:
-            first += f" (and {plural(len(other_count), 'more problem')})"
+        message, *other_problems = problems
+        if other_problems:
+            message += f" (and {plural(len(other_problems), 'more problem')})"
         # `getent` and `dig +search` use the search domains in /etc/resolv.conf, as dnslb does.
         step = f"run `getent ahosts {source}` on this machine to check the lookup"
         tests = self._wildcard_tests.get(source, {}).values()
-        if any(one.origin != "other" for one in tests):
+        if any(test.origin != "other" for test in tests):
             step = own_wildcard.STEP
         elif source.startswith(SRV):
             step = (
@@ -418,25 +418,25 @@ class Discovery:
         elif source.startswith("/"):
             step = FIX_STEP
         elif (watch := self._watches.get(source)) is not None:
-            step = watch.problem.step if watch.problem else resolution_step(watch.effective)
-        self._raise_alert(source, first, known, step)
+            step = watch.problem.step if watch.problem else resolution_step(watch.effective_source)
+        self._raise_alert(source, message, known_count, step)
 
     def _report_warnings(self, source: str) -> None:
         """Raise an alert for the warnings of a discovery source that works, or clear its alert if
         it has no warnings.
         """
         if source in self._watches and (warnings := self._watches[source].warnings(self._watches)):
-            other_count = (one.sentence.removeprefix(f"{source}: ") for one in warnings[1:])
-            text = "; ".join([warnings[0].sentence, *other_count])
+            other_texts = (entry.sentence.removeprefix(f"{source}: ") for entry in warnings[1:])
+            text = "; ".join([warnings[0].sentence, *other_texts])
             self._alerts.put(warnings[0].severity, ALERT, source, text, warnings[0].step)
         elif source in self._files and (warning := self._files[source].warning):
             self._alerts.put(warning.severity, ALERT, source, warning.sentence, warning.step)
         else:
             self._alerts.clear(ALERT, source)
 
-    def _raise_alert(self, source: str, sentence: str, known: int, step: str) -> None:
+    def _raise_alert(self, source: str, sentence: str, known_count: int, step: str) -> None:
         impact = "this source has not provided any endpoints yet, so DNS is unchanged"
-        if known:
-            impact = plural(known, "previously discovered endpoint")
+        if known_count:
+            impact = plural(known_count, "previously discovered endpoint")
             impact = f"dnslb keeps using and health-checking {impact}"
         self._alerts.put("warning", ALERT, source, f"{sentence}; {impact}", step)

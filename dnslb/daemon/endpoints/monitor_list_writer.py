@@ -34,7 +34,7 @@ program is assumed to be overwriting it.
 """
 CONFLICT_WRITES = 3
 WRITES_KEPT = 32
-FAILED, CONTESTED = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
+FAILED_KIND, CONTESTED_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
 _PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.
@@ -67,44 +67,44 @@ class MonitorListWorker:
         self._observe_s = observe_s
         self._on_error = on_error
         self._jitter = jitter
-        self._desired: PublishMonitorList | None = None
-        self._changed = trio.Event()
+        self._desired_list: PublishMonitorList | None = None
+        self._change_event = trio.Event()
         self._scope: trio.CancelScope | None = None
-        self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
+        self._write_times: deque[float] = deque(maxlen=WRITES_KEPT)
 
-    def publish_nowait(self, wanted: PublishMonitorList) -> None:
+    def publish_nowait(self, request: PublishMonitorList) -> None:
         """Set the monitor list to keep in the store, and cancel any write of an older list.
 
-        If ``wanted`` has no fencing token, nothing is written until the next call.
+        If ``request`` has no fencing token, nothing is written until the next call.
         """
-        self._desired = wanted
-        self._changed.set()
+        self._desired_list = request
+        self._change_event.set()
         if self._scope is not None:
             self._scope.cancel()
 
     async def run(self) -> None:
         """Maintain the monitor list until cancelled."""
         while True:
-            self._changed = trio.Event()
-            wanted = self._desired
-            if wanted is not None and wanted.token is not None:
+            self._change_event = trio.Event()
+            request = self._desired_list
+            if request is not None and request.token is not None:
                 with trio.CancelScope() as self._scope:
-                    await self._maintain(wanted, wanted.token)
+                    await self._maintain(request, request.token)
                 self._scope = None
             else:
-                self._alerts.clear(FAILED)
-                self._alerts.clear(CONTESTED)
-                await self._changed.wait()
+                self._alerts.clear(FAILED_KIND)
+                self._alerts.clear(CONTESTED_KIND)
+                await self._change_event.wait()
 
-    async def _maintain(self, wanted: PublishMonitorList, token: FencingToken) -> None:
+    async def _maintain(self, request: PublishMonitorList, token: FencingToken) -> None:
         failures = 0
-        self._writes.clear()
+        self._write_times.clear()
         while True:
             if not failures:
-                await self._wait_differs(wanted)
+                await self._wait_differs(request)
             await trio.sleep(self._pause_s())
             try:
-                if await self._write(wanted, token):
+                if await self._write(request, token):
                     self._count_write()
             except SourceError as error:
                 failures += 1
@@ -112,37 +112,37 @@ class MonitorListWorker:
                 await trio.sleep(_FAILURE_BACKOFF.delay_s(failures, self._jitter()))
             else:
                 failures = 0
-                self._alerts.clear(FAILED)
+                self._alerts.clear(FAILED_KIND)
                 await trio.sleep(_PAUSE_S)
 
-    async def _wait_differs(self, wanted: PublishMonitorList) -> None:
-        if self._writes:
+    async def _wait_differs(self, request: PublishMonitorList) -> None:
+        if self._write_times:
             with trio.move_on_after(CONFLICT_WINDOW_S):
-                await self._store.wait_differs(wanted.monitors)
+                await self._store.wait_differs(request.monitors)
                 return
-            self._writes.clear()
-            self._alerts.clear(CONTESTED)
-        await self._store.wait_differs(wanted.monitors)
+            self._write_times.clear()
+            self._alerts.clear(CONTESTED_KIND)
+        await self._store.wait_differs(request.monitors)
 
-    async def _write(self, wanted: PublishMonitorList, token: FencingToken) -> bool:
+    async def _write(self, request: PublishMonitorList, token: FencingToken) -> bool:
         """Write the monitor list if it differs from the stored list and this instance may write;
         return whether it was written.
         """
-        if self._gate.refuses_token(token) is not None:
+        if self._gate.token_refusal(token) is not None:
             return False
-        prepared: PreparedMonitorListWrite | None = None
+        prepared_write: PreparedMonitorListWrite | None = None
         with trio.move_on_after(PREPARE_S_MAX) as scope:
-            prepared = await self._store.prepare(wanted.monitors)
+            prepared_write = await self._store.prepare(request.monitors)
         if scope.cancelled_caught:
             raise SourceError(
                 f"reading the current list from etcd took longer than {PREPARE_S_MAX:g} s"
             )
-        if prepared is None or self._gate.refuses_token(token) is not None:
+        if prepared_write is None or self._gate.token_refusal(token) is not None:
             return False
-        began_mono = self._clock.now().mono
+        start_mono = self._clock.now().mono
         with self._gate.write_scope(token, SEND_S_MAX):
-            await prepared.send()
-            self._observe_s(self._clock.now().mono - began_mono)
+            await prepared_write.send()
+            self._observe_s(self._clock.now().mono - start_mono)
             log.info("the agents' list of health checks was written to etcd")
             return True
         raise SourceError("the write was interrupted, so etcd may or may not have the new list")
@@ -151,10 +151,10 @@ class MonitorListWorker:
 
     def _count_write(self) -> None:
         now_mono = self._clock.now().mono
-        self._writes.append(now_mono)
-        while self._writes[0] < now_mono - CONFLICT_WINDOW_S:
-            self._writes.popleft()
-        if len(self._writes) >= CONFLICT_WRITES:
+        self._write_times.append(now_mono)
+        while self._write_times[0] < now_mono - CONFLICT_WINDOW_S:
+            self._write_times.popleft()
+        if len(self._write_times) >= CONFLICT_WRITES:
             sentence = (
                 "another program keeps overwriting the agents' list of health checks in etcd, "
                 "so agents may check the wrong endpoints; dnslb restores the list within "
@@ -164,10 +164,10 @@ class MonitorListWorker:
                 "find and stop the other writer, such as a second dnslb installation or the Go "
                 "version of dnslb"
             )
-            self._alerts.put("warning", CONTESTED, "monitors", sentence, step)
+            self._alerts.put("warning", CONTESTED_KIND, "monitors", sentence, step)
 
     def _pause_s(self) -> float:
-        conflicts = len(self._writes) - CONFLICT_WRITES + 1
+        conflicts = len(self._write_times) - CONFLICT_WRITES + 1
         return _CONFLICT_BACKOFF.delay_s(conflicts, self._jitter()) if conflicts > 0 else 0.0
 
     def _report_failure(self, error: SourceError) -> None:
@@ -177,4 +177,4 @@ class MonitorListWorker:
             f"list: {error}"
         )
         step = "fix the reported etcd error; dnslb keeps retrying"
-        self._alerts.put("warning", FAILED, "monitors", sentence, step)
+        self._alerts.put("warning", FAILED_KIND, "monitors", sentence, step)

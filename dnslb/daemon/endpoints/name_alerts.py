@@ -21,13 +21,13 @@ _TEXT_CHARS_MAX = 400
 
 
 def unread_problem(
-    source_key: str, problem: SourceProblem, stored: DiscoveredTargets
+    source_key: str, problem: SourceProblem, stored_targets: DiscoveredTargets
 ) -> SourceProblem:
     """Add to the reason that a source cannot be read what this means for its names."""
     source = source_id(source_key)
     count = sum(
-        any(one.source == source for one in decode_declarations(rows))
-        for _, rows in stored_names(stored)
+        any(declaration.source == source for declaration in decode_declarations(targets))
+        for _, targets in stored_names(stored_targets)
     )
     impact = "no name is undeclared until it can be read"
     if count:
@@ -38,20 +38,20 @@ def unread_problem(
 def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
     """Return one warning for each object, up to a limit that is shared fairly among namespaces."""
     by_object: dict[str, list[Refusal]] = {}
-    for one in sorted(set(refusals)):
-        by_object.setdefault(f"{one.label or _shown(one.name)} in {one.place}", []).append(one)
+    for item in sorted(set(refusals)):
+        by_object.setdefault(f"{item.label or _clean(item.name)} in {item.place}", []).append(item)
     counts, ranks = Counter[str](), {}
-    for subject, (first, *_) in by_object.items():
-        namespace = first.label.partition("/")[0]
+    for subject, (first_refusal, *_) in by_object.items():
+        namespace = first_refusal.label.partition("/")[0]
         counts[namespace] += 1
         ranks[subject] = counts[namespace]
     problems: Problems = {
         (Kind.DECLARATION_REFUSED, subject): _describe(by_object[subject])
         for subject in sorted(ranks, key=ranks.__getitem__)[:REFUSALS_MAX]
     }
-    if more := len(by_object) - len(problems):
+    if overflow := len(by_object) - len(problems):
         problems[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(
-            f"declarations of {plural(more, 'more object')} are refused",
+            f"declarations of {plural(overflow, 'more object')} are refused",
             "fix the objects that the other warnings name, and these are listed next",
         )
     return problems
@@ -59,10 +59,10 @@ def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
 
 def _describe(refusals: list[Refusal]) -> SourceProblem:
     first = refusals[0]
-    what = f"{first.label} is invalid"
+    summary = f"{first.label} is invalid"
     if first.name:
-        what = f"{first.label or 'a targets file'} cannot declare {_shown(first.name)}"
-    more = f" (and {plural(len(refusals) - 1, 'more name')})" if refusals[1:] else ""
+        summary = f"{first.label or 'a targets file'} cannot declare {_clean(first.name)}"
+    suffix = f" (and {plural(len(refusals) - 1, 'more name')})" if refusals[1:] else ""
     impact = (
         "its previous declaration stays in effect"
         if first.is_kept
@@ -75,9 +75,9 @@ def _describe(refusals: list[Refusal]) -> SourceProblem:
         step = "remove unused names, or raise that limit in the [discover] table and reload dnslb"
     elif first.limit == "capacity":
         step = "remove unused names or addresses, and run dnslbctl release for any released names"
-    text = f"{what}{more}: {_shown(first.reason)}; {impact} (source: {first.place})"
+    text = f"{summary}{suffix}: {_clean(first.reason)}; {impact} (source: {first.place})"
     return SourceProblem(text, step)
 
 
-def _shown(text: str) -> str:
+def _clean(text: str) -> str:
     return truncate(single_line(text), _TEXT_CHARS_MAX)

@@ -43,7 +43,7 @@ _RRSETS_BYTES, _DECLARATION_BYTES, _ADDRESS_BYTES = 50, 15, 40
 _BYTES_PER_CHARACTER = 1.25
 """The size of random printable text after compression and base64. Repeated text counts once."""
 
-Released = Mapping[RRsetKey, ReleasedRRset] | None
+ReleasedRRsets = Mapping[RRsetKey, ReleasedRRset] | None
 """The RRsets that are still stored for released names; None unless the state is in a ConfigMap."""
 
 
@@ -71,41 +71,41 @@ class _Usage:
         self.checks[address] += 1
 
     def add_targets(self, source: EndpointSource, targets: Iterable[Target], path: str) -> None:
-        longest = max((one.monitor for one in source.patterns), key=lambda one: len(one.path))
-        for one in targets:
-            texts = (one.host, one.address, one.path or path, *[one.name] * 4)
-            self.add_check(one.published, longest, *texts)
+        longest = max((entry.monitor for entry in source.patterns), key=lambda m: len(m.path))
+        for target in targets:
+            texts = (target.host, target.address, target.path or path, *[target.name] * 4)
+            self.add_check(target.published, longest, *texts)
 
 
 class Capacity:
-    """The room that is left for declarations, given the stored ones in ``stored``.
+    """The room that is left for declarations, given the stored ones in ``stored_targets``.
 
     Half of a ConfigMap is for the declared and ``released`` names below the tables' domains.
     """
 
     def __init__(
-        self, settings: Settings, stored: DiscoveredTargets, released: Released = None
+        self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
     ) -> None:
-        self._settings, self._stored, self._released = settings, stored, released
-        self._ids = {one: source_id(one) for table in settings.name_tables for one in table.places}
+        self._settings, self._stored_targets, self._released = settings, stored_targets, released
+        self._ids = {url: source_id(url) for table in settings.name_tables for url in table.places}
         self._is_counted = False
         self.endpoints = self.list_bytes = self.state_bytes = 0
         self._texts = Counter[str]()
         # For each address, the sorted lengths of its names, and their numbers of endpoints there.
-        self._sharing: dict[str, tuple[list[int], list[int]]] = {}
+        self._sizes_by_address: dict[str, tuple[list[int], list[int]]] = {}
 
     def reserve(self, name: str, before: Declarations, after: Declarations) -> str:
-        """Take the room for a name's new declarations; see `name_admission.Reserve`."""
+        """Take the room for a name's new declarations; see `name_admission.ReserveCapacity`."""
         if not self._is_counted:
             self._count_everything()
-        old, new = self._declared(name, before), self._declared(name, after)
-        sources = {one.source for one in after}
+        old_usage, new_usage = self._declared_usage(name, before), self._declared_usage(name, after)
+        sources = {declaration.source for declaration in after}
         limit = address_limit(source_key for source_key, id_ in self._ids.items() if id_ in sources)
-        if len(new.checks) > max(limit, len(old.checks)):
+        if len(new_usage.checks) > max(limit, len(old_usage.checks)):
             return f"the name would have more than {limit} addresses"
         endpoints, list_bytes, state_bytes = self.endpoints, self.list_bytes, self.state_bytes
-        self._count(old, -1)
-        self._count(new, 1)
+        self._count(old_usage, -1)
+        self._count(new_usage, 1)
         limit = ETCD_ENDPOINTS_MAX if self._settings.keeps_monitor_list else ENDPOINTS_MAX
         if self.endpoints > max(limit, endpoints):
             reason = f"dnslb would have more than {limit} endpoints"
@@ -117,8 +117,8 @@ class Capacity:
             return ""
         else:
             reason = "discovered and released names could fill more than half of the ConfigMap"
-        self._count(new, -1)
-        self._count(old, 1)
+        self._count(new_usage, -1)
+        self._count(old_usage, 1)
         return f"with it, {reason}"
 
     def _count_everything(self) -> None:
@@ -126,38 +126,38 @@ class Capacity:
         monitors = list(settings.anchors)
         for lb in (*settings.loadbalancers, *settings.templates):
             usage = _Usage(lb.name)
-            for one in lb.endpoints:
-                usage.add_check(one.address, one.monitor, one.address)
+            for endpoint in lb.endpoints:
+                usage.add_check(endpoint.address, endpoint.monitor, endpoint.address)
             for source in lb.sources:
-                usage.add_targets(source, self._stored.get(source.place, ()), "")
+                usage.add_targets(source, self._stored_targets.get(source.place, ()), "")
             self._count(usage, 1)
-            patterns = (one for source in lb.sources for one in source.patterns)
-            monitors += (one.monitor for one in (*lb.endpoints, *patterns))
-        authorities = {one.http.ca.value for one in monitors if one.http and one.http.ca}
+            patterns = (pattern for source in lb.sources for pattern in source.patterns)
+            monitors += (endpoint.monitor for endpoint in (*lb.endpoints, *patterns))
+        authorities = {check.http.ca.value for check in monitors if check.http and check.http.ca}
         self.list_bytes += len(encode(list(authorities)))
-        for name, rows in stored_names(self._stored):
-            self._count(self._declared(name, decode_declarations(rows)), 1)
+        for name, targets in stored_names(self._stored_targets):
+            self._count(self._declared_usage(name, decode_declarations(targets)), 1)
         for (name, _), rrset in (self._released or {}).items():
             if table_of(name, settings.name_tables):
                 size = _RRSETS_BYTES + _ADDRESS_BYTES * len(rrset.addresses)
                 self._count(_Usage(name, state_bytes=size, texts={name, *rrset.addresses}), 1)
 
-    def _declared(self, name: str, declarations: Declarations) -> _Usage:
+    def _declared_usage(self, name: str, declarations: Declarations) -> _Usage:
         usage, table = _Usage(name), table_of(name, self._settings.name_tables)
         templates = table.templates if table and declarations else ()
         # An object without a path may be checked with another object's.
-        shared = max((one.path for one in declarations), key=len, default="")
+        base_path = max((declaration.path for declaration in declarations), key=len, default="")
         targets: dict[tuple[str, str], set[Target]] = {}
-        for one in declarations:
-            targets.setdefault((one.source, one.path or shared), set()).update(one.targets)
-            usage.texts.update((name, one.namespace, one.label, one.path))
-            for row in one.targets:
+        for entry in declarations:
+            targets.setdefault((entry.source, entry.path or base_path), set()).update(entry.targets)
+            usage.texts.update((name, entry.namespace, entry.label, entry.path))
+            for row in entry.targets:
                 usage.texts.update((row.host, row.path, row.name, row.address, row.site))
-            usage.state_bytes += _DECLARATION_BYTES * (1 + len(one.targets))
+            usage.state_bytes += _DECLARATION_BYTES * (1 + len(entry.targets))
         for source in (source for lb in templates for source in lb.sources):
-            for (id_, path), some in targets.items():
+            for (id_, path), group in targets.items():
                 if id_ == self._ids[source.place]:
-                    usage.add_targets(source, some, path)
+                    usage.add_targets(source, group, path)
         usage.state_bytes += len(templates) * (_RRSETS_BYTES + _ADDRESS_BYTES * len(usage.checks))
         return usage
 
@@ -171,20 +171,18 @@ class Capacity:
             if self._texts[text] == max(sign, 0):
                 self.state_bytes += sign * round(_BYTES_PER_CHARACTER * len(text.encode()))
         for address, count in usage.checks.items():
-            sharing = self._sharing.setdefault(address, ([], []))
-            self.list_bytes -= _neighbours_bytes(*sharing)
-            for values, value in zip(sharing, (len(usage.name) + 3, count), strict=True):
+            sizes = self._sizes_by_address.setdefault(address, ([], []))
+            self.list_bytes -= _neighbours_bytes(*sizes)
+            for values, value in zip(sizes, (len(usage.name) + 3, count), strict=True):
                 if sign > 0:
                     insort(values, value)
                 else:
                     values.remove(value)
-            self.list_bytes += _neighbours_bytes(*sharing)
+            self.list_bytes += _neighbours_bytes(*sizes)
 
 
 def _without_addresses(declarations: Declarations) -> Counter[object]:
-    return Counter(
-        (one[:4], len(row.name), row.path, row.site) for one in declarations for row in one.targets
-    )
+    return Counter((d[:4], len(t.name), t.path, t.site) for d in declarations for t in d.targets)
 
 
 def _neighbours_bytes(lengths: list[int], counts: list[int]) -> int:

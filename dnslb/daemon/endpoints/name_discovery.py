@@ -17,7 +17,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.name_alerts import Problems
-from dnslb.daemon.endpoints.name_capacity import Released
+from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_reader import NameReader
 from dnslb.daemon.endpoints.name_sources import POLL_S, HostLookup, NameSource
 from dnslb.model.balancers.discovered_names import DECLARED, table_of
@@ -46,17 +46,17 @@ class NameDiscovery:
         resolver: Callable[[], Resolver],
         kubeconfigs: KubeconfigChoice,
         report_readable: Callable[[tuple[str, ...]], None],
-        released: Callable[[], Released],
+        released: Callable[[], ReleasedRRsets],
     ) -> None:
         self._report_readable, self._released = report_readable, released
         self._clock, self._alerts, self._report = clock, alerts, report_targets
         self._changes: Watchable[None] = Watchable(None)
         self._new_reader = partial(NameReader, clock, resolver, kubeconfigs, self._note_change)
         self._settings: Settings | None = None
-        self._stored: DiscoveredTargets = {}
+        self._targets: DiscoveredTargets = {}
         self._is_leader = Watchable(False)
         self._term = trio.CancelScope()
-        self._raised: Problems = {}
+        self._active_problems: Problems = {}
         # The sources of all tables.
         self.sources: frozenset[str] = frozenset()
         # Whether every source has failed, or its names are in effect.
@@ -64,20 +64,20 @@ class NameDiscovery:
 
     def configure(self, settings: Settings) -> None:
         self._settings = settings
-        self.sources = frozenset(one for table in settings.name_tables for one in table.places)
+        self.sources = frozenset(url for table in settings.name_tables for url in table.places)
         self.is_settled.set(not self.sources)
         self._note_change()
 
-    def use_stored(self, discovered: DiscoveredTargets) -> None:
-        before, self._stored = self._stored, discovered
-        if self.sources and self._is_leader.value and discovered != before:
+    def use_stored(self, targets: DiscoveredTargets) -> None:
+        old_targets, self._targets = self._targets, targets
+        if self.sources and self._is_leader.value and targets != old_targets:
             self._note_change()
 
-    def set_leading(self, leads: bool) -> None:
+    def set_leading(self, is_leader: bool) -> None:
         """Start or stop reading. Nothing that was read is kept for a later term."""
         self._term.cancel()
-        self._is_leader.set(leads)
-        self._raise({})
+        self._is_leader.set(is_leader)
+        self._alert({})
 
     def _note_change(self) -> None:
         self._changes.set(None)
@@ -87,59 +87,59 @@ class NameDiscovery:
             await self._is_leader.wait_value(bool)
             with trio.CancelScope() as self._term:
                 async with trio.open_nursery() as nursery:
-                    await self._lead(nursery)
+                    await self._run_as_leader(nursery)
 
-    async def _lead(self, nursery: trio.Nursery) -> None:
-        reader, running = self._new_reader(), dict[_Follower, trio.CancelScope]()
+    async def _run_as_leader(self, nursery: trio.Nursery) -> None:
+        reader, task_scopes = self._new_reader(), dict[_Follower, trio.CancelScope]()
         unstored: dict[str, tuple[Target, ...]] = {}
-        overdue_mono, readable = math.inf, reader.readable
+        overdue_mono, readable_sources = math.inf, reader.readable_sources
         while True:
             assert self._settings is not None
             revision, now_mono = self._changes.revision, self._clock.now().mono
             waiting = {
-                key: rows
-                for key, rows in unstored.items()
-                if self._stored.get(key, ()) != rows
+                key: targets
+                for key, targets in unstored.items()
+                if self._targets.get(key, ()) != targets
                 and table_of(key.removeprefix(DECLARED), self._settings.name_tables)
             }
             if len(waiting) < len(unstored) or not waiting:
                 overdue_mono = now_mono + STORE_S_MAX
-            expected = {key: rows for key, rows in {**self._stored, **waiting}.items() if rows}
+            expected = {key: items for key, items in {**self._targets, **waiting}.items() if items}
             unstored = waiting | reader.read(self._settings, expected, self._released())
             if unstored:
                 self._report(dict(unstored))
-            if reader.readable != readable:
-                self._report_readable(readable := reader.readable)
-            _update_tasks(nursery, running, reader.followers)
+            if reader.readable_sources != readable_sources:
+                self._report_readable(readable_sources := reader.readable_sources)
+            _update_tasks(nursery, task_scopes, reader.followers)
             is_overdue = now_mono >= overdue_mono
-            self._raise(reader.problems | (_unstored_problem(len(unstored)) if is_overdue else {}))
-            self.is_settled.set(reader.is_answered and (is_overdue or not unstored))
+            self._alert(reader.problems | (_unstored_problem(len(unstored)) if is_overdue else {}))
+            self.is_settled.set(reader.has_all_responses and (is_overdue or not unstored))
             with trio.move_on_after(POLL_S if unstored else math.inf):
                 await trio.sleep(BATCH_S)
                 await self._changes.wait_changed(revision)
 
-    def _raise(self, problems: Problems) -> None:
-        before, self._raised = self._raised, problems
-        for kind, subject in (key for key in before if key not in problems):
+    def _alert(self, problems: Problems) -> None:
+        old_problems, self._active_problems = self._active_problems, problems
+        for kind, subject in (key for key in old_problems if key not in problems):
             self._alerts.clear(kind, subject)
-        for (kind, subject), one in problems.items():
-            if one != before.get((kind, subject)):
-                self._alerts.put(one.severity, kind, subject, one.sentence, one.step)
+        for (kind, subject), problem in problems.items():
+            if problem != old_problems.get((kind, subject)):
+                self._alerts.put(problem.severity, kind, subject, problem.sentence, problem.step)
 
 
 def _update_tasks(
-    nursery: trio.Nursery, running: dict[_Follower, trio.CancelScope], needed: Iterable[_Follower]
+    nursery: trio.Nursery, scopes: dict[_Follower, trio.CancelScope], needed: Iterable[_Follower]
 ) -> None:
-    """Start the ``needed`` followers that are not ``running``, and cancel all others."""
+    """Start the ``needed`` followers that are not ``scopes``, and cancel all others."""
     followers = dict.fromkeys(needed)
-    for one in [one for one in running if one not in followers]:
-        running.pop(one).cancel()
-    for one in [one for one in followers if one not in running]:
-        running[one] = trio.CancelScope()
-        nursery.start_soon(_follow, one, running[one])
+    for follower in [follower for follower in scopes if follower not in followers]:
+        scopes.pop(follower).cancel()
+    for follower in [follower for follower in followers if follower not in scopes]:
+        scopes[follower] = trio.CancelScope()
+        nursery.start_soon(_run_follower, follower, scopes[follower])
 
 
-async def _follow(follower: _Follower, scope: trio.CancelScope) -> None:
+async def _run_follower(follower: _Follower, scope: trio.CancelScope) -> None:
     with scope:
         await follower.run()
 

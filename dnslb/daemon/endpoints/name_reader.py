@@ -13,7 +13,7 @@ from dnslb.config.tables.kubernetes_source import K8S, read_place
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_published
 from dnslb.daemon.endpoints.name_alerts import Problems, refusal_problems, unread_problem
-from dnslb.daemon.endpoints.name_capacity import Capacity, Released
+from dnslb.daemon.endpoints.name_capacity import Capacity, ReleasedRRsets
 from dnslb.daemon.endpoints.name_sources import HostLookup, NameSource, open_source
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
@@ -54,9 +54,9 @@ class NameReader:
         self._refusals: dict[str, list[Refusal]] = {}
         self.problems: Problems = {}
         # Whether every source and lookup has had a result or has failed.
-        self.is_answered = False
+        self.has_all_responses = False
         # The sources whose names the last `read` has covered completely.
-        self.readable: tuple[str, ...] = ()
+        self.readable_sources: tuple[str, ...] = ()
 
     @property
     def followers(self) -> list[NameSource | HostLookup]:
@@ -64,78 +64,78 @@ class NameReader:
         return [*self._sources.values(), *self._lookups.values()]
 
     def read(
-        self, settings: Settings, discovered: DiscoveredTargets, released: Released = None
+        self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
     ) -> dict[str, tuple[Target, ...]]:
         """Return the changes to the stored names in ``declared``, and update `problems`."""
         tables = settings.name_tables
         source_keys = (key for table in tables for key in table.places)
-        self._sources = {one: self._sources.get(one) or self._open(one) for one in source_keys}
-        listed = {key: source.objects for key, source in self._sources.items()}
-        readings = {key: objects for key, objects in listed.items() if objects is not None}
-        self._update_lookups(tables, readings, discovered)
+        self._sources = {key: self._sources.get(key) or self._open(key) for key in source_keys}
+        by_source = {key: source.objects for key, source in self._sources.items()}
+        readings = {key: objects for key, objects in by_source.items() if objects is not None}
+        self._update_lookups(tables, readings, stored_targets)
         self.problems, refusals = {}, {}
         changes: dict[str, tuple[Target, ...]] = {}
-        reserve = Capacity(settings, discovered, released).reserve
+        reserve = Capacity(settings, stored_targets, released).reserve
         for table in tables:
-            stored = _stored_declarations(table, tables, discovered)
-            resolved = {
-                key: [self._resolve(one, key, table) for one in readings[key]]
+            declarations = _stored_declarations(table, tables, stored_targets)
+            declarers = {
+                key: [self._resolve(item, key, table) for item in readings[key]]
                 for key in table.places
                 if key in readings
             }
-            result = admit(table, tables, stored, resolved, settings.plain_names, reserve)
-            changes |= _changes_between(stored, result.names)
+            result = admit(table, tables, declarations, declarers, settings.plain_names, reserve)
+            changes |= _changes_between(declarations, result.names)
             earlier = self._refusals.get(table.domain, ())
             unread = set(table.places).difference(readings)
             refusals[table.domain] = result.refusals + [r for r in earlier if r.place in unread]
         self._refusals = refusals
         self.problems |= refusal_problems(chain.from_iterable(refusals.values()))
-        self._note_source_states(readings, discovered)
+        self._note_source_states(readings, stored_targets)
         return changes
 
-    def _note_source_states(self, read: Collection[str], stored: DiscoveredTargets) -> None:
-        """Add the sources' problems, and update `readable` and `is_answered`."""
+    def _note_source_states(self, read_keys: Collection[str], targets: DiscoveredTargets) -> None:
+        """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
         for key, source in self._sources.items():
             if problem := source.problem:
-                problem = problem if key in read else unread_problem(key, problem, stored)
+                problem = problem if key in read_keys else unread_problem(key, problem, targets)
                 self.problems[Kind.ENDPOINTS_FROM, _subject(key)] = problem
-        is_resolved = all(one.problem is not None for one in self._lookups.values())
-        self.readable = tuple(read) if is_resolved else ()
-        self.is_answered = is_resolved and all(
-            key in read or one.problem for key, one in self._sources.items()
+        is_resolved = all(lookup.problem is not None for lookup in self._lookups.values())
+        self.readable_sources = tuple(read_keys) if is_resolved else ()
+        self.has_all_responses = is_resolved and all(
+            key in read_keys or source.problem for key, source in self._sources.items()
         )
 
     def _update_lookups(
         self,
         tables: Sequence[NameTable],
         readings: Mapping[str, Sequence[DeclaringObject]],
-        discovered: DiscoveredTargets,
+        targets: DiscoveredTargets,
     ) -> None:
         names = dict.fromkeys(
             name
             for table in tables
             for key in table.places
-            for one in readings.get(key, ())
-            for name in _host_names(one, table)
+            for declarer in readings.get(key, ())
+            for name in _host_names(declarer, table)
         )
-        known: dict[str, list[str]] = {}
-        for _, rows in stored_names(discovered) if names.keys() - self._lookups.keys() else ():
-            for target in rows:
-                known.setdefault(target.name, []).append(target.host)
+        hosts_of: dict[str, list[str]] = {}
+        for _, entries in stored_names(targets) if names.keys() - self._lookups.keys() else ():
+            for target in entries:
+                hosts_of.setdefault(target.name, []).append(target.host)
         self._lookups = {
-            name: self._lookups.get(name) or self._look_up(name, known.get(name.rstrip("."), ()))
+            name: self._lookups.get(name) or self._look_up(name, hosts_of.get(name.rstrip("."), ()))
             for name in names
         }
 
-    def _resolve(self, one: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
+    def _resolve(self, declarer: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
         """Return an object with its host names replaced by their addresses."""
-        if all(target.host for target in one.targets):
-            return one
-        usable = set(_host_names(one, table))
-        targets, reasons = [target for target in one.targets if target.host], []
-        for target in (target for target in one.targets if not target.host):
+        if all(target.host for target in declarer.targets):
+            return declarer
+        usable_names = set(_host_names(declarer, table))
+        targets, reasons = [target for target in declarer.targets if target.host], []
+        for target in (target for target in declarer.targets if not target.host):
             name = target.name.removesuffix(".")
-            if target.name not in usable:
+            if target.name not in usable_names:
                 reasons.append(f"its address {name} is itself within {table.domain}")
                 continue
             lookup = self._lookups[target.name]
@@ -143,30 +143,30 @@ class NameReader:
             targets += (target._replace(host=host, name=name) for host in hosts)
             if reason:
                 reasons.append(f"{name} {reason}")
-            if lookup.problem and (hosts or len(one.targets) > 1):
+            if lookup.problem and (hosts or len(declarer.targets) > 1):
                 self.problems[Kind.ENDPOINTS_FROM, _subject(key)] = SourceProblem(
                     f"{key}: {reasons[-1]}; dnslb keeps any addresses that it last had",
                     f"run `getent ahosts {name}` on this machine to check the lookup",
                 )
-        error = one.error or ("" if targets else next(iter(reasons), ""))
-        return one._replace(targets=tuple(dict.fromkeys(targets)), error=error)
+        error = declarer.error or ("" if targets else next(iter(reasons), ""))
+        return declarer._replace(targets=tuple(dict.fromkeys(targets)), error=error)
 
 
 def _stored_declarations(
-    table: NameTable, tables: Sequence[NameTable], discovered: DiscoveredTargets
+    table: NameTable, tables: Sequence[NameTable], targets: DiscoveredTargets
 ) -> dict[str, Declarations]:
-    ours = (
-        (name, rows) for name, rows in stored_names(discovered) if table_of(name, tables) is table
+    table_entries = (
+        (name, items) for name, items in stored_names(targets) if table_of(name, tables) is table
     )
-    return {name: decode_declarations(rows) for name, rows in ours}
+    return {name: decode_declarations(items) for name, items in table_entries}
 
 
 def _changes_between(
-    stored: Mapping[str, Declarations], admitted: Mapping[str, Declarations]
+    old: Mapping[str, Declarations], new: Mapping[str, Declarations]
 ) -> dict[str, tuple[Target, ...]]:
     """Return the stored form of each name that has changed; () for an undeclared name."""
-    changed = (name for name in {*stored, *admitted} if admitted.get(name) != stored.get(name))
-    return {DECLARED + n: encode_declarations(admitted.get(n, ())) for n in sorted(changed)}
+    names = (name for name in {*old, *new} if new.get(name) != old.get(name))
+    return {DECLARED + n: encode_declarations(new.get(n, ())) for n in sorted(names)}
 
 
 def _addresses_to_publish(lookup: HostLookup, key: str) -> tuple[list[str], str | None]:
@@ -178,19 +178,19 @@ def _addresses_to_publish(lookup: HostLookup, key: str) -> tuple[list[str], str 
     return hosts, lookup.problem
 
 
-def _host_names(one: DeclaringObject, table: NameTable) -> Iterator[str]:
+def _host_names(declarer: DeclaringObject, table: NameTable) -> Iterator[str]:
     """Yield the host names to resolve for an object that has a host in the table's domain.
 
     A host name within the domain may resolve to what dnslb has published, so a withdrawn address
     would never be discovered again.
     """
 
-    def is_ours(name: str) -> bool:
+    def is_own_name(name: str) -> bool:
         return is_within(name.lower().removesuffix("."), table.domain)
 
-    names = [target.name for target in one.targets if not target.host]
-    if names and any(map(is_ours, one.hosts)):
-        yield from (name for name in names if not is_ours(name))
+    names = [target.name for target in declarer.targets if not target.host]
+    if names and any(map(is_own_name, declarer.hosts)):
+        yield from (name for name in names if not is_own_name(name))
 
 
 def _subject(key: str) -> str:
@@ -202,15 +202,15 @@ async def read_names_once(
     settings: Settings,
     resolver: Callable[[], Resolver],
     kubeconfigs: KubeconfigChoice,
-    released: Released = None,
+    released: ReleasedRRsets = None,
 ) -> tuple[DiscoveredTargets, list[SourceProblem]]:
     """Return the names that a new installation would store, and all problems, for ``check``."""
     reader, done = NameReader(Clock(), resolver, kubeconfigs), set[object]()
     while True:
-        declared = reader.read(settings, {}, released)
-        if not (new := [one for one in reader.followers if one not in done]):
-            return declared, list(reader.problems.values())
-        done.update(new)
+        declarations = reader.read(settings, {}, released)
+        if not (batch := [follower for follower in reader.followers if follower not in done]):
+            return declarations, list(reader.problems.values())
+        done.update(batch)
         async with trio.open_nursery() as nursery:
-            for one in new:
-                nursery.start_soon(one.read_once)
+            for follower in batch:
+                nursery.start_soon(follower.read_once)

@@ -37,20 +37,20 @@ class KubernetesNames:
         if source.resource == "httproutes":
             kinds += [source._replace(resource="gateways", namespace=ALL_NAMESPACES, selector="")]
         self._watches = [
-            ObjectWatch(one, kubeconfigs, read_object, source_key, on_change) for one in kinds
+            ObjectWatch(kind, kubeconfigs, read_object, source_key, on_change) for kind in kinds
         ]
 
     @property
     def problem(self) -> SourceProblem | None:
-        return next((one.failure for one in self._watches if one.failure), None)
+        return next((watch.failure for watch in self._watches if watch.failure), None)
 
     @property
     def objects(self) -> Sequence[DeclaringObject] | None:
         """What the source declares; None unless it has been read completely and is up to date."""
-        declaring, gateways = self._watches[0].current, self._watches[-1].current
-        if declaring is None or gateways is None:
+        declarers, gateways = self._watches[0].current_objects, self._watches[-1].current_objects
+        if declarers is None or gateways is None:
             return None
-        return tuple(with_targets(declaring, gateways))
+        return tuple(with_targets(declarers, gateways))
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -109,7 +109,7 @@ def open_source(
 class HostLookup:
     """The addresses of a host name, kept up to date by `run`, so that nothing waits for DNS.
 
-    ``known`` are its stored addresses, which stay if the first lookup fails.
+    ``known_hosts`` are its stored addresses, which stay if the first lookup fails.
     """
 
     def __init__(
@@ -119,9 +119,9 @@ class HostLookup:
         limiter: trio.CapacityLimiter,
         on_change: Callable[[], None],
         name: str,
-        known: Iterable[str],
+        known_hosts: Iterable[str],
     ) -> None:
-        self._tracker = RecordTracker(partial(resolver().find_addresses, name), known, clock)
+        self._tracker = RecordTracker(partial(resolver().find_addresses, name), known_hosts, clock)
         self._clock, self._limiter, self._on_change = clock, limiter, on_change
         self.addresses = sorted(self._tracker.known)
         # The problem with the latest lookup, or ""; None before the first one has ended.

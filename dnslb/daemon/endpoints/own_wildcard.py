@@ -28,8 +28,8 @@ STEP = (
 def covering_wildcard(host: str, names: Iterable[str]) -> str | None:
     """Return the closest wildcard among the load balancers ``names`` that may answer for a host."""
     wildcards = (plain_name(name) for name in names if name.startswith("*."))
-    covering = (one for one in wildcards if host.removesuffix(".").endswith(one[1:]))
-    return max(covering, key=len, default=None)
+    matches = (wildcard for wildcard in wildcards if host.removesuffix(".").endswith(wildcard[1:]))
+    return max(matches, key=len, default=None)
 
 
 class WildcardTest:
@@ -52,20 +52,20 @@ class WildcardTest:
     @property
     def problem(self) -> str:
         """A description of `origin`, unless that is "other"."""
-        own = f"dnslb's own wildcard {self.wildcard}"
+        text = f"dnslb's own wildcard {self.wildcard}"
         if self.origin == "wildcard":
-            return f"the host name {self._host} is skipped, because it resolves through {own}"
-        return f"cannot tell whether {self._host} resolves through {own}, so no address is removed"
+            return f"the host name {self._host} is skipped, because it resolves through {text}"
+        return f"cannot tell whether {self._host} resolves through {text}, so no address is removed"
 
     async def _test(self) -> Origin:
         try:
-            if not (below := await self._addresses_below(self._host)):
+            if not (host_addresses := await self._addresses_below(self._host)):
                 return "other"
-            own = await self._addresses_below(self.wildcard.removeprefix("*."))
+            wildcard_addresses = await self._addresses_below(self.wildcard.removeprefix("*."))
         except LookupFailed:
             return "unclear"
         # A difference may come from a closer wildcard, or from a cache.
-        return "wildcard" if below == own else "unclear"
+        return "wildcard" if host_addresses == wildcard_addresses else "unclear"
 
     async def _addresses_below(self, name: str) -> set[str]:
         return set((await self._resolver.find_addresses(f"{_UNUSED_LABEL}.{name}.")).records)

@@ -36,27 +36,27 @@ def read_names(path: str, warn: Warn) -> tuple[DeclaringObject, ...]:
 
 
 class TargetFile(Generic[V]):
-    """A file whose entries ``read`` returns.
+    """A file whose entries ``read_entries`` returns.
 
     The file is only read once it is unchanged between two polls, so that a partly written file is
-    never taken for the complete list. If ``read`` rejects every truncated file
+    never taken for the complete list. If ``read_entries`` rejects every truncated file
     (``detects_truncation``), a change that only adds entries is used at the first poll.
     """
 
     def __init__(
         self,
         path: str,
-        read: Callable[[str, Warn], tuple[V, ...]],
+        read_entries: Callable[[str, Warn], tuple[V, ...]],
         *,
         detects_truncation: bool = False,
     ) -> None:
-        self._path, self._read_entries = path, read
+        self._path, self._read_entries = path, read_entries
         self._detects_truncation = detects_truncation
         # Use a separate thread limit, so that a hung file system does not block other components.
         self._thread_limiter = trio.CapacityLimiter(1)
         self._pending_stat: BackgroundCall[os.stat_result] | None = None
         self._seen_signature: object = None
-        self._read: object = None
+        self._read_signature: object = None
         self._targets: tuple[V, ...] | None = None
         self._problem = ""
         # The warnings about a file that is used despite them.
@@ -70,17 +70,17 @@ class TargetFile(Generic[V]):
         signature = await self._in_thread(self._signature)
         is_stable = signature == self._seen_signature
         reads_early = self._detects_truncation and self._targets is not None
-        is_due = signature != self._read and (is_stable or reads_early)
+        is_due = signature != self._read_signature and (is_stable or reads_early)
         if is_due and await self._in_thread(lambda: self._parse(is_stable=is_stable)):
-            self._read = signature
+            self._read_signature = signature
         self._seen_signature = signature
         if self._problem:
             raise InvalidValue(self._problem)
         return self._targets
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread(self, function: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(
-            work, abandon_on_cancel=True, limiter=self._thread_limiter
+            function, abandon_on_cancel=True, limiter=self._thread_limiter
         )
 
     def _signature(self) -> object:
@@ -120,9 +120,9 @@ class TargetFile(Generic[V]):
 
 
 def _summary(warnings: list[TargetWarning]) -> SourceProblem:
-    first = max(warnings, key=lambda one: one.is_ignored)
-    more = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
+    headline = max(warnings, key=lambda warning: warning.is_ignored)
+    suffix = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
     step = (
         "fix the file; dnslb is using it despite the warnings. Run dnslb check to list all warnings"
     )
-    return SourceProblem(first.text + more, step, "warning" if first.is_ignored else "info")
+    return SourceProblem(headline.text + suffix, step, "warning" if headline.is_ignored else "info")

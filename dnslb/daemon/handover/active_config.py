@@ -39,40 +39,40 @@ class ActiveConfigHandover:
         successful read at each provider.
         """
         context = self._context
-        wanted = context.wanted_config()
-        if wanted is None or wanted.term == self._tried_term or mono_s() < self._due_mono:
+        config = context.wanted_config()
+        if config is None or config.term == self._tried_term or mono_s() < self._due_mono:
             return
         self._due_mono = mono_s() + SEARCH_EVERY_S
-        targets = self._targets(wanted.active, read)
-        needed = max(sum(provider not in unreachable for provider in targets), 1)
+        targets = self._targets(config.active, read)
+        minimum = max(sum(provider not in unreachable for provider in targets), 1)
         # Only a member that has this digest, and could lead now, runs the probes.
-        replies = await self._successors.request_probes(ProbeRequest(wanted.active.digest, targets))
+        replies = await self._successors.request_probes(ProbeRequest(config.active.digest, targets))
         candidates = (
-            m for m, reply in replies.items() if sum(map(bool, reply.successes.values())) >= needed
+            m for m, reply in replies.items() if sum(map(bool, reply.successes.values())) >= minimum
         )
-        if (member := next(candidates, None)) is None or context.wanted_config() != wanted:
+        if (member := next(candidates, None)) is None or context.wanted_config() != config:
             return
-        self._tried_term = wanted.term
-        own_id, why = context.instance_id, "it does not have the active configuration"
+        self._tried_term = config.term
+        own_id, cause = context.instance_id, "it does not have the active configuration"
         try:
             successor = await self._successors.hand_over(member)
-            text = f"{own_id} handed the leadership over to {successor} because {why}"
-        except CommandRefused as refused:
+            text = f"{own_id} handed the leadership over to {successor} because {cause}"
+        except CommandRefused as refusal:
             text = (
-                f"{own_id} tried to hand over the leadership because {why}; the handover failed: "
-                f"{refused}"
+                f"{own_id} tried to hand over the leadership because {cause}; the handover failed: "
+                f"{refusal}"
             )
-        context.note("transfer", text)
+        context.record_event("transfer", text)
 
     def _targets(
-        self, active: ConfigView, read: Mapping[str, ProbeTarget]
+        self, active_config: ConfigView, read: Mapping[str, ProbeTarget]
     ) -> dict[str, ProbeTarget]:
         """Return a name of the active configuration to probe at each provider.
 
         The choice varies, in case one zone is broken. A member probes only the providers that are
         marked as failing, and declines one that is marked as stalled if its own writes hung there.
         """
-        settings, names = self._context.settings(), sorted(map(template_name, active.names))
+        settings, names = self._context.settings(), sorted(map(template_name, active_config.names))
         self._random.shuffle(names)
         by_provider = {settings.provider_of(name).name: name for name in names}
         return {

@@ -30,11 +30,11 @@ class HandoverContext:
     settings: Callable[[], Settings]
     changes: Callable[[], Iterable[ChangeView]]
     """The DNS changes of the current status."""
-    leads: Callable[[], bool]
+    is_leader: Callable[[], bool]
     is_ready: Callable[[], bool]
     """Whether this instance runs with a valid configuration, and could take the lease now."""
     alerts: Alerts
-    note: EventRecorder
+    record_event: EventRecorder
     wanted_config: Callable[[], WantedConfig | None]
     """Returns None unless this leader should give way to a member with the active configuration."""
 

@@ -42,7 +42,7 @@ class Follower:
         self._probes = probes
         self._context = context
         self._requested_mono = -math.inf
-        self._handovers = 0
+        self._handover_count = 0
         """The leader's count of recent hand-overs, from its last request."""
         self._unreachable_servers: Mapping[str, str] = {}
         self._unreachable: dict[str, tuple[ProbeTarget, str]] = {}
@@ -58,7 +58,7 @@ class Follower:
         happened recently. Otherwise return None.
         """
         recheck_mono = mono_s() + RECHECK_S
-        while not self._context.leads():
+        while not self._context.is_leader():
             await trio.sleep_until(next_tick(TICK_S))
             if is_due := mono_s() >= recheck_mono:
                 recheck_mono = mono_s() + RECHECK_S
@@ -70,8 +70,8 @@ class Follower:
                     self._update_alert()
                 elif is_due:
                     probe.start(target)
-        asked_mono, self._requested_mono = self._requested_mono, -math.inf
-        return self._handovers if mono_s() - asked_mono < INHERIT_S else None
+        requested_mono, self._requested_mono = self._requested_mono, -math.inf
+        return self._handover_count if mono_s() - requested_mono < INHERIT_S else None
 
     def clear_alert(self) -> bool:
         """Clear the follower's alert, since a leader has its own; return whether it was firing."""
@@ -79,17 +79,17 @@ class Follower:
         self._update_alert()
         return was_firing
 
-    async def answer(self, request: ProbeRequest) -> ProbeReply:
+    async def handle_probe_request(self, request: ProbeRequest) -> ProbeReply:
         """Probe the DNS providers at the leader's request, and reply with the probes that
         succeeded.
 
         The providers that the leader cannot reach are probed first. The remaining providers are
         probed only if this member reaches one that the leader cannot.
         """
-        settings, targets, began_mono = self._context.settings(), request.targets, mono_s()
+        settings, targets, start_mono = self._context.settings(), request.targets, mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})
-        stalled = {one for one, (target, _) in self._unreachable.items() if target.is_stalled}
+        stalled = {name for name, (target, _) in self._unreachable.items() if target.is_stalled}
         probes = self._probes.of(
             provider
             for provider, target in targets.items()
@@ -97,28 +97,28 @@ class Follower:
             and settings.provider_of(target.name).name == provider
             and not (target.is_stalled and provider in stalled)
         )
-        working = [provider for provider in probes if targets[provider].failing_s is None]
+        healthy_providers = [provider for provider in probes if targets[provider].failing_s is None]
 
-        def successes(provider: str) -> int:
+        def count_successes(provider: str) -> int:
             failing_s = targets[provider].failing_s
-            since_mono = -math.inf if failing_s is None else began_mono - failing_s
-            return probes[provider].successes(since_mono)
+            since_mono = -math.inf if failing_s is None else start_mono - failing_s
+            return probes[provider].count_successes(since_mono)
 
         async def probe_failing(provider: str) -> None:
             probes[provider].start(targets[provider])
             await probes[provider].wait()
-            if successes(provider):
-                self._requested_mono, self._handovers = began_mono, request.handovers
-                for other in working:
-                    probes[other].start(targets[other])
-                for other in working:
-                    await probes[other].wait()
+            if count_successes(provider):
+                self._requested_mono, self._handover_count = start_mono, request.handovers
+                for healthy_provider in healthy_providers:
+                    probes[healthy_provider].start(targets[healthy_provider])
+                for healthy_provider in healthy_providers:
+                    await probes[healthy_provider].wait()
 
         with trio.move_on_after(REPLY_S_MAX):
             async with trio.open_nursery() as nursery:
-                for provider in sorted(probes.keys() - working):
+                for provider in sorted(probes.keys() - healthy_providers):
                     nursery.start_soon(probe_failing, provider)
-        return ProbeReply({provider: successes(provider) for provider in probes})
+        return ProbeReply({provider: count_successes(provider) for provider in probes})
 
     def raise_alert(
         self,
@@ -142,7 +142,7 @@ class Follower:
         if not self._unreachable:
             alerts.clear(PROVIDER_UNREACHABLE, instance)
             return
-        why = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
+        cause = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
         servers = (self._unreachable_servers[provider] for provider in self._unreachable)
         until = f"when {instance} can reach the provider again"
         if any(target.is_stalled for target, _ in self._unreachable.values()):
@@ -151,7 +151,7 @@ class Follower:
             "warning",
             PROVIDER_UNREACHABLE,
             instance,
-            f"this member has handed over the leadership because {why}",
+            f"this member has handed over the leadership because {cause}",
             f"check the route, firewall and credentials on {instance}; this alert clears {until}",
             AlertFacts(server=next(filter(None, servers), "")),
         )

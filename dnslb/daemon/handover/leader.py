@@ -68,10 +68,10 @@ class Handover:
         """The probe target for each provider: a load balancer whose zone was read successfully."""
         self._unresponsive_providers: set[str] = set()
         """Providers that have not responded since a call to them failed."""
-        self._unanswered = UnansweredCalls()
+        self._unanswered_calls = UnansweredCalls()
         self._write_s: dict[str, float] = {}
         """The duration of the last successful write to each provider."""
-        self._applying: dict[str | None, float] = {}
+        self._write_starts: dict[str | None, float] = {}
         """For each plan that is being written, when the write was first noticed.
 
         Used to detect hung writes.
@@ -85,14 +85,14 @@ class Handover:
             self._probes.nursery = nursery
             try:
                 while True:
-                    earlier = await self.follower.run()
+                    inherited_handovers = await self.follower.run()
                     is_cut_off = self.follower.clear_alert()
-                    if earlier is not None:
-                        self._policy.record_handover(earlier, mono_s())
+                    if inherited_handovers is not None:
+                        self._policy.record_handover(inherited_handovers, mono_s())
                     elif is_cut_off:
                         # An election or an operator undid our handover; that is not flapping.
                         self._policy.end_backoff()
-                    await self._lead()
+                    await self._run_as_leader()
             finally:
                 # Cancel the nursery, so that a task that is still answering a probe request cannot
                 # start more probes.
@@ -134,9 +134,9 @@ class Handover:
         provider = self._context.settings().provider_of(zone).name
         is_write = not isinstance(event, ZoneRead)
         if not isinstance(result, Failure) or result.kind == "refused":
-            self._unanswered.end(provider, only_reads=not is_write)
+            self._unanswered_calls.end_streak(provider, only_reads=not is_write)
         elif result.silent_server or (may_hang and result.kind == "unknown"):
-            self._unanswered.record(provider, result, mono_s(), is_write=is_write)
+            self._unanswered_calls.record(provider, result, mono_s(), is_write=is_write)
 
     def _record_result(self, name: str, result: ZoneReading | WriteReceipt | Failure) -> str:
         provider = self._context.settings().provider_of(name).name
@@ -154,14 +154,14 @@ class Handover:
             self._unresponsive_providers.discard(provider)
         return provider
 
-    async def _lead(self) -> None:
+    async def _run_as_leader(self) -> None:
         self._replies = {}
         self._policy.outages.clear()
-        while self._context.leads():
+        while self._context.is_leader():
             if not self._successors.others:
                 self._policy.outages.clear()
             elif providers := self._due_providers():
-                await self._round(providers)
+                await self._run_probe_round(providers)
             await self._active_config.step(self._policy.outages, self._targets)
             await trio.sleep(self._pause_s())
 
@@ -169,9 +169,9 @@ class Handover:
         outages = self._policy.outages
         if not outages:
             return TICK_S
-        needed = self._policy.successes_needed(mono_s())
+        successes_needed = self._policy.successes_needed(mono_s())
         is_closing_in = any(
-            0 < reply.successes.get(provider, 0) < needed
+            0 < reply.successes.get(provider, 0) < successes_needed
             for reply in self._replies.values()
             for provider in outages
         )
@@ -181,34 +181,34 @@ class Handover:
     def _due_providers(self) -> set[str]:
         """Return the providers to probe in this round."""
         now, settings = mono_s(), self._context.settings()
-        writing = {c.plan_id: c.zone for c in self._context.changes() if c.state == "applying"}
-        self._applying = {plan: self._applying.get(plan, now) for plan in writing}
-        hanging = {
+        zone_by_plan = {c.plan_id: c.zone for c in self._context.changes() if c.state == "applying"}
+        self._write_starts = {plan: self._write_starts.get(plan, now) for plan in zone_by_plan}
+        hung_providers = {
             provider
-            for plan, zone in writing.items()
+            for plan, zone in zone_by_plan.items()
             for provider in (settings.provider_of(zone).name,)
-            if now - self._applying[plan] >= max(HANGS_S, 2 * self._write_s.get(provider, 0.0))
+            if now - self._write_starts[plan] >= max(HANGS_S, 2 * self._write_s.get(provider, 0.0))
         }
-        due = {*self._policy.outages, *self._unanswered.stalled(now)}
+        due_providers = {*self._policy.outages, *self._unanswered_calls.stalled_providers(now)}
         for provider, bundle in self._context.bundles.items():
             probe = self._probes.get(provider)
             is_quiet = probe is not None and now - probe.reached_mono >= POLL_S
             if is_quiet and (
-                bundle.is_watched or provider in self._unresponsive_providers | hanging
+                bundle.is_watched or provider in self._unresponsive_providers | hung_providers
             ):
-                due.add(provider)
-        return due
+                due_providers.add(provider)
+        return due_providers
 
-    async def _round(self, providers: set[str]) -> None:
+    async def _run_probe_round(self, providers: set[str]) -> None:
         """Probe each of ``providers`` once.
 
         If this leader cannot reach a provider, also ask the other members to probe, and hand the
         leadership over to a member that qualifies.
         """
-        policy, began_mono = self._policy, mono_s()
-        stalled = self._unanswered.stalled(began_mono)
+        policy, start_mono = self._policy, mono_s()
+        stalls = self._unanswered_calls.stalled_providers(start_mono)
         targets = {
-            provider: replace(target, is_stalled=provider in stalled)
+            provider: replace(target, is_stalled=provider in stalls)
             for provider in self._context.bundles
             if (target := self._target(provider)) is not None
         }
@@ -222,36 +222,36 @@ class Handover:
             probe.start(targets[provider], overlap=is_reached)
         self._replies = {}
         async with trio.open_nursery() as nursery:
-            if policy.outages and not policy.is_backing_off(began_mono):
+            if policy.outages and not policy.is_backing_off(start_mono):
                 nursery.start_soon(self._probe_providers, targets)
-            with trio.move_on_at(began_mono + ROUND_S):
+            with trio.move_on_at(start_mono + ROUND_S):
                 for probe in probes.values():
                     await probe.wait()
                 if policy.outages or any(probe.error for probe in probes.values()):
                     await trio.sleep_forever()
         for provider, probe in probes.items():
-            self._record_round(provider, probe, targets[provider], began_mono)
+            self._record_round(provider, probe, targets[provider], start_mono)
         is_limited = {name: probe.is_limited for name, probe in self._probes.of(targets).items()}
         successor = policy.choose_successor(is_limited, self._replies, mono_s())
-        if successor is not None and self._context.leads():
+        if successor is not None and self._context.is_leader():
             await self._hand_over(successor, targets)
 
     def _record_round(
-        self, provider: str, probe: ProviderProbe, target: ProbeTarget, began_mono: float
+        self, provider: str, probe: ProviderProbe, target: ProbeTarget, start_mono: float
     ) -> None:
         policy = self._policy
         outage = policy.outages.get(provider)
-        is_reached = probe.reached_mono >= (began_mono if outage is None else outage.since_mono)
+        is_reached = probe.reached_mono >= (start_mono if outage is None else outage.since_mono)
         has_failed = bool(probe.error) or (probe.is_running and not is_reached)
         if has_failed:
             # Calls that time out during a full outage say nothing about the time after it.
-            self._unanswered.end(provider)
-        if provider in self._unanswered.stalled(mono_s()):
-            policy.record_failure(provider, began_mono)
+            self._unanswered_calls.end_streak(provider)
+        if provider in self._unanswered_calls.stalled_providers(mono_s()):
+            policy.record_failure(provider, start_mono)
         elif is_reached:
             policy.record_success(provider, mono_s())
             self._unresponsive_providers.discard(provider)
-            if probe.successes(began_mono):
+            if probe.count_successes(start_mono):
                 self._targets[provider] = replace(target, is_stalled=False)
         elif provider in self._context.bundles and has_failed:
             if not policy.outages:
@@ -259,38 +259,38 @@ class Handover:
                 # often cuts off several providers, and dnslb would not notice that for a provider
                 # that it is not using.
                 self._unresponsive_providers.update(self._context.bundles)
-            policy.record_failure(provider, began_mono)
+            policy.record_failure(provider, start_mono)
 
     async def _probe_providers(self, targets: Mapping[str, ProbeTarget]) -> None:
         now, outages = mono_s(), self._policy.outages
-        failing = {
+        failing_targets = {
             provider: replace(targets[provider], failing_s=now - outage.since_mono)
             for provider, outage in outages.items()
         }
         digest, handovers = self._context.settings().digest, self._policy.recent_handovers(now)
-        request = ProbeRequest(digest, {**targets, **failing}, handovers)
+        request = ProbeRequest(digest, {**targets, **failing_targets}, handovers)
         self._replies = await self._successors.request_probes(request)
 
     async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:
-        lost = self._probes.of(sorted(self._policy.lost_providers(mono_s())))
-        errors = {provider: probe.error or "no response" for provider, probe in lost.items()}
-        servers = {provider: probe.silent_server for provider, probe in lost.items()}
-        for provider, failure in self._unanswered.stalled(mono_s()).items():
-            if provider in lost:
+        probes = self._probes.of(sorted(self._policy.lost_providers(mono_s())))
+        errors = {provider: probe.error or "no response" for provider, probe in probes.items()}
+        servers = {provider: probe.unreachable_server for provider, probe in probes.items()}
+        for provider, failure in self._unanswered_calls.stalled_providers(mono_s()).items():
+            if provider in probes:
                 errors[provider], servers[provider] = failure.sentence, failure.silent_server
-        instance, why = self._context.instance_id, unreachable(errors)
+        instance, msg = self._context.instance_id, unreachable(errors)
         self._policy.record_attempt(member, mono_s())
         try:
             successor = await self._successors.hand_over(member)
-        except CommandRefused as refused:
+        except CommandRefused as refusal:
             text = (
-                f"{instance} tried to hand over the leadership because {why}; the handover failed: "
-                f"{refused}"
+                f"{instance} tried to hand over the leadership because {msg}; the handover failed: "
+                f"{refusal}"
             )
-            self._context.note("transfer", text)
+            self._context.record_event("transfer", text)
             return
-        text = f"{instance} handed the leadership over to {successor} because {why}"
-        self._context.note("transfer", text)
+        text = f"{instance} handed the leadership over to {successor} because {msg}"
+        self._context.record_event("transfer", text)
         self.follower.raise_alert(targets, errors, servers)
 
     def _target(self, provider: str) -> ProbeTarget | None:
@@ -300,12 +300,12 @@ class Handover:
         broken.
         """
         settings, outage = self._context.settings(), self._policy.outages.get(provider)
-        known, turn = self._targets.get(provider), 0 if outage is None else outage.rounds
-        configured = settings.names_with_templates
-        if known is not None and turn < FAST_ROUNDS and known.name in configured:
-            return known
-        names = [name for name in configured if settings.provider_of(name).name == provider]
+        last_target, turn = self._targets.get(provider), 0 if outage is None else outage.rounds
+        configured_names = settings.names_with_templates
+        if last_target is not None and turn < FAST_ROUNDS and last_target.name in configured_names:
+            return last_target
+        names = [name for name in configured_names if settings.provider_of(name).name == provider]
         if not names:
             return None
         name = Random(turn // FAST_ROUNDS).choice(names)
-        return ProbeTarget(name, calls=1 if known is None else known.calls)
+        return ProbeTarget(name, calls=1 if last_target is None else last_target.calls)

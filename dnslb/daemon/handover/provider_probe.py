@@ -42,14 +42,14 @@ class ProviderProbe:
         self.is_limited = limits is not None
         self._running = Watchable(0)
         self._not_before_mono = -math.inf
-        self._successes: deque[float] = deque(maxlen=SUCCESSES_MAX)
+        self._success_times: deque[float] = deque(maxlen=SUCCESSES_MAX)
         """The start times of the most recent successful probes, since the last failed probe."""
         self._succeeded_mono = -math.inf
         self.reached_mono = -math.inf
         """When the provider last responded, even if only with a rate-limit error."""
         self.error: str | None = None
         """Why the last probe failed; None if the provider has responded since."""
-        self.silent_server = ""
+        self.unreachable_server = ""
         """The DNS server that did not respond, if that is what ``error`` reports."""
 
     @property
@@ -77,40 +77,40 @@ class ProviderProbe:
         reached_mono = self.reached_mono
         await self._running.wait_value(lambda count: not count or self.reached_mono > reached_mono)
 
-    def successes(self, since_mono: float) -> int:
+    def count_successes(self, since_mono: float) -> int:
         """Return the number of consecutive successful probes that began after ``since_mono``.
 
         Returns 0 if the last success is older than `RECENT_S`.
         """
         if mono_s() - self._succeeded_mono > RECENT_S:
             return 0
-        return sum(began >= since_mono for began in self._successes)
+        return sum(start_mono >= since_mono for start_mono in self._success_times)
 
     def record_reached(self, retry_after_s: float = 0.0) -> None:
         """Record a response of the provider, to a probe or to any other call."""
-        self.reached_mono, self.error, self.silent_server = mono_s(), None, ""
+        self.reached_mono, self.error, self.unreachable_server = mono_s(), None, ""
         self._not_before_mono = max(self._not_before_mono, self.reached_mono + retry_after_s)
 
-    async def _run(self, name: str, began_mono: float) -> None:
+    async def _run(self, name: str, start_mono: float) -> None:
         try:
             await self._read(name)
         except ProviderError as error:
             self._record_failure(error)
         else:
-            self._successes.append(began_mono)
+            self._success_times.append(start_mono)
             self._succeeded_mono = mono_s()
             self.record_reached()
         finally:
             self._running.set(self._running.value - 1)
 
     def _record_failure(self, error: ProviderError) -> None:
-        self._successes.clear()
+        self._success_times.clear()
         if isinstance(error, ProviderTemporary) and error.retry_after_s is not None:
             # Being rate-limited counts as reaching the provider. A new leader would be throttled
             # too, and a handover must not be used to evade the limit.
             self.record_reached(error.retry_after_s)
             return
-        self.error, self.silent_server = str(error), error.silent_server
+        self.error, self.unreachable_server = str(error), error.silent_server
         if isinstance(error, ProviderRefusal) and not self.bundle.is_watched:
             self._not_before_mono = mono_s() + REFUSED_S
 

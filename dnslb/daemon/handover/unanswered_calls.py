@@ -12,7 +12,7 @@ from dnslb.model.dns.records import Failure
 
 SPACING_S = 8.0
 """Calls must fail at least this far apart, so that one incident in many zones counts once."""
-KEPT_S = 120.0
+STREAK_EXPIRY_S = 120.0
 """How long an unanswered call counts. This is longer than a retry delay plus a timeout."""
 
 
@@ -32,23 +32,23 @@ class UnansweredCalls:
 
     def record(self, provider: str, failure: Failure, mono: float, *, is_write: bool) -> None:
         """Record a call that got no response."""
-        before = self._streaks.get(provider)
-        if before is None or mono - before.last_mono > KEPT_S:
-            before = _Streak(mono, mono, failure, False)
-        has_write = is_write or before.has_write
-        self._streaks[provider] = _Streak(before.first_mono, mono, failure, has_write)
+        streak = self._streaks.get(provider)
+        if streak is None or mono - streak.last_mono > STREAK_EXPIRY_S:
+            streak = _Streak(mono, mono, failure, False)
+        has_write = is_write or streak.has_write
+        self._streaks[provider] = _Streak(streak.first_mono, mono, failure, has_write)
 
-    def end(self, provider: str, *, only_reads: bool = False) -> None:
+    def end_streak(self, provider: str, *, only_reads: bool = False) -> None:
         """End the provider's streak; with ``only_reads``, only if no write is part of it."""
         streak = self._streaks.get(provider)
         if streak is not None and not (only_reads and streak.has_write):
             del self._streaks[provider]
 
-    def stalled(self, mono: float) -> dict[str, Failure]:
+    def stalled_providers(self, mono: float) -> dict[str, Failure]:
         """Return the providers that have repeatedly not responded, each with its last failure."""
         return {
             provider: streak.failure
             for provider, streak in self._streaks.items()
             if streak.last_mono - streak.first_mono >= SPACING_S
-            and mono - streak.last_mono <= KEPT_S
+            and mono - streak.last_mono <= STREAK_EXPIRY_S
         }

@@ -43,7 +43,7 @@ class LocalListeners:
     def __init__(self, config: Config, counters: Counters, clock: Clock, *, fenced: bool) -> None:
         self._config = config
         self._counters = counters
-        self._ports: list[trio.SocketListener] = []
+        self._metrics_listeners: list[trio.SocketListener] = []
         self._socket: UnixListener | None = None
         self._servers: list[HttpServer] = []
         # What the control API reports about this instance. The port is 0 until it is open.
@@ -52,7 +52,7 @@ class LocalListeners:
             version=__version__,
             election=config.election,
             port=0,
-            started=clock.now(),
+            start_time=clock.now(),
             socket=str(config.control_socket),
             owner_id=config.owner_id,
             provider=config.provider_text or None,
@@ -67,8 +67,8 @@ class LocalListeners:
     async def open(self) -> None:
         """Open the metrics port and the control socket. Raises `ListenError`."""
         config = self._config
-        self._ports = await self._open_port()
-        self.info.port = bound_port(self._ports[0])
+        self._metrics_listeners = await self._open_port()
+        self.info.port = bound_port(self._metrics_listeners[0])
         self._socket = await open_unix(config.control_socket, group=config.control_group)
 
     async def _open_port(self) -> list[trio.SocketListener]:
@@ -76,7 +76,7 @@ class LocalListeners:
         try:
             return await open_tcp(config.port, config.listen)
         except ListenError as error:
-            if config.port_given or not error.in_use:
+            if config.is_port_explicit or not error.in_use:
                 raise
             listeners = await open_tcp(0, config.listen)
             address = join_address(config.listen, bound_port(listeners[0]))
@@ -98,20 +98,20 @@ class LocalListeners:
         """
         assert self._socket is not None
         on_error = partial(log_request_error, self._counters)
-        metrics = HttpServer(
+        metrics_server = HttpServer(
             metrics_handler,
             limits=METRICS_LIMITS,
             on_error=on_error,
             on_refused=self._refused("metrics"),
         )
         control = ControlServer(handlers, on_error=on_error, on_refused=self._refused("control"))
-        self._servers = [control, metrics]
+        self._servers = [control, metrics_server]
         async with trio.open_nursery() as nursery:
-            await nursery.start(metrics.serve, self._ports)
+            await nursery.start(metrics_server.serve, self._metrics_listeners)
             await nursery.start(control.serve, [self._socket])
             task_status.started()
 
-    def shut_control(self) -> None:
+    def stop_control_server(self) -> None:
         """Stop accepting commands.
 
         The metrics port stays open, so /readyz can report the shutdown.
@@ -119,19 +119,19 @@ class LocalListeners:
         for server in self._servers[:1]:
             server.shutdown()
 
-    def shut(self) -> None:
+    def stop_serving(self) -> None:
         for server in self._servers:
             server.shutdown()
 
     async def aclose(self) -> None:
         """Close the sockets and remove the control socket's file."""
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
-            for listener in (*self._ports, *([self._socket] if self._socket else [])):
+            for listener in (*self._metrics_listeners, *([self._socket] if self._socket else [])):
                 await listener.aclose()
 
     def _refused(self, listener: str) -> OnRefused:
         def count(kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
-            self._counters.refused[(listener, kind.value)] += 1
+            self._counters.refused_clients[(listener, kind.value)] += 1
             log.debug("%s: refused %s: %s", listener, peer, sentence)
 
         return count

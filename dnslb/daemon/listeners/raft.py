@@ -24,13 +24,13 @@ from dnslb.net.shared_port import SharedPort
 
 log = logging.getLogger("dnslb.daemon.listeners")
 
-Accept = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
+AcceptPeer = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
 """Serves a connection opened by another member, given the bytes that were already read from it."""
 
 LISTENER = "raft"
 WARN_AGAIN_S = 3600.0
 WARNINGS_KEPT_MAX = 256
-_USE_OUR_RAFTADMIN = "; instead of the Go raftadmin, use the raftadmin that is installed with dnslb"
+_RAFTADMIN_HINT = "; instead of the Go raftadmin, use the raftadmin that is installed with dnslb"
 
 
 class RaftListener:
@@ -46,10 +46,10 @@ class RaftListener:
     ) -> None:
         self._config = config
         self.tls = RaftTls(config, instance_id)
-        self.permission = AccessPolicy(str(control_socket), insecure=config.insecure)
+        self.access_policy = AccessPolicy(str(control_socket), insecure=config.insecure)
         self._counters = counters
         self._listeners: list[trio.SocketListener] = []
-        self._serving: tuple[SharedPort, HttpServer] | None = None
+        self._servers: tuple[SharedPort, HttpServer] | None = None
         self._logged_at: dict[tuple[object, str], float] = {}
 
     @property
@@ -74,7 +74,7 @@ class RaftListener:
     async def serve(
         self,
         handlers: ControlHandlers,
-        accept: Accept,
+        accept: AcceptPeer,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
@@ -83,28 +83,28 @@ class RaftListener:
         An exception from ``accept`` also ends it.
         """
 
-        async def others(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
+        async def on_peer(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
             await accept(stream, received)
 
         on_error = partial(log_request_error, self._counters)
-        remote = make_remote_server(
-            handlers, self.permission, on_error=on_error, on_refused=self._refused
+        http_server = make_remote_server(
+            handlers, self.access_policy, on_error=on_error, on_refused=self._on_refused
         )
-        shared = SharedPort(
-            http=remote.serve_stream,
-            others=others,
+        shared_port = SharedPort(
+            serve_http=http_server.serve_stream,
+            serve_other=on_peer,
             tls=self.tls.server.context if self.tls.server else None,
-            on_refused=self._refused,
+            on_refused=self._on_refused,
         )
-        self._serving = shared, remote
-        await shared.serve(self._listeners, task_status=task_status)
+        self._servers = shared_port, http_server
+        await shared_port.serve(self._listeners, task_status=task_status)
 
-    def shut(self) -> None:
+    def stop_serving(self) -> None:
         """Stop accepting connections and close the HTTP ones.
 
         Member connections are closed by ``accept``.
         """
-        for server in self._serving or ():
+        for server in self._servers or ():
             server.shutdown()
 
     async def aclose(self) -> None:
@@ -112,16 +112,16 @@ class RaftListener:
             for listener in self._listeners:
                 await listener.aclose()
 
-    def _refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
-        self._counters.refused[(LISTENER, kind.value)] += 1
+    def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
+        self._counters.refused_clients[(LISTENER, kind.value)] += 1
         if kind is RejectionReason.HTTP2:
             # The Go raftadmin reconnects forever and prints no error, so this log line is the
             # operator's only hint.
-            sentence += _USE_OUR_RAFTADMIN
+            sentence += _RAFTADMIN_HINT
         # Limit repeated warnings, since anyone who can connect could otherwise flood the log.
         needs_fix = kind in (RejectionReason.HANDSHAKE_FAILED, RejectionReason.HTTP2)
-        new = needs_fix and self._is_new((peer.limit_key, sentence))
-        level = logging.WARNING if new else logging.DEBUG
+        should_warn = needs_fix and self._is_new((peer.limit_key, sentence))
+        level = logging.WARNING if should_warn else logging.DEBUG
         log.log(level, "a connection to the Raft port from %s failed: %s", peer, sentence)
 
     def _is_new(self, key: tuple[object, str]) -> bool:

@@ -39,7 +39,7 @@ EXPIRY_WARNING_SHARE = 0.2
 """The expiry warning is raised only when less than this fraction of a certificate's lifetime is
 left. Short-lived certificates that are renewed daily therefore cause no warnings.
 """
-EXPIRES, NOT_LOADED = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
+EXPIRY_KIND, NOT_LOADED_KIND = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
 
 
 class RaftTls:
@@ -89,9 +89,9 @@ class RaftTls:
             cert = read_own_certificate(files, host)
         except OwnCertificateRejected as error:
             raise TlsError(f"{error}; {step}", file=error.file) from error
-        why = cert.names.why_not_member(self._instance_id)
-        if why is not None:
-            raise TlsError(f"{files.cert}: {why}; {step}", file=files.cert)
+        reason = cert.names.why_not_member(self._instance_id)
+        if reason is not None:
+            raise TlsError(f"{files.cert}: {reason}; {step}", file=files.cert)
         return cert
 
     async def watch(self, alerts: Alerts) -> None:
@@ -103,7 +103,7 @@ class RaftTls:
             is_reloading = self.server is not None and self.server.is_reloading
             await trio.sleep(RECHECK_S if is_reloading else CHECK_S)
 
-    def check_certificate(self, alerts: Alerts, wall: float) -> None:
+    def check_certificate(self, alerts: Alerts, now_wall: float) -> None:
         """Check this member's certificate files once, and raise or clear their alerts."""
         if self.server is None or self._own_certificate is None:
             return
@@ -111,7 +111,7 @@ class RaftTls:
         self.server.context()
         problem, cert, subject = self.server.problem, self._own_certificate, self._instance_id
         if problem is None:
-            alerts.clear(NOT_LOADED, subject)
+            alerts.clear(NOT_LOADED_KIND, subject)
         else:
             sentence = (
                 f"{problem}; dnslb keeps using the old certificate for now, but a restart will "
@@ -119,22 +119,22 @@ class RaftTls:
             )
             alerts.put(
                 "warning",
-                NOT_LOADED,
+                NOT_LOADED_KIND,
                 subject,
                 sentence,
                 "replace the certificate files with valid ones",
             )
-        if (alert := _validity_alert(cert, wall)) is None:
-            alerts.clear(EXPIRES, subject)
+        if (alert := _validity_alert(cert, now_wall)) is None:
+            alerts.clear(EXPIRY_KIND, subject)
         else:
             step = (
                 f"create a new certificate and key with dnslb cluster renew {subject}, then "
                 "install them"
             )
             severity, sentence = alert
-            alerts.put(severity, EXPIRES, subject, sentence, step)
+            alerts.put(severity, EXPIRY_KIND, subject, sentence, step)
 
-    def secured(self, dial: Dial) -> Dial:
+    def with_tls(self, dial: Dial) -> Dial:
         """Wrap ``dial`` so that it also performs a TLS handshake when TLS is configured."""
 
         async def dial_tls(address: str) -> trio.abc.Stream:
@@ -142,13 +142,13 @@ class RaftTls:
             if self._client is None:
                 return stream
             host, _ = split_address(address)
-            secured = trio.SSLStream(stream, self._client.context(), server_hostname=host)
+            tls_stream = trio.SSLStream(stream, self._client.context(), server_hostname=host)
             try:
-                await secured.do_handshake()
+                await tls_stream.do_handshake()
             except BaseException:
-                await trio.aclose_forcefully(secured)
+                await trio.aclose_forcefully(tls_stream)
                 raise
-            return secured
+            return tls_stream
 
         return dial_tls
 
@@ -165,19 +165,19 @@ class RaftTls:
         return names.why_not_member(instance_id)
 
 
-def _validity_alert(cert: OwnCertificate, wall: float) -> tuple[Severity, str] | None:
+def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, str] | None:
     """Return the severity and text of an alert if the certificate is expired, not yet valid or
     expiring soon.
     """
     end, start = to_time(cert.ends_wall), to_time(cert.begins_wall)
-    soon_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_SHARE * (cert.ends_wall - cert.begins_wall))
-    if cert.ends_wall <= wall:
+    warning_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_SHARE * (cert.ends_wall - cert.begins_wall))
+    if cert.ends_wall <= now_wall:
         return "critical", f"this member's certificate expired at {end}: other members reject it"
-    if cert.begins_wall > wall:
+    if cert.begins_wall > now_wall:
         return "critical", (
             f"this member's certificate is not valid before {start}, so other members reject it"
         )
-    if cert.ends_wall <= wall + soon_s:
+    if cert.ends_wall <= now_wall + warning_s:
         return "warning", (
             f"this member's certificate expires at {end}; after that, other members will reject it"
         )

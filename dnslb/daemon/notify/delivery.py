@@ -32,7 +32,7 @@ from dnslb.decide.status.explanations import format_time
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.sanitize_text import printable
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
-from dnslb.net.http.proxy import VARIABLES, proxy_for
+from dnslb.net.http.proxy import PROXY_VARIABLES, proxy_for
 from dnslb.net.system.subprocesses import run_command, without_secrets
 from dnslb.net.tls import TlsFiles, client_context
 
@@ -50,7 +50,7 @@ _MANUAL_PAGE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
 class DeliveryFailure(NamedTuple):
     """A failed attempt to deliver a notification or heartbeat."""
 
-    why: str
+    reason: str
     """The reason, worded to follow the receiver's name in a sentence."""
     retry_after_s: float = 0.0
     """How long the receiver asked us to wait before retrying."""
@@ -66,8 +66,8 @@ class WebhookClient:
         self._url = url
         self._context = client_context(TlsFiles())
 
-    async def ask(
-        self, method: str, wall: float, *, headers: Mapping[str, str] = {}, content: bytes = b""
+    async def send(
+        self, method: str, now_wall: float, *, headers: Mapping[str, str] = {}, content: bytes = b""
     ) -> DeliveryFailure | None:
         """Send one request on a new connection; return None for a 2xx response, or else the
         failure.
@@ -82,7 +82,7 @@ class WebhookClient:
             return DeliveryFailure(self._sentence(failure))
         if 200 <= response.status <= 299:
             return None
-        retry_after_s = _retry_after_s(response.headers.get("retry-after", ""), wall)
+        retry_after_s = _retry_after_s(response.headers.get("retry-after", ""), now_wall)
         return DeliveryFailure(f"returned {_describe_response(response)}", retry_after_s)
 
     async def _request(
@@ -101,7 +101,7 @@ class WebhookClient:
             await client.aclose()
 
     def _sentence(self, failure: HttpFailure) -> str:
-        if failure.sent:
+        if failure.was_sent:
             return f"sent no valid response ({failure})"
         proxy = proxy_for(self._url)
         via_proxy = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
@@ -119,12 +119,12 @@ def _describe_response(response: ClientResponse) -> str:
     return f"HTTP {response.status} {httpx.codes.get_reason_phrase(response.status)}".rstrip()
 
 
-def _retry_after_s(text: str, wall: float) -> float:
+def _retry_after_s(text: str, now_wall: float) -> float:
     """Parse a Retry-After header (seconds or a date, RFC 9110 10.2.3); return 0 if invalid."""
     if text.isascii() and text.isdigit():
         return min(float(text), RETRY_AFTER_S_MAX)
     try:
-        return min(max(parsedate_to_datetime(text).timestamp() - wall, 0.0), RETRY_AFTER_S_MAX)
+        return min(max(parsedate_to_datetime(text).timestamp() - now_wall, 0.0), RETRY_AFTER_S_MAX)
     except (ValueError, OverflowError):
         return 0.0
 
@@ -154,58 +154,58 @@ class Delivery:
             headers = httpx.Headers({"Content-Type": "application/json"})
             headers.update({name: value.value for name, value in self._config.headers})
             if self._config.key is not None:
-                headers.update(signature(self._config.key, message.id, int(wall), body))
-            failure = await self._webhook_client.ask("POST", wall, headers=headers, content=body)
+                headers.update(signature_headers(self._config.key, message.id, int(wall), body))
+            failure = await self._webhook_client.send("POST", wall, headers=headers, content=body)
         if failure is None:
             return None
         if self._webhook_client is not None:
             await trio.to_thread.run_sync(self._reread_secrets)
-        return failure._replace(why=f"{self._config.receiver} {failure.why}")
+        return failure._replace(reason=f"{self._config.receiver} {failure.reason}")
 
     def _reread_secrets(self) -> None:
         """Reread the webhook's secret files for the next attempt. This call blocks."""
-        old = self._config
-        assert old.webhook is not None
-        header_sources = tuple((name, value.source) for name, value in old.webhook_headers)
-        url = old.webhook.read_again()
+        old_config = self._config
+        assert old_config.webhook is not None
+        header_sources = tuple((name, value.source) for name, value in old_config.webhook_headers)
+        url = old_config.webhook.read_again()
         try:
             config = replace(
-                old,
+                old_config,
                 webhook=url,
-                webhook_secret=old.webhook_secret and old.webhook_secret.read_again(),
+                webhook_secret=old_config.webhook_secret and old_config.webhook_secret.read_again(),
                 webhook_headers=read_headers(header_sources, os.environ),
-                password=old.password and old.password.read_again(),
-                token=old.token and old.token.read_again(),
+                password=old_config.password and old_config.password.read_again(),
+                token=old_config.token and old_config.token.read_again(),
             )
             config = with_login(config, os.environ)
             _ = config.key
-            is_whole = is_url(url)
+            is_valid_url = is_url(url)
         except (InvalidValue, ValueError):
-            is_whole = False
-        if not is_whole:
+            is_valid_url = False
+        if not is_valid_url:
             # The reread secrets are invalid, probably because their files are still being written.
             # Keep the old values; the files are read again after the next failed delivery.
             return
-        for one in config.secrets:
-            mask_secret(one.reveal())
+        for secret in config.secrets:
+            mask_secret(secret.reveal())
         self._config = config
         self._webhook_client = WebhookClient(url.reveal())
 
 
 def build_payload(
-    message: Notification, instance_id: str, wall: float, config: NotifyConfig | None = None
+    message: Notification, instance_id: str, now_wall: float, config: NotifyConfig | None = None
 ) -> dict[str, object]:
     """Build the JSON payload of a notification. Its keys are a stable public interface."""
     config, incident = config or NotifyConfig(), message.incident
     lines, manual = [*_describe(message), *message.notes], ""
-    if base := config.manual_url:
-        lines = [_with_links(line, base) for line in lines]
+    if url := config.manual_url:
+        lines = [_with_links(line, url) for line in lines]
         if incident.kind:
-            manual = f"{base}/reference/alerts.md#{incident.kind}"
+            manual = f"{url}/reference/alerts.md#{incident.kind}"
             lines += [f"manual: {manual}"] if message.state == "firing" else []
-    rows = [
-        row._replace(sentence=_with_links(row.sentence, base), next=_with_links(row.next, base))
-        for row in message.rows[:PROBLEMS_MAX]
+    alerts = [
+        a._replace(sentence=_with_links(a.sentence, url), next=_with_links(a.next, url))
+        for a in message.alerts[:PROBLEMS_MAX]
     ]
     installation = config.installation or instance_id
     lines[0] = f"{'reminder: ' if message.is_reminder else ''}{lines[0]} [{installation}]"
@@ -220,18 +220,18 @@ def build_payload(
         "text": "\n".join(lines),
         "instance_id": instance_id,
         "since": to_time(incident.since_wall),
-        "at": to_time(wall),
-        "problems": [alert_message(row) for row in rows],
-        "more_problems": len(message.rows) - len(rows),
+        "at": to_time(now_wall),
+        "problems": [alert_message(alert) for alert in alerts],
+        "more_problems": len(message.alerts) - len(alerts),
         "installation": installation,
         "manual": manual,
         "reminder": message.is_reminder,
     }
 
 
-def _with_links(text: str, base: str | None) -> str:
-    """Turn the references to the manual into links below the URL ``base``, if that is set."""
-    return _MANUAL_PAGE.sub(lambda page: f"{base}/{page[1]}", text) if base else text
+def _with_links(text: str, base_url: str | None) -> str:
+    """Turn the references to the manual into links below the URL ``base_url``, if that is set."""
+    return _MANUAL_PAGE.sub(lambda page: f"{base_url}/{page[1]}", text) if base_url else text
 
 
 def _describe(message: Notification) -> list[str]:
@@ -241,25 +241,25 @@ def _describe(message: Notification) -> list[str]:
         return [incident.summary]
     if message.state == "resolved":
         # No duration is given, because this is sent at least a minute after the alerts ended.
-        others = f" and {plural(incident.others, 'other alert')}" if incident.others else ""
-        began = format_time(incident.since_wall)
-        return [f"resolved: {incident.title}{others}; first raised at {began}"]
-    labels = {(row.kind, row.subject): label_of(row) for row in message.rows}
-    shown = grouped(linked_alert_message(row, ()) for row in message.rows)
+        others_note = f" and {plural(incident.others, 'other alert')}" if incident.others else ""
+        start_text = format_time(incident.since_wall)
+        return [f"resolved: {incident.title}{others_note}; first raised at {start_text}"]
+    labels = {(alert.kind, alert.subject): label_of(alert) for alert in message.alerts}
+    alerts = grouped(linked_alert_message(alert, ()) for alert in message.alerts)
     lines: list[str] = []
-    for row in shown[:PROBLEMS_MAX]:
-        label = labels[row["kind"], row["subject"]]
-        if "count" in row.get("group", {}):
-            label = alert_label(row["kind"], row["severity"], shown_subject(row))
+    for alert in alerts[:PROBLEMS_MAX]:
+        label = labels[alert["kind"], alert["subject"]]
+        if "count" in alert.get("group", {}):
+            label = alert_label(alert["kind"], alert["severity"], shown_subject(alert))
         impact = [f"  installation-wide impact: {message.impact}"] if message.impact else []
         lines += [
-            f"{row['severity']}: {label}",
+            f"{alert['severity']}: {label}",
             *(() if lines else impact),
-            f"  {row['sentence']}",
-            f"  next: {row['next']}",
+            f"  {alert['sentence']}",
+            f"  next: {alert['next']}",
         ]
-    if (more := len(shown) - PROBLEMS_MAX) > 0:
-        lines.append(f"and {plural(more, 'more alert')}; see dnslbctl status")
+    if (overflow := len(alerts) - PROBLEMS_MAX) > 0:
+        lines.append(f"and {plural(overflow, 'more alert')}; see dnslbctl status")
     return lines
 
 
@@ -267,7 +267,7 @@ async def _run(
     command: Sequence[str], content: Mapping[str, object], body: bytes
 ) -> DeliveryFailure | None:
     environment = without_secrets(os.environ)
-    environment |= {name: os.environ[name] for name in VARIABLES if name in os.environ}
+    environment |= {name: os.environ[name] for name in PROXY_VARIABLES if name in os.environ}
     for key in ("id", "message_id", "state", "severity", "summary"):
         environment[f"DNSLB_{key.upper()}"] = str(content[key]).replace("\0", "")
     try:
@@ -275,25 +275,25 @@ async def _run(
             command, COMMAND_S_MAX, environment=environment, stdin=body
         )
     except (OSError, ValueError) as error:
-        why = (isinstance(error, OSError) and error.strerror) or str(error)
-        return DeliveryFailure(f"cannot be started ({why[:1].lower()}{why[1:]})")
+        reason = (isinstance(error, OSError) and error.strerror) or str(error)
+        return DeliveryFailure(f"cannot be started ({reason[:1].lower()}{reason[1:]})")
     if code == 0:
         return None
-    how = f"exited with {code}"
+    outcome = f"exited with {code}"
     if code is None:
-        how = f"was killed after {COMMAND_S_MAX:g} s"
+        outcome = f"was killed after {COMMAND_S_MAX:g} s"
     elif code < 0:
-        how = f"was killed by signal {-code}"
-    return DeliveryFailure(f'{how} (output "{output_tail}")' if output_tail else how)
+        outcome = f"was killed by signal {-code}"
+    return DeliveryFailure(f'{outcome} (output "{output_tail}")' if output_tail else outcome)
 
 
-def signature(key: bytes, message_id: str, at: int, body: bytes) -> dict[str, str]:
+def signature_headers(key: bytes, message_id: str, timestamp: int, body: bytes) -> dict[str, str]:
     """Return the Standard Webhooks headers that let a receiver verify the sender and time of
     ``body``.
     """
-    signed = hmac.digest(key, f"{message_id}.{at}.".encode() + body, hashlib.sha256)
+    mac = hmac.digest(key, f"{message_id}.{timestamp}.".encode() + body, hashlib.sha256)
     return {
         "webhook-id": message_id,
-        "webhook-timestamp": str(at),
-        "webhook-signature": f"v1,{b64encode(signed).decode()}",
+        "webhook-timestamp": str(timestamp),
+        "webhook-signature": f"v1,{b64encode(mac).decode()}",
     }

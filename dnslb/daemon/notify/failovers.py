@@ -26,81 +26,81 @@ class FailoverLog:
     def __init__(self) -> None:
         # By name, the addresses that have been down and were not added to DNS again since.
         self._failed: dict[str, set[str]] = {}
-        self._seen: set[tuple[str, float | None]] = set()
+        self._seen_keys: set[tuple[str, float | None]] = set()
         # Older changes were loaded from the history, or applied by another leader.
         self._since_wall: float | None = None
         self._counts: Counter[str] = Counter()
         self._names: set[str] = set()
         self._lines: list[str] = []
-        self._first: Now | None = None
+        self._batch_start: Now | None = None
         self._message: Notification | None = None
         self._not_before_mono = -math.inf
 
-    def observe(self, status: Status, *, leads: bool) -> None:
+    def observe(self, status: Status, *, is_leader: bool) -> None:
         """Collect the new changes. Call this for every status, because some appear in only one."""
-        if self._since_wall is None or not leads:
+        if self._since_wall is None or not is_leader:
             self._since_wall = status.at.wall
-        applied = [one for one in reversed(status.changes) if one.applied_wall is not None]
-        self._failed = {n: one for n, one in self._failed.items() if n in status.loadbalancers}
-        down = {
-            name: {one.address for one in view.down_addresses}
+        writes = [entry for entry in reversed(status.changes) if entry.applied_wall is not None]
+        self._failed = {n: hosts for n, hosts in self._failed.items() if n in status.loadbalancers}
+        down_by_lb = {
+            name: {entry.address for entry in view.down_addresses}
             for name, view in status.loadbalancers.items()
             if view.down_addresses
         }
-        for name, addresses in down.items():
+        for name, addresses in down_by_lb.items():
             self._failed.setdefault(name, set()).update(addresses)
-        for change in applied:
-            if change.cause == "health" and (change.id, change.applied_wall) not in self._seen:
-                is_ours = leads and (change.applied_wall or 0.0) >= self._since_wall
-                what = self._classify(change, down.get(change.key.name, set()))
-                if what and is_ours:
-                    self._add(what, change, status.at)
-        self._seen = {(one.id, one.applied_wall) for one in applied}
+        for change in writes:
+            if change.cause == "health" and (change.id, change.applied_wall) not in self._seen_keys:
+                is_own_change = is_leader and (change.applied_wall or 0.0) >= self._since_wall
+                category = self._classify(change, down_by_lb.get(change.key.name, set()))
+                if category and is_own_change:
+                    self._add(category, change, status.at)
+        self._seen_keys = {(entry.id, entry.applied_wall) for entry in writes}
 
-    def _classify(self, change: ChangeView, down: set[str]) -> str:
+    def _classify(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""
         failed = self._failed.get(change.key.name, set())
-        recovered = (failed - down).intersection(change.after).difference(change.before)
-        failed -= recovered
+        recoveries = (failed - down_addresses).intersection(change.after).difference(change.before)
+        failed -= recoveries
         if failed.intersection(change.before).difference(change.after):
             return "failover"
-        return "recovery" if recovered else ""
+        return "recovery" if recoveries else ""
 
-    def _add(self, what: str, change: ChangeView, now: Now) -> None:
-        self._first = self._first or now
-        self._counts[what] += 1
+    def _add(self, category: str, change: ChangeView, now: Now) -> None:
+        self._batch_start = self._batch_start or now
+        self._counts[category] += 1
         self._names.add(change.key.name)
         if len(self._lines) < _LINES_MAX:
             steps = [
-                f"{verb} {join_limited(addresses, 3)}"
-                for verb, addresses in (
-                    ("withdrew", [one for one in change.before if one not in change.after]),
-                    ("added", [one for one in change.after if one not in change.before]),
+                f"{action} {join_limited(addresses, 3)}"
+                for action, addresses in (
+                    ("withdrew", [value for value in change.before if value not in change.after]),
+                    ("added", [value for value in change.after if value not in change.before]),
                 )
                 if addresses
             ]
-            self._lines.append(f"{what} of {change.key}: {' and '.join(steps)}")
+            self._lines.append(f"{category} of {change.key}: {' and '.join(steps)}")
 
-    def due(self, now: Now) -> Notification | None:
-        """Return the message that is due, which stays the same until `done` is called."""
-        first = self._first
-        if self._message is not None or first is None:
+    def due_message(self, now: Now) -> Notification | None:
+        """Return the message that is due, which stays the same until `finish_message` is called."""
+        start = self._batch_start
+        if self._message is not None or start is None:
             return self._message
-        if now.mono < max(first.mono + BATCH_S, self._not_before_mono):
+        if now.mono < max(start.mono + BATCH_S, self._not_before_mono):
             return None
-        shown = outage_subject("", "info", sorted(self._names))
-        title = f"{join_words(sorted(self._counts))} ({shown})"
+        subject = outage_subject("", "info", sorted(self._names))
+        title = f"{join_words(sorted(self._counts))} ({subject})"
         summary, *notes = self._lines
         if notes:
             total = self._counts.total()
             summary, notes = f"{title}: {plural(total, 'DNS change')}", self._lines
-            if more := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
-                notes.append(more)
-        event = Incident(digest(first.wall, summary), "info", first.wall, summary, (), title)
+            if overflow := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
+                notes.append(overflow)
+        event = Incident(digest(start.wall, summary), "info", start.wall, summary, (), title)
         self._message = Notification(event, "event", notes=tuple(notes))
-        self._counts, self._names, self._lines, self._first = Counter(), set(), [], None
+        self._counts, self._names, self._lines, self._batch_start = Counter(), set(), [], None
         return self._message
 
-    def done(self, now: Now) -> None:
+    def finish_message(self, now: Now) -> None:
         """Forget the message that was due, because it was delivered or is given up."""
         self._message, self._not_before_mono = None, now.mono + INTERVAL_S_MIN

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 INTERVAL_S = 60.0
 POLL_S = 1.0
 RETRY_AFTER_BUG_S = 60.0
-FAILED = Kind.HEARTBEAT_FAILED
+FAILURE_KIND = Kind.HEARTBEAT_FAILED
 _BACKOFF = Backoff(first_s=10.0, max_s=INTERVAL_S)
 """The backoff after a failed heartbeat.
 
@@ -102,7 +102,7 @@ class Heartbeat:
     async def _send_if_due(self) -> None:
         url = self._url
         if url is None or not self._may_write():
-            self._alerts.clear(FAILED)
+            self._alerts.clear(FAILURE_KIND)
             return
         if self._clock.now().mono < self._due_mono:
             return
@@ -113,21 +113,21 @@ class Heartbeat:
             self._call = await self._make_call(url)
         if not self._may_write() or self._url != url:
             return
-        began = self._clock.now()
-        self._due_mono = began.mono + INTERVAL_S
-        failure = await self._call(began.wall)
+        start_time = self._clock.now()
+        self._due_mono = start_time.mono + INTERVAL_S
+        failure = await self._call(start_time.wall)
         if self._url != url:
             return
         if failure is None:
             self._failures = 0
-            self._alerts.clear(FAILED)
+            self._alerts.clear(FAILURE_KIND)
             return
         self._failures += 1
         if (file := file_of(url)) is not None and await trio.to_thread.run_sync(file.renew):
             self._call = None
         delay_s = max(_BACKOFF.delay_s(self._failures, random.random()), failure.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
-        sentence = f"{self._receiver} {failure.why}"
+        sentence = f"{self._receiver} {failure.reason}"
         self._alert(
             sentence,
             "check the [notify] settings and the receiver, then run dnslb notify test --config "
@@ -136,15 +136,15 @@ class Heartbeat:
 
     def _alert(self, error: str, next_step: str) -> None:
         sentence = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"
-        self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
+        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, sentence, next_step)
 
 
 async def _make_call(url: Secret) -> Call:
     """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
-    def make() -> Call:
+    def build_call() -> Call:
         from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415
 
-        return partial(WebhookClient(url.reveal()).ask, "GET")
+        return partial(WebhookClient(url.reveal()).send, "GET")
 
-    return await trio.to_thread.run_sync(make)
+    return await trio.to_thread.run_sync(build_call)

@@ -28,20 +28,20 @@ class HoldDown:
         self._samples: dict[tuple[Key, Severity], deque[tuple[float, float]]] = {}
         self._sampled_mono = 0.0
 
-    def sample(self, firing: Mapping[Key, Severity], mono: float) -> None:
+    def sample(self, severities: Mapping[Key, Severity], mono: float) -> None:
         """Record which problems are firing now. Call this every `SAMPLE_S`."""
-        before, self._sampled_mono = self._sampled_mono, mono
-        for entry in firing.items():
+        prev_mono, self._sampled_mono = self._sampled_mono, mono
+        for entry in severities.items():
             samples = self._samples.setdefault(entry, deque())
-            continues = bool(samples) and samples[-1][0] == before
-            samples.append((mono, min(mono - before, _GAP_S_MAX) if continues else SAMPLE_S))
+            is_continuous = bool(samples) and samples[-1][0] == prev_mono
+            samples.append((mono, min(mono - prev_mono, _GAP_S_MAX) if is_continuous else SAMPLE_S))
         for entry, samples in list(self._samples.items()):
             while samples and mono - samples[0][0] > _WINDOW_S[entry[1]]:
                 samples.popleft()
             if not samples:
                 del self._samples[entry]
 
-    def left_s(self, key: Key, severity: Severity) -> int:
+    def remaining_s(self, key: Key, severity: Severity) -> int:
         """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
         fired_s = sum(seconds for _, seconds in self._samples[key, severity])
         return max(round(_HOLD_DOWN_S[severity] - fired_s), 0)

@@ -42,7 +42,7 @@ RETRY_AFTER_BUG_S = 60.0
 STORE_RETRY_S = 10.0
 TRIES_MAX = 30
 """The attempts to deliver a message that is not about an open incident: about two hours."""
-FAILED = Kind.NOTIFY_FAILED
+FAILURE_KIND = Kind.NOTIFY_FAILED
 _BACKOFF = Backoff(first_s=2.0, max_s=300.0)
 _PAGE_BACKOFF = Backoff(first_s=2.0, max_s=15.0)
 
@@ -73,7 +73,7 @@ class _Retry(NamedTuple):
 class AlertNotifier:
     """The background tasks that turn alerts into incidents, and deliver their notifications.
 
-    ``leads`` returns whether this instance holds the lease. ``own_store`` persists the incidents
+    ``is_leader`` returns whether this instance holds the lease. ``own_store`` persists the incidents
     that are local to this instance. ``make_delivery`` creates the sender; the default uses
     `dnslb.daemon.notify.delivery`.
     """
@@ -85,21 +85,21 @@ class AlertNotifier:
         status: Watched[Status],
         coordinator: Coordinator,
         *,
-        leads: Callable[[], bool],
+        is_leader: Callable[[], bool],
         own_store: OwnStore,
         alerts: Alerts,
-        note: EventRecorder,
+        record_event: EventRecorder,
         make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
     ) -> None:
         self._instance_id = config.instance_id
         self._owner_id = config.owner_id or config.instance_id
         self._clock = clock
         self._status = status
-        self._leads = leads
+        self._is_leader = is_leader
         self._shared_store = coordinator.store
         self._own_store = own_store
         self._alerts = alerts
-        self._note = note
+        self._record_event = record_event
         self._make_delivery = make_delivery or _make_delivery
         self.incidents = IncidentTracker(
             coordinator.own_alerts,
@@ -123,7 +123,7 @@ class AlertNotifier:
         self._configure(config)
         self._retries, self._not_before_mono = {}, -math.inf
         if self._config is None:
-            self._alerts.clear(FAILED)
+            self._alerts.clear(FAILURE_KIND)
 
     def _configure(self, config: NotifyConfig | None) -> None:
         if config is not None:
@@ -131,21 +131,21 @@ class AlertNotifier:
             config = replace(config, installation=name) if config.sends_alerts else None
         if config != self._config:
             self._config, self._deliver = config, None
-        is_wanted = config is not None and config.failovers
-        self._failovers = (self._failovers or FailoverLog()) if is_wanted else None
+        is_enabled = config is not None and config.failovers
+        self._failovers = (self._failovers or FailoverLog()) if is_enabled else None
 
     def observe(self, status: Status) -> None:
         """Look for failovers in a new status, if they are to be notified."""
         if self._failovers is not None:
-            self._failovers.observe(status, leads=self._leads())
+            self._failovers.observe(status, is_leader=self._is_leader())
 
     async def run(self) -> None:
         """Track, store and notify incidents, until cancelled or stopped."""
         with self._scope:
-            self.incidents.start(await self._load_own(), self._clock.now())
+            self.incidents.start(await self._load_own_incidents(), self._clock.now())
             async with trio.open_nursery() as nursery:
                 for task in (
-                    self._track,
+                    self._track_incidents,
                     self._deliver_due,
                     partial(self._save, self._own_store, lambda: self.incidents.own),
                     partial(self._save, self._shared_store, lambda: self.incidents.shared),
@@ -158,11 +158,11 @@ class AlertNotifier:
 
     async def resolve_orphans(self) -> None:
         """Resolve this instance's own incidents, before it stops and loses its state directory."""
-        for one in self.incidents.orphans() if self._config is not None else ():
-            why = f"{self._instance_id} has stopped; if the cause remains, a new incident follows"
-            message = Notification(one, "resolved", notes=(why,))
+        for incident in self.incidents.orphans() if self._config is not None else ():
+            note = f"{self._instance_id} has stopped; if the cause remains, a new incident follows"
+            message = Notification(incident, "resolved", notes=(note,))
             if await self._send(message):
-                self.incidents.own.forget(one.id)
+                self.incidents.own.forget(incident.id)
                 await _record(self._own_store, self.incidents.own.incidents, is_logged=False)
 
     async def _keep_running(self, task: Callable[[], Awaitable[None]]) -> None:
@@ -180,18 +180,18 @@ class AlertNotifier:
                 )
                 await trio.sleep(RETRY_AFTER_BUG_S)
 
-    async def _track(self) -> None:
+    async def _track_incidents(self) -> None:
         while True:
             await trio.sleep_until(next_tick(SAMPLE_S))
             status, incidents = self._status.value, self.incidents
             if status.attention is not self._problems[0]:
                 self._problems = (status.attention, problems_in(status))
-            before = [one.incidents for one in incidents.logs]
+            old_incidents = [incident_log.incidents for incident_log in incidents.logs]
             notifies = self._config is not None
             incidents.update(
-                self._problems[1], self._clock.now(), leads=self._leads(), notifies=notifies
+                self._problems[1], self._clock.now(), is_leader=self._is_leader(), notifies=notifies
             )
-            if before != [one.incidents for one in incidents.logs] or any(self._due()):
+            if old_incidents != [entry.incidents for entry in incidents.logs] or any(self._due()):
                 self._wake()
 
     def _wake(self) -> None:
@@ -200,26 +200,26 @@ class AlertNotifier:
 
     # -------------------------------------------------------------------------------------- storing
 
-    async def _load_own(self) -> tuple[Incident, ...]:
+    async def _load_own_incidents(self) -> tuple[Incident, ...]:
         try:
             return (await self._own_store.read()).incidents
         except StoreError as error:
             log.warning("cannot load the open incidents, so they may be notified again: %s", error)
             return ()
 
-    async def _save(self, store: Store, current: Callable[[], IncidentLog | None]) -> None:
-        """Store the incidents of the ``current`` log whenever they change."""
+    async def _save(self, store: Store, current_log: Callable[[], IncidentLog | None]) -> None:
+        """Store the incidents of the ``current_log`` log whenever they change."""
         has_failed = False
         while True:
-            if (incidents := current()) is None or incidents.incidents == incidents.stored:
+            if (incidents := current_log()) is None or incidents.incidents == incidents.stored:
                 await self._has_work.wait()
                 continue
-            wanted = incidents.incidents
-            has_failed = not await _record(store, wanted, is_logged=has_failed)
+            snapshot = incidents.incidents
+            has_failed = not await _record(store, snapshot, is_logged=has_failed)
             if has_failed:
                 await trio.sleep(STORE_RETRY_S)
             else:
-                incidents.stored = wanted
+                incidents.stored = snapshot
 
     # ----------------------------------------------------------------------------------- delivering
 
@@ -228,7 +228,7 @@ class AlertNotifier:
         if self._config is not None:
             now = self._clock.now()
             yield from self.incidents.due(now, self._config.remind_every_s)
-            if self._failovers is not None and (message := self._failovers.due(now)):
+            if self._failovers is not None and (message := self._failovers.due_message(now)):
                 yield None, message
 
     async def _deliver_due(self) -> None:
@@ -239,30 +239,30 @@ class AlertNotifier:
         while True:
             await self._has_work.wait()
             due, mono = list(self._due()), self._clock.now().mono
-            self._retries = {_key(one): self._retries.get(_key(one), _Retry()) for _, one in due}
+            self._retries = {_key(item): self._retries.get(_key(item), _Retry()) for _, item in due}
             ready = [pair for pair in due if self._retries[_key(pair[1])].not_before_mono <= mono]
             if ready and mono >= self._not_before_mono:
-                await self._attempt(*min(ready, key=lambda pair: self._rank(pair[1])))
+                await self._attempt_delivery(*min(ready, key=lambda pair: self._rank(pair[1])))
 
     def _rank(self, message: Notification) -> tuple[bool, int, int]:
         severity = SEVERITIES.index(message.incident.severity)
         return not _is_page(message), self._retries[_key(message)].failures, severity
 
-    async def _attempt(self, incidents: IncidentLog | None, message: Notification) -> None:
+    async def _attempt_delivery(self, incidents: IncidentLog | None, message: Notification) -> None:
         failures = self._retries[_key(message)].failures + 1
         if await self._send(message):
             # The receiver works again, so the other messages need not wait for their backoff.
-            self._retries = {key: _Retry(one.failures) for key, one in self._retries.items()}
+            self._retries = {key: _Retry(retry.failures) for key, retry in self._retries.items()}
         elif _is_open(message) or failures < TRIES_MAX:
             backoff = _PAGE_BACKOFF if _is_page(message) else _BACKOFF
             delay_s = backoff.delay_s(failures, random.random())
             self._retries[_key(message)] = _Retry(failures, self._clock.now().mono + delay_s)
             return
         if incidents is not None:
-            self.incidents.delivered(incidents, message, self._clock.now())
+            self.incidents.record_delivery(incidents, message, self._clock.now())
             self._wake()
         elif self._failovers is not None:
-            self._failovers.done(self._clock.now())
+            self._failovers.finish_message(self._clock.now())
 
     async def _send(self, message: Notification) -> bool:
         """Make one attempt to deliver a message, report the result, and return whether it did."""
@@ -274,23 +274,23 @@ class AlertNotifier:
         if message.state == "firing":
             impact = served_dns_message(self._status.value)["impact"]
             # Another instance may have changed DNS since this one last heard from a leader.
-            caveat = "" if self._leads() else " (as last known to this instance)"
+            caveat = "" if self._is_leader() else " (as last known to this instance)"
             message = replace(message, impact=impact["sentence"] + caveat)
         failure = await deliver(message, self._clock.now().wall)
         if failure is None:
-            self._alerts.clear(FAILED)
+            self._alerts.clear(FAILURE_KIND)
             state = "reminder" if message.is_reminder else message.state
-            text = f"notification sent ({state}): {message.incident.title}{message.with_others}"
-            self._note("notified", text, incident=message.incident.id)
+            text = f"notification sent ({state}): {message.incident.title}{message.others_suffix}"
+            self._record_event("notified", text, incident=message.incident.id)
         elif config is self._config:
             self._not_before_mono = self._clock.now().mono + failure.retry_after_s
             step = "check the [notify] settings and the receiver, then run dnslb notify test"
-            self._alert(failure.why, f"{step} --config FILE")
+            self._alert(failure.reason, f"{step} --config FILE")
         return failure is None
 
     def _alert(self, error: str, next_step: str) -> None:
         sentence = f"notifications cannot be delivered: {error}"
-        self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
+        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, sentence, next_step)
 
 
 def _is_open(message: Notification) -> bool:
@@ -322,9 +322,9 @@ async def _record(store: Store, incidents: tuple[Incident, ...], *, is_logged: b
 async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:
     """Create the notification sender in a thread, since its imports would block the event loop."""
 
-    def make() -> Deliver:
+    def build_delivery() -> Deliver:
         from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - lazy: most tell nobody
 
         return Delivery(config, instance_id).deliver
 
-    return await trio.to_thread.run_sync(make)
+    return await trio.to_thread.run_sync(build_delivery)

@@ -40,7 +40,7 @@ class Problem(NamedTuple):
     it lends its text to each of its effects, but is not a problem itself.
     """
 
-    row: StatusAlert
+    alert: StatusAlert
     """The alert to show, with the highest severity of it and its consequences."""
     effects: frozenset[Key] = frozenset()
     """The alerts that are its consequences, or that it counts."""
@@ -59,7 +59,7 @@ class Problem(NamedTuple):
 
     @property
     def severity(self) -> Severity:
-        return self.row.severity
+        return self.alert.severity
 
 
 def problems_in(status: Status) -> dict[Key, Problem]:
@@ -67,39 +67,47 @@ def problems_in(status: Status) -> dict[Key, Problem]:
 
     Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
     """
-    separate = _separate_failures(status)
-    alerts = _without_summaries(status, separate)
-    urgent = [row for row in alerts if row.severity != "info" and row.kind != Kind.OUTAGE]
+    separate_zones = _separate_failures(status)
+    alerts = _without_summaries(status, separate_zones)
+    urgent = [alert for alert in alerts if alert.severity != "info" and alert.kind != Kind.OUTAGE]
     if not urgent:
         return {}
-    has_held = any(entry_of(row.kind).needs_approval for row in urgent)
-    held = {change.id: change.key for change in status.changes} if has_held else {}
+    has_held = any(entry_of(alert.kind).needs_approval for alert in urgent)
+    key_by_change = {change.id: change.key for change in status.changes} if has_held else {}
 
-    def key_of(row: StatusAlert) -> Key:
-        return row.kind, str(held.get(row.subject, row.subject))
+    def key_of(alert: StatusAlert) -> Key:
+        return alert.kind, str(key_by_change.get(alert.subject, alert.subject))
 
-    blocked = _blocked_failovers(urgent)
+    blockers = _blocked_failovers(urgent)
     problems: dict[Key, Problem] = {}
-    for row, root in _with_roots(urgent, [with_shown_subject(one, status) for one in alerts]):
-        if root.kind == Kind.OUTAGE and row.kind != Kind.FAILOVER_BLOCKED:
-            name = held[row.subject].name if row.subject in held else row.subject
-            effect = _outage_effect(root, row.severity, row.kind, name, status)
-            if row.severity == "critical" and blocked.get(name) == root.subject:
+    for alert, root in _with_roots(urgent, [with_shown_subject(entry, status) for entry in alerts]):
+        if root.kind == Kind.OUTAGE and alert.kind != Kind.FAILOVER_BLOCKED:
+            name = (
+                key_by_change[alert.subject].name
+                if alert.subject in key_by_change
+                else alert.subject
+            )
+            effect = _outage_effect(root, alert.severity, alert.kind, name, status)
+            if alert.severity == "critical" and blockers.get(name) == root.subject:
                 effect = effect._replace(effects=frozenset({(Kind.FAILOVER_BLOCKED, name)}))
-            problems[key_of(row)] = effect
+            problems[key_of(alert)] = effect
         elif root.kind != Kind.OUTAGE:
             problem = problems.get(key_of(root))
             problem = problem or Problem(
                 root,
-                evidence=_evidence(root, status, separate),
+                evidence=_evidence(root, status, separate_zones),
                 failed_wall=_latest_failure(status.loadbalancers.get(root.subject)),
             )
-            if row is not root:
+            if alert is not root:
                 # The warnings that a blocked failover covers are its obstacles, not its effects.
-                obstacles = {digest(*key_of(row))} if root.kind == Kind.FAILOVER_BLOCKED else set()
+                obstacles = (
+                    {digest(*key_of(alert))} if root.kind == Kind.FAILOVER_BLOCKED else set()
+                )
                 problem = problem._replace(
-                    row=root._replace(severity=worst_severity((problem.severity, row.severity))),
-                    effects=problem.effects | {key_of(row)},
+                    alert=root._replace(
+                        severity=worst_severity((problem.severity, alert.severity))
+                    ),
+                    effects=problem.effects | {key_of(alert)},
                     evidence=problem.evidence | obstacles,
                 )
             problems[key_of(root)] = problem
@@ -112,78 +120,78 @@ def digest(*parts: object) -> str:
     return hashlib.blake2b(" ".join(map(str, parts)).encode(), digest_size=8).hexdigest()
 
 
-def _blocked_failovers(rows: Sequence[StatusAlert]) -> dict[str, str | None]:
+def _blocked_failovers(alerts: Sequence[StatusAlert]) -> dict[str, str | None]:
     """Return the subject of the root cause for each name whose failover is blocked."""
-    blocked = (row for row in rows if row.kind == Kind.FAILOVER_BLOCKED)
-    return {row.subject: row.part_of for row in blocked if row.subject != MORE}
+    blocked_alerts = (alert for alert in alerts if alert.kind == Kind.FAILOVER_BLOCKED)
+    return {alert.subject: alert.part_of for alert in blocked_alerts if alert.subject != MORE}
 
 
 def _separate_failures(status: Status) -> dict[str, str]:
     """Return the provider of each zone whose failure is unrelated to the provider's oldest one."""
     rows = (r for r in status.attention if r.kind == Kind.ZONE_ERROR and r.subject in status.zones)
-    oldest: dict[str, StatusAlert] = {}
-    separate = {}
-    for row in sorted(rows, key=lambda row: row.since_wall):
-        zone = status.zones[row.subject]
-        first = oldest.setdefault(zone.provider, row)
+    oldest_alerts: dict[str, StatusAlert] = {}
+    separate_zones = {}
+    for alert in sorted(rows, key=lambda row: row.since_wall):
+        zone = status.zones[alert.subject]
+        oldest_alert = oldest_alerts.setdefault(zone.provider, alert)
         worked_wall = max(zone.last_read_wall or 0.0, zone.last_success_wall or 0.0)
-        worked_s = min(worked_wall, row.since_wall) - first.since_wall
-        if worked_s > _SEPARATE_AFTER_S and zone.error != status.zones[first.subject].error:
-            separate[zone.name] = zone.provider
-    return separate
+        worked_s = min(worked_wall, alert.since_wall) - oldest_alert.since_wall
+        if worked_s > _SEPARATE_AFTER_S and zone.error != status.zones[oldest_alert.subject].error:
+            separate_zones[zone.name] = zone.provider
+    return separate_zones
 
 
-def _without_summaries(status: Status, separate: Mapping[str, str]) -> Sequence[StatusAlert]:
+def _without_summaries(status: Status, separate_zones: Mapping[str, str]) -> Sequence[StatusAlert]:
     """Return the alerts, with a few zones that refuse updates or failed separately as causes."""
     alerts: Sequence[StatusAlert] = status.attention
-    for summary in (row for row in status.attention if row.kind == Kind.ZONE_ERRORS):
+    for summary in (alert for alert in status.attention if alert.kind == Kind.ZONE_ERRORS):
         zones = [r for r in alerts if r.kind == Kind.ZONE_ERROR and r.part_of == summary.subject]
         has_own_cause = any(
-            r.subject in separate or (r.facts and r.facts.is_refusal) for r in zones
+            r.subject in separate_zones or (r.facts and r.facts.is_refusal) for r in zones
         )
         if has_own_cause and len(zones) <= _SEPARATE_ZONES_MAX:
-            rest = (row for row in alerts if row is not summary)
-            unlinked = (
+            rest = (alert for alert in alerts if alert is not summary)
+            unlinked_alerts = (
                 r._replace(part_of=None) if r.part_of == summary.subject else r for r in rest
             )
-            alerts = link_to_root_causes(unlinked, status.zones)
+            alerts = link_to_root_causes(unlinked_alerts, status.zones)
     return alerts
 
 
 def _with_roots(
-    rows: Sequence[StatusAlert], alerts: Sequence[StatusAlert]
+    urgent_alerts: Sequence[StatusAlert], alerts: Sequence[StatusAlert]
 ) -> Iterator[tuple[StatusAlert, StatusAlert]]:
-    """Pair each of ``rows`` with its root cause among ``alerts``, which may be the row itself."""
+    """Pair each of ``urgent_alerts`` with its root cause among ``alerts``, which may be the row itself."""
     roots = root_causes_by_subject(alerts)
     # A cause may have a cause of its own, as when an agent's member is cut off from the quorum.
-    indirect: Mapping[str, StatusAlert] = {
-        one.subject: roots[one.part_of] for one in alerts if one.part_of in roots
+    indirect_roots: Mapping[str, StatusAlert] = {
+        entry.subject: roots[entry.part_of] for entry in alerts if entry.part_of in roots
     }
     causes: dict[str, set[str | None]] = {}
-    for row in rows:
-        if row.subject != MORE:
-            causes.setdefault(row.kind, set()).add(row.part_of)
-    for row in rows:
-        cause = row.part_of
-        if cause is None and row.subject == MORE and len(causes.get(row.kind, ())) == 1:
-            (cause,) = causes[row.kind]
-        yield row, roots.get(cause or "") or indirect.get(cause or "") or row
+    for alert in urgent_alerts:
+        if alert.subject != MORE:
+            causes.setdefault(alert.kind, set()).add(alert.part_of)
+    for alert in urgent_alerts:
+        cause = alert.part_of
+        if cause is None and alert.subject == MORE and len(causes.get(alert.kind, ())) == 1:
+            (cause,) = causes[alert.kind]
+        yield alert, roots.get(cause or "") or indirect_roots.get(cause or "") or alert
 
 
-def _evidence(row: StatusAlert, status: Status, separate: Mapping[str, str]) -> frozenset[str]:
+def _evidence(alert: StatusAlert, status: Status, separate: Mapping[str, str]) -> frozenset[str]:
     """Return what identifies the cause of a provider's failure, whichever alert reports it.
 
     That is the server that does not respond, or the error of a refusal. Other errors vary between
     attempts and zones, so they only identify the provider, unless the zone failed separately.
     """
-    facts, provider = row.facts or NO_FACTS, row.subject.partition(" at ")[2]
-    if row.kind == Kind.ZONE_ERRORS and provider in separate.values():
+    facts, provider = alert.facts or NO_FACTS, alert.subject.partition(" at ")[2]
+    if alert.kind == Kind.ZONE_ERRORS and provider in separate.values():
         return frozenset()  # It quotes only the oldest failure.
     if facts.server or not facts.provider_error:
         return frozenset({digest(facts.server)} if facts.server else ())
-    view = status.loadbalancers.get(row.subject)
-    zone = status.zones.get(row.subject) or status.zones.get((view and view.zone) or "")
-    if facts.is_refusal or row.kind not in _QUOTES_PROVIDER or (zone and zone.name in separate):
+    view = status.loadbalancers.get(alert.subject)
+    zone = status.zones.get(alert.subject) or status.zones.get((view and view.zone) or "")
+    if facts.is_refusal or alert.kind not in _QUOTES_PROVIDER or (zone and zone.name in separate):
         return frozenset({digest(facts.provider_error)})
     provider = zone.provider if zone else provider
     return frozenset({digest(facts.provider_error), digest("provider", provider)})
@@ -192,21 +200,21 @@ def _evidence(row: StatusAlert, status: Status, separate: Mapping[str, str]) -> 
 def _outage_effect(
     outage: StatusAlert, severity: Severity, kind: str, subject: str, status: Status
 ) -> Problem:
-    row = outage._replace(severity=severity)
+    alert = outage._replace(severity=severity)
     if entry_of(kind).scope == "site":
-        return Problem(row, origins=frozenset({subject}))
+        return Problem(alert, origins=frozenset({subject}))
     if (view := status.loadbalancers.get(subject)) is None:
-        return Problem(row)
-    origins = frozenset(one.site or one.address for one in view.down_addresses)
-    addresses = frozenset(one.address for one in view.down_addresses)
+        return Problem(alert)
+    origins = frozenset(entry.site or entry.address for entry in view.down_addresses)
+    addresses = frozenset(entry.address for entry in view.down_addresses)
     # An override or a removal that takes the last healthy address out is a cause of its own.
-    removed = {f"{address} (removed)" for address in _last_served(view) - addresses}
-    failed_wall = view.history[-1].at_wall if removed else _latest_failure(view)
+    removals = {f"{address} (removed)" for address in _last_served(view) - addresses}
+    failed_wall = view.history[-1].at_wall if removals else _latest_failure(view)
     return Problem(
-        row,
+        alert,
         name=subject,
-        origins=origins | removed,
-        addresses=addresses | removed,
+        origins=origins | removals,
+        addresses=addresses | removals,
         failed_wall=failed_wall,
         is_held=kind == Kind.HELD_WITHDRAWAL,
     )
@@ -230,12 +238,12 @@ def _with_unlisted_names(
     The few names that each outage alert mentions are then the only sign of a further outage.
     """
     down = {view.name for view in status.loadbalancers.values() if view.state == "down"}
-    mentioned: dict[Key, Problem] = {
-        (Kind.ALL_DOWN, name): _outage_effect(row, "critical", Kind.ALL_DOWN, name, status)
-        for row in alerts
-        if row.kind == Kind.OUTAGE and row.part_of is None
-        for name in (row.facts or NO_FACTS).names
+    name_problems: dict[Key, Problem] = {
+        (Kind.ALL_DOWN, name): _outage_effect(alert, "critical", Kind.ALL_DOWN, name, status)
+        for alert in alerts
+        if alert.kind == Kind.OUTAGE and alert.part_of is None
+        for name in (alert.facts or NO_FACTS).names
         if name in down
     }
     count = problems[UNLISTED_NAMES]._replace(effects=frozenset((Kind.ALL_DOWN, n) for n in down))
-    return {**mentioned, **problems, UNLISTED_NAMES: count}
+    return {**name_problems, **problems, UNLISTED_NAMES: count}

@@ -52,34 +52,34 @@ class IncidentTracker:
         # The ids of the own incidents that are also in the cluster's log.
         self._handed_over: set[str] = set()
         # The kinds of the problems in the last update.
-        self._firing: set[str] = set()
+        self._firing_kinds: set[str] = set()
 
-    def start(self, own: Iterable[Incident], now: Now) -> None:
+    def start(self, own_incidents: Iterable[Incident], now: Now) -> None:
         """Continue with this instance's stored incidents."""
-        self.own = IncidentLog(own, now, shared_id=self._shared_id)
+        self.own = IncidentLog(own_incidents, now, shared_id=self._shared_id)
 
     def use_stored(self, incidents: tuple[Incident, ...]) -> None:
         """Record the incidents in the stored state that all instances share."""
         self.known = incidents
 
     def update(
-        self, problems: Mapping[Key, Problem], now: Now, *, leads: bool, notifies: bool
+        self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, notifies: bool
     ) -> None:
         """Update both logs. ``notifies`` is whether notifications are configured."""
-        local = {key: one for key, one in problems.items() if self._is_own(key[0], one.severity)}
-        self._firing = {kind for kind, _ in problems}
-        if not leads:
+        local = {key: item for key, item in problems.items() if self._is_own(key[0], item.severity)}
+        self._firing_kinds = {kind for kind, _ in problems}
+        if not is_leader:
             self.shared = None
         elif self.shared is None:
             self.shared = IncidentLog(self.known, now, self._shared_hold_down)
             self.shared.stored = ()  # An earlier term may have ended before it stored them.
         self.own.update(local, now)
         if self.shared is not None:
-            self.shared.update(problems, now, ignores=local.__contains__)
+            self.shared.update(problems, now, is_ignored=local.__contains__)
         for log in self.logs:
-            for one in log.incidents:
-                if not one.problems and (not notifies or one.kind == Kind.NOTIFY_FAILED):
-                    log.forget(one.id)
+            for incident in log.incidents:
+                if not incident.problems and (not notifies or incident.kind == Kind.NOTIFY_FAILED):
+                    log.forget(incident.id)
         self._hand_over(now, notifies=notifies)
 
     @property
@@ -92,28 +92,30 @@ class IncidentTracker:
 
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
-        for one in {one.id: one for one in (*self._of_cluster, *self.own.incidents)}.values():
-            if one.problems:
-                one = with_labels(one)  # noqa: PLW2901
-                yield "instance" if self._is_own(one.kind, one.severity) else "cluster", one
+        for entry in {item.id: item for item in (*self._of_cluster, *self.own.incidents)}.values():
+            if entry.problems:
+                entry = with_labels(entry)  # noqa: PLW2901
+                yield "instance" if self._is_own(entry.kind, entry.severity) else "cluster", entry
 
     def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
         """Yield the notifications that this instance has to send, each with its log."""
         for log in self.logs:
-            for message in log.due(now, remind_s):
-                one = message.incident
-                is_leaders = log is self.own and one.id in self._handed_over and not one.unsent
-                if not is_leaders and one.kind != Kind.NOTIFY_FAILED:
+            for message in log.due_messages(now, remind_s):
+                incident = message.incident
+                is_handed_over = (
+                    log is self.own and incident.id in self._handed_over and not incident.unsent
+                )
+                if not is_handed_over and incident.kind != Kind.NOTIFY_FAILED:
                     yield log, message
 
-    def delivered(self, log: IncidentLog, message: Notification, now: Now) -> None:
+    def record_delivery(self, log: IncidentLog, message: Notification, now: Now) -> None:
         """Record a delivery from ``log``, which may be that of a term that has ended meanwhile."""
         if log is self.own:
-            log.delivered(message, now)
+            log.record_delivery(message, now)
         else:
-            current = self.shared or IncidentLog(self.known, now)
-            current.delivered(message, now)
-            self.known = current.incidents
+            current_log = self.shared or IncidentLog(self.known, now)
+            current_log.record_delivery(message, now)
+            self.known = current_log.incidents
 
     def orphans(self) -> list[Incident]:
         """Return the notified incidents that no other instance would resolve for this one.
@@ -121,24 +123,22 @@ class IncidentTracker:
         A replica that has lost the Lease API cannot tell whether the others have too. It assumes
         so while its alert fires, since a page that stays open is safer than one that ends early.
         """
-        notified = (one for one in self.own.incidents if one.sent_wall or not one.unsent)
-        ongoing = self._firing.intersection(_OUTLAST_REPLICA)
-        return [
-            one for one in notified if one.id not in self._handed_over and one.kind not in ongoing
-        ]
+        incidents = (item for item in self.own.incidents if item.sent_wall or not item.unsent)
+        ongoing = self._firing_kinds.intersection(_OUTLAST_REPLICA)
+        return [i for i in incidents if i.id not in self._handed_over and i.kind not in ongoing]
 
     def _hand_over(self, now: Now, *, notifies: bool) -> None:
-        of_cluster = {one.id for one in self._of_cluster}
-        for one in self.own.incidents:
-            if one.id in self._handed_over and not (one.problems and one.id in of_cluster):
+        cluster_ids = {incident.id for incident in self._of_cluster}
+        for entry in self.own.incidents:
+            if entry.id in self._handed_over and not (entry.problems and entry.id in cluster_ids):
                 # If the leader has resolved it while our alert still fires, that opens a new one.
-                self.own.forget(one.id)
-            elif self.shared is not None and one.id not in of_cluster:
-                is_notified = not (notifies and one.unsent)
-                if is_notified and one.kind in (*_NO_LEADER, *_NO_COMMON_TERM):
-                    self.shared.adopt(one, now)
+                self.own.forget(entry.id)
+            elif self.shared is not None and entry.id not in cluster_ids:
+                is_notified = not (notifies and entry.unsent)
+                if is_notified and entry.kind in (*_NO_LEADER, *_NO_COMMON_TERM):
+                    self.shared.adopt(entry, now)
         self.known = self._of_cluster
-        self._handed_over = {one.id for one in self.known} & {one.id for one in self.own.incidents}
+        self._handed_over = {i.id for i in self.known} & {i.id for i in self.own.incidents}
 
     def _is_own(self, kind: str, severity: str) -> bool:
         is_local = kind in self._own_kinds or kind == Kind.NOTIFY_FAILED

@@ -33,27 +33,27 @@ class EventLog:
 
     def __init__(self, entries_max: int = ENTRIES_MAX) -> None:
         self._entries: deque[LogEntry] = deque(maxlen=entries_max)
-        self._shown: tuple[LogEntry, ...] | None = ()
-        self._written = 0
-        self._changed = trio.Event()
+        self._snapshot: tuple[LogEntry, ...] | None = ()
+        self._entry_count = 0
+        self._change_event = trio.Event()
 
     @property
     def value(self) -> tuple[LogEntry, ...]:
         """The buffered events, oldest first."""
-        if self._shown is None:
-            self._shown = tuple(self._entries)
-        return self._shown
+        if self._snapshot is None:
+            self._snapshot = tuple(self._entries)
+        return self._snapshot
 
     @property
     def revision(self) -> int:
-        return self._written
+        return self._entry_count
 
     def append(self, entry: LogEntry) -> None:
         self._entries.append(entry)
-        self._shown = None
-        self._written += 1
-        changed, self._changed = self._changed, trio.Event()
-        changed.set()
+        self._snapshot = None
+        self._entry_count += 1
+        change_event, self._change_event = self._change_event, trio.Event()
+        change_event.set()
         level = _EVENT_LEVELS.get(entry.kind, logging.INFO)
         fields = {"event": entry.kind, **entry.fields}
         is_change = entry.kind in ("applied", "elsewhere")
@@ -63,6 +63,6 @@ class EventLog:
     async def wait_changed(self, revision: int) -> tuple[LogEntry, ...]:
         """Wait until the revision differs from ``revision``, then return the buffered events."""
         await trio.lowlevel.checkpoint()
-        while self._written == revision:
-            await self._changed.wait()
+        while self._entry_count == revision:
+            await self._change_event.wait()
         return self.value

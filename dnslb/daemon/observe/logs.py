@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from typing import TextIO
 
 from dnslb.api.text import JOINERS
-from dnslb.config.syntax.value_parsing import HIDDEN, Secret
+from dnslb.config.syntax.value_parsing import REDACTED_TEXT, Secret
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.net.system.journald import JournaldFormatter, is_journald_stream
 
@@ -30,9 +30,9 @@ MASKED_LENGTH_MIN = 6
 # The logger for --dump-http, which writes redacted requests and responses. The HTTP libraries' own
 # logs (`_NOISY_LOGGERS`) are not used, because they show headers and full URLs, including
 # credentials.
-_exchanges = logging.getLogger("dnslb.http")
+_http_log = logging.getLogger("dnslb.http")
 _LIKE_FIELD = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
-_UNSAFE = re.compile(r'[\s="]|\A\Z')
+_NEEDS_QUOTING = re.compile(r'[\s="]|\A\Z')
 _NOISY_LOGGERS = ("httpx", "httpcore", "h11", "asyncio")
 
 
@@ -70,17 +70,17 @@ def set_up_logging(
 def log_exchange(text: str) -> None:
     """Log an HTTP request or response for --dump-http, one record per line."""
     for line in text.splitlines():
-        _exchanges.info("%s", line)
+        _http_log.info("%s", line)
 
 
-_hidden_since: deque[str] = deque(maxlen=32)
+_runtime_secrets: deque[str] = deque(maxlen=32)
 """Secrets to mask that were reread from their files after logging was set up."""
 
 
 def mask_secret(secret: str) -> None:
     """Mask a newly loaded secret in all further log output."""
-    if len(secret) >= MASKED_LENGTH_MIN and secret not in _hidden_since:
-        _hidden_since.append(secret)
+    if len(secret) >= MASKED_LENGTH_MIN and secret not in _runtime_secrets:
+        _runtime_secrets.append(secret)
 
 
 def file_of(secret: Secret | None) -> SecretFile | None:
@@ -106,15 +106,15 @@ class _Formatter(logging.Formatter):
     def __init__(self, secrets: Iterable[Secret]) -> None:
         super().__init__()
         texts = {secret.reveal() for secret in secrets}
-        long_enough = (text for text in texts if len(text) >= MASKED_LENGTH_MIN)
+        maskable_texts = (text for text in texts if len(text) >= MASKED_LENGTH_MIN)
         # Mask the longest secret first, since one may contain another.
-        self._secrets_to_mask = sorted(long_enough, key=len, reverse=True)
+        self._secrets_to_mask = sorted(maskable_texts, key=len, reverse=True)
 
-    def _clean(self, value: object) -> str:
+    def _sanitize(self, value: object) -> str:
         """Return ``value`` as a single line of limited length, with secrets masked."""
         text = str(value)
-        for secret in (*self._secrets_to_mask, *_hidden_since):
-            text = text.replace(secret, HIDDEN)
+        for secret in (*self._secrets_to_mask, *_runtime_secrets):
+            text = text.replace(secret, REDACTED_TEXT)
         if not text.isprintable():
             text = "".join(
                 c if c.isprintable() or c in JOINERS else f"\\x{ord(c):02x}" for c in text
@@ -127,39 +127,39 @@ class _Formatter(logging.Formatter):
             return {}
         scalar_types = (bool, int, float, type(None))
         return {
-            self._clean(key): value if isinstance(value, scalar_types) else self._clean(value)
+            self._sanitize(key): value if isinstance(value, scalar_types) else self._sanitize(value)
             for key, value in fields.items()
         }
 
     def _traceback(self, record: logging.LogRecord) -> list[str]:
         if not record.exc_info:
             return []
-        return [self._clean(line) for line in self.formatException(record.exc_info).splitlines()]
+        return [self._sanitize(line) for line in self.formatException(record.exc_info).splitlines()]
 
 
 class _LineFormatter(_Formatter):
     """Formats a record as text: ``2026-01-31T12:00:00.000Z warning the message key=value``.
 
     Text that could be mistaken for one or more fields is quoted. The timestamp is only included if
-    ``dated`` is set.
+    ``has_timestamps`` is set.
     """
 
-    def __init__(self, secrets: Iterable[Secret], dated: bool) -> None:
+    def __init__(self, secrets: Iterable[Secret], has_timestamps: bool) -> None:
         super().__init__(secrets)
-        self._dated = dated
+        self._has_timestamps = has_timestamps
 
     def format(self, record: logging.LogRecord) -> str:
-        sentence = self._clean(record.getMessage())
+        sentence = self._sanitize(record.getMessage())
         if _LIKE_FIELD.search(sentence):
             sentence = _quoted(sentence)
-        fields = "".join(f" {key}={_shown(v)}" for key, v in self._fields(record).items())
-        at = f"{_at(record)} " if self._dated else ""
-        first = f"{at}{record.levelname.lower()} {sentence}{fields}"
-        return "\n    ".join([first, *self._traceback(record)])
+        fields = "".join(f" {key}={_quote_if_needed(v)}" for key, v in self._fields(record).items())
+        timestamp = f"{_timestamp(record)} " if self._has_timestamps else ""
+        first_line = f"{timestamp}{record.levelname.lower()} {sentence}{fields}"
+        return "\n    ".join([first_line, *self._traceback(record)])
 
 
-def _shown(value: object) -> object:
-    return _quoted(value) if isinstance(value, str) and _UNSAFE.search(value) else value
+def _quote_if_needed(value: object) -> object:
+    return _quoted(value) if isinstance(value, str) and _NEEDS_QUOTING.search(value) else value
 
 
 def _quoted(text: str) -> str:
@@ -171,9 +171,9 @@ class _DaemonJsonFormatter(_Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         entry: dict[str, object] = {
-            "time": _at(record),
+            "time": _timestamp(record),
             "level": record.levelname.lower(),
-            "msg": self._clean(record.getMessage()),
+            "msg": self._sanitize(record.getMessage()),
             "logger": record.name,
         }
         if fields := self._fields(record):
@@ -183,6 +183,6 @@ class _DaemonJsonFormatter(_Formatter):
         return json.dumps(entry, ensure_ascii=False, default=str)
 
 
-def _at(record: logging.LogRecord) -> str:
-    at = datetime.fromtimestamp(record.created, UTC)
-    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+def _timestamp(record: logging.LogRecord) -> str:
+    created_at = datetime.fromtimestamp(record.created, UTC)
+    return created_at.isoformat(timespec="milliseconds").replace("+00:00", "Z")

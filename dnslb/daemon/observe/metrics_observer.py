@@ -19,35 +19,35 @@ class MetricsObserver:
     def __init__(self, counters: Counters) -> None:
         self._counters = counters
         self._changes: tuple[ChangeView, ...] = ()
-        self._applied: set[tuple[str, float]] = set()
+        self._applied_keys: set[tuple[str, float]] = set()
 
     def record_event(self, event: Event) -> None:
         match event:
             case WriteEnded(outcome) if isinstance(outcome.result, WriteReceipt):
                 self._counters.dns_sync_ms.observe(outcome.took_s * 1000)
             case PublicationChecked(report):
-                for expected, took_s in report.seen:
+                for expected, elapsed_s in report.seen:
                     if expected.plan_id is not None:
-                        self._counters.applied_to_published_s.observe(took_s)
+                        self._counters.applied_to_published_s.observe(elapsed_s)
             case LoopStalled(stalled_s):
                 self._counters.count_stall(stalled_s)
             case _:
                 pass
 
     def record_status(self, status: Status) -> None:
-        applied = [] if status.changes is self._changes else [*self._newly_applied(status.changes)]
-        for change in applied:
+        writes = [] if status.changes is self._changes else [*self._newly_applied(status.changes)]
+        for change in writes:
             if change.decided_to_applied_s is not None:
                 self._counters.decided_to_applied_s.observe(change.decided_to_applied_s)
-        self._counters.endpoints.put(status.loadbalancers, applied, status.at.mono)
+        self._counters.endpoints.put(status.loadbalancers, writes, status.at.mono)
 
     def _newly_applied(self, changes: tuple[ChangeView, ...]) -> Iterator[ChangeView]:
         """Yield the DNS changes that have been applied since the previous status."""
         self._changes = changes
-        before, self._applied = self._applied, set[tuple[str, float]]()
+        old_keys, self._applied_keys = self._applied_keys, set[tuple[str, float]]()
         for change in changes:
             if change.applied_wall is not None:
                 key = change.id, change.applied_wall
-                self._applied.add(key)
-                if key not in before:
+                self._applied_keys.add(key)
+                if key not in old_keys:
                     yield change

@@ -24,7 +24,7 @@ import trio
 
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import FenceLost, ProviderError, ProviderRefusal, ProviderTemporary, StoreError
-from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken, Takeover
+from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken, Takeover
 from dnslb.ports import Fence
 
 
@@ -79,8 +79,8 @@ class EpochCheckingFence:
             await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
         elif not self._memory.knows_marker(zone):
             self._check(zone, await self._fence.read(zone), token)
-        elif (since := self._alone_since()) is not None:
-            _check_copy(zone, await self._fence.read(zone), token, since)
+        elif (since_term := self._alone_since()) is not None:
+            _check_copy(zone, await self._fence.read(zone), token, since_term)
         listed = await self._fence.take(zone, token, takeover)
         self._checked_zones.add(zone)
         try:
@@ -94,29 +94,29 @@ class EpochCheckingFence:
         return listed
 
     async def _raise_epoch_above_marker(
-        self, zone: str, held: FencingToken | None, token: FencingToken
+        self, zone: str, marker: FencingToken | None, token: FencingToken
     ) -> None:
-        if held is None or held.owner_id != token.owner_id or held == token:
+        if marker is None or marker.owner_id != token.owner_id or marker == token:
             return
-        if (held.epoch, held.term) < (token.epoch, token.term):
+        if (marker.epoch, marker.term) < (token.epoch, token.term):
             return
-        why = "retrying with a newer epoch, as --raft-new-epoch requests"
+        reason = "retrying with a newer epoch, as --raft-new-epoch requests"
         try:
-            await self._memory.take_over_zone(zone, held.epoch)
+            await self._memory.take_over_zone(zone, marker.epoch)
         except StoreError as error:
-            why = f"--raft-new-epoch cannot raise the epoch yet: {error}"
+            reason = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
             f"{zone} is not updated yet, because another installation wrote its ownership marker "
-            f"(epoch {held.epoch}; this cluster has epoch {token.epoch}): {why}"
+            f"(epoch {marker.epoch}; this cluster has epoch {token.epoch}): {reason}"
         )
 
-    def _check(self, zone: str, held: FencingToken | None, token: FencingToken) -> None:
-        if held is None or held.owner_id != token.owner_id:
+    def _check(self, zone: str, marker: FencingToken | None, token: FencingToken) -> None:
+        if marker is None or marker.owner_id != token.owner_id:
             return
-        if held.epoch in (token.epoch, NOBODYS_EPOCH):
+        if marker.epoch in (token.epoch, UNOWNED_EPOCH):
             return
         refusal = ProviderRefusal(
-            f"another installation with the same owner id {held.owner_id!r} holds the ownership "
+            f"another installation with the same owner id {marker.owner_id!r} holds the ownership "
             f"marker, so dnslb does not update {zone}"
         )
         refusal.next_step = (
@@ -131,8 +131,13 @@ class EpochCheckingFence:
         await self._fence.reset(zone, only=only)
 
 
-def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since: int) -> None:
-    if held is None or held[:2] != token[:2] or held.nonce == token.nonce or held.term <= since:
+def _check_copy(zone: str, marker: FencingToken | None, token: FencingToken, since: int) -> None:
+    if (
+        marker is None
+        or marker[:2] != token[:2]
+        or marker.nonce == token.nonce
+        or marker.term <= since
+    ):
         return
     raise FenceLost(
         "another process is running with a copy of this member's directory, for example on a "
@@ -148,7 +153,7 @@ SURVEY_S_MAX = 2.0
 It is short because the instance already holds the Kubernetes Lease, but cannot write to DNS until
 the reading has ended.
 """
-AT_ONCE_MAX = 8
+CONCURRENCY_MAX = 8
 
 
 async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iterable[str]) -> int:
@@ -160,11 +165,11 @@ async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iter
     """
     if bundle is None or bundle.fence is None:
         return 0
-    fence, waiting = bundle.fence, iter(names)
+    fence, pending_names = bundle.fence, iter(names)
     zones, epochs = set[str](), [0]
 
     async def read_markers() -> None:
-        for name in waiting:
+        for name in pending_names:
             await trio.lowlevel.checkpoint()
             with suppress(ProviderError):  # The zone's worker will hit the error and report it.
                 zone = await bundle.provider.find_zone(name)
@@ -177,6 +182,6 @@ async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iter
 
     with trio.move_on_after(SURVEY_S_MAX):
         async with trio.open_nursery() as nursery:
-            for _ in range(AT_ONCE_MAX):
+            for _ in range(CONCURRENCY_MAX):
                 nursery.start_soon(read_markers)
     return max(epochs)

@@ -37,7 +37,7 @@ class ProviderBundle:
     """Rejects new requests and waits for those in flight."""
 
     @property
-    def finds_at_once(self) -> int:
+    def find_concurrency(self) -> int:
         """The maximum number of concurrent zone lookups. Those in files are batched."""
         return 200 if isinstance(self.unwrapped, features.ZoneFiles) else 8
 

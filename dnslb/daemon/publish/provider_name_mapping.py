@@ -41,12 +41,12 @@ class _InFlightRequests:
 
     def __init__(self, provider: str) -> None:
         self._provider = provider
-        self._running = 0
+        self._count = 0
         self._is_removed = False
-        self._ended = trio.Event()
+        self._request_ended = trio.Event()
 
     @contextmanager
-    def one(self, *, is_new: bool = True) -> Iterator[None]:
+    def track_request(self, *, is_new: bool = True) -> Iterator[None]:
         """Count one request as in flight for the duration of the ``with`` block.
 
         Raises `ProviderTemporary` if a reload has removed the provider. Pass ``is_new=False`` for
@@ -54,19 +54,19 @@ class _InFlightRequests:
         """
         if self._is_removed and is_new:
             raise ProviderTemporary(f"provider {self._provider} was removed from the configuration")
-        self._running += 1
+        self._count += 1
         try:
             yield
         finally:
-            self._running -= 1
-            if not self._running:
-                self._ended.set()
+            self._count -= 1
+            if not self._count:
+                self._request_ended.set()
 
     async def end(self) -> None:
         self._is_removed = True
-        while self._running:
-            self._ended = trio.Event()
-            await self._ended.wait()
+        while self._count:
+            self._request_ended = trio.Event()
+            await self._request_ended.wait()
 
 
 def with_name_mapping(bundle: ProviderBundle, provider: str) -> ProviderBundle:
@@ -75,18 +75,18 @@ def with_name_mapping(bundle: ProviderBundle, provider: str) -> ProviderBundle:
     The wrapper also tracks requests in flight, so that callers can wait for them to finish.
     """
     requests = _InFlightRequests(provider)
-    mapped = _Provider(bundle, requests)
+    mapped_provider = _Provider(bundle, requests)
     fence = bundle.fence and _Fence(bundle.fence, requests)
-    return replace(bundle, provider=mapped, fence=fence, end_requests=requests.end)
+    return replace(bundle, provider=mapped_provider, fence=fence, end_requests=requests.end)
 
 
-def _qualifier_for(requested: str) -> Rename:
+def _qualifier_for(requested_name: str) -> Rename:
     """Return a function that adds a provider's name to a plain DNS name.
 
-    The provider is the one that the name ``requested`` is qualified with. If it has none, names are
+    The provider is the one that the name ``requested_name`` is qualified with. If it has none, names are
     left unchanged.
     """
-    provider = provider_in(requested)
+    provider = provider_in(requested_name)
     return (lambda name: qualify_name(name, provider)) if provider else str
 
 
@@ -99,7 +99,7 @@ def _rrset(rrset: RRset, rename: Rename) -> RRset:
 
 
 def _change(change: Change, rename: Rename) -> Change:
-    before, after = (one and _rrset(one, rename) for one in (change.before, change.after))
+    before, after = (rrset and _rrset(rrset, rename) for rrset in (change.before, change.after))
     return replace(change, key=_key(change.key, rename), before=before, after=after)
 
 
@@ -121,7 +121,7 @@ class _Provider:
         return self._provider.capabilities
 
     async def find_zone(self, name: str) -> str | None:
-        with self._requests.one():
+        with self._requests.track_request():
             zone = await self._provider.find_zone(plain_name(name))
         return zone and _qualifier_for(name)(zone)
 
@@ -133,36 +133,36 @@ class _Provider:
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        with self._requests.one():
+        with self._requests.track_request():
             if not provider_in(zone):
                 return await self._provider.read(zone, names, scan=scan, configured=configured)
             plain, qualify = frozenset(map(plain_name, names)), _qualifier_for(zone)
             keys = frozenset(_key(key, plain_name) for key in configured)
-            found = await self._provider.read(plain_name(zone), plain, scan=scan, configured=keys)
+            result = await self._provider.read(plain_name(zone), plain, scan=scan, configured=keys)
         return replace(
-            found,
+            result,
             zone=zone,
             names=names,
-            rrsets={_key(key, qualify): _rrset(one, qualify) for key, one in found.rrsets.items()},
-            cnames={qualify(name): target for name, target in found.cnames.items()},
-            hidden=frozenset(map(qualify, found.hidden)),
-            proxied=frozenset(map(qualify, found.proxied)),
-            attributes={_key(key, qualify): one for key, one in found.attributes.items()},
-            blockers={_key(key, qualify): one for key, one in found.blockers.items()},
-            wildcards={qualify(name): one for name, one in found.wildcards.items()},
+            rrsets={_key(key, qualify): _rrset(r, qualify) for key, r in result.rrsets.items()},
+            cnames={qualify(name): target for name, target in result.cnames.items()},
+            hidden=frozenset(map(qualify, result.hidden)),
+            proxied=frozenset(map(qualify, result.proxied)),
+            attributes={_key(key, qualify): value for key, value in result.attributes.items()},
+            blockers={_key(key, qualify): blocker for key, blocker in result.blockers.items()},
+            wildcards={qualify(name): wildcard for name, wildcard in result.wildcards.items()},
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
-        plain = _plan(plan, plain_name) if provider_in(plan.zone) else plan
+        plain_plan = _plan(plan, plain_name) if provider_in(plan.zone) else plan
         with ExitStack() as request:
-            request.enter_context(self._requests.one())
-            write = await self._provider.prepare(plain, token)
+            request.enter_context(self._requests.track_request())
+            write = await self._provider.prepare(plain_plan, token)
             return _Write(write, _qualifier_for(plan.zone), request.pop_all())
 
     async def review(self, plan: Plan) -> Rollback | None:
-        with self._requests.one(is_new=False):
-            found = await self._review(_plan(plan, plain_name) if provider_in(plan.zone) else plan)
-        return found and replace(found, undo=_plan(found.undo, _qualifier_for(plan.zone)))
+        with self._requests.track_request(is_new=False):
+            result = await self._review(_plan(plan, plain_name) if provider_in(plan.zone) else plan)
+        return result and replace(result, undo=_plan(result.undo, _qualifier_for(plan.zone)))
 
 
 class _Write:
@@ -176,19 +176,19 @@ class _Write:
     async def send(self) -> WriteReceipt:
         try:
             return self._qualify_receipt(await self._write.send())
-        except PartlyWritten as partial:
-            partial.unwritten = {
-                _key(k, self._qualify): one for k, one in partial.unwritten.items()
+        except PartlyWritten as error:
+            error.unwritten = {
+                _key(k, self._qualify): failure for k, failure in error.unwritten.items()
             }
-            partial.receipt = partial.receipt and self._qualify_receipt(partial.receipt)
+            error.receipt = error.receipt and self._qualify_receipt(error.receipt)
             raise
 
     def _qualify_receipt(self, receipt: WriteReceipt) -> WriteReceipt:
         return replace(
             receipt,
-            rrsets=tuple(_rrset(one, self._qualify) for one in receipt.rrsets),
+            rrsets=tuple(_rrset(rrset, self._qualify) for rrset in receipt.rrsets),
             proxied=frozenset(map(self._qualify, receipt.proxied)),
-            attributes={_key(key, self._qualify): one for key, one in receipt.attributes.items()},
+            attributes={_key(key, self._qualify): item for key, item in receipt.attributes.items()},
         )
 
     async def aclose(self) -> None:
@@ -204,20 +204,20 @@ class _Fence:
         self._requests = requests
 
     async def read(self, zone: str) -> FencingToken | None:
-        with self._requests.one():
+        with self._requests.track_request():
             return await self._fence.read(plain_name(zone))
 
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
         plain = replace(takeover, names=tuple(map(plain_name, takeover.names)))
-        with self._requests.one():
+        with self._requests.track_request():
             return tuple(
                 map(_qualifier_for(zone), await self._fence.take(plain_name(zone), token, plain))
             )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
-        with self._requests.one():
+        with self._requests.track_request():
             await self._fence.reset(plain_name(zone), only=only)
 
 
@@ -251,16 +251,16 @@ class DuplicateZoneFence:
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        plain = plain_name(zone)
-        if self._is_separate.get(plain) or not self._is_shared(zone):
-            self._is_separate.setdefault(plain, True)
+        plain_zone = plain_name(zone)
+        if self._is_separate.get(plain_zone) or not self._is_shared(zone):
+            self._is_separate.setdefault(plain_zone, True)
             return await self._fence.take(zone, token, takeover)
-        async with self._zone_locks[plain]:
-            if plain not in self._is_separate:
-                self._is_separate[plain] = await self._fence.read(zone) != token
-            if not self._is_separate[plain]:
+        async with self._zone_locks[plain_zone]:
+            if plain_zone not in self._is_separate:
+                self._is_separate[plain_zone] = await self._fence.read(zone) != token
+            if not self._is_separate[plain_zone]:
                 raise ProviderRefusal(
-                    f"dnslb will not write to {plain} through this provider: the zone already "
+                    f"dnslb will not write to {plain_zone} through this provider: the zone already "
                     "has this instance's ownership marker, so two configured providers "
                     "probably point to the same zone (or one zone is a copy of the other). If "
                     "the providers are two views on one server, give each provider the "
@@ -284,12 +284,12 @@ class NameMappingVerifier:
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         self._zones.add(zone)
-        plain = {}
-        for key, one in expected.items():
-            rrset = one.rrset and _rrset(one.rrset, plain_name)
-            renamed = _key(key, plain_name)
-            plain[renamed] = one._replace(key=renamed, rrset=rrset)
-        self._verifier.expect_nowait(plain_name(zone), plain)
+        by_plain_key = {}
+        for key, expectation in expected.items():
+            rrset = expectation.rrset and _rrset(expectation.rrset, plain_name)
+            plain_key = _key(key, plain_name)
+            by_plain_key[plain_key] = expectation._replace(key=plain_key, rrset=rrset)
+        self._verifier.expect_nowait(plain_name(zone), by_plain_key)
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         def report_qualified(report: VerificationReport) -> None:
@@ -302,9 +302,9 @@ class NameMappingVerifier:
 def _qualify_report(report: VerificationReport, zone: str) -> VerificationReport:
     qualify = _qualifier_for(zone)
 
-    def expected(one: ExpectedRRset) -> ExpectedRRset:
-        return one._replace(
-            key=_key(one.key, qualify), rrset=one.rrset and _rrset(one.rrset, qualify)
+    def expected(entry: ExpectedRRset) -> ExpectedRRset:
+        return entry._replace(
+            key=_key(entry.key, qualify), rrset=entry.rrset and _rrset(entry.rrset, qualify)
         )
 
     def shown(key: str) -> str:
@@ -314,7 +314,7 @@ def _qualify_report(report: VerificationReport, zone: str) -> VerificationReport
     return replace(
         report,
         zone=zone,
-        seen=tuple(one._replace(expected=expected(one.expected)) for one in report.seen),
+        seen=tuple(entry._replace(expected=expected(entry.expected)) for entry in report.seen),
         lagging=tuple(replace(lag, names=tuple(map(shown, lag.names))) for lag in report.lagging),
         answered=tuple((_key(key, qualify), values) for key, values in report.answered),
     )

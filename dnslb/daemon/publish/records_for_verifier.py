@@ -16,24 +16,24 @@ class StatusPublishedRecords:
     """A view of the published records in the latest status. Implements
     `dnslb.ports.PublishedRecords`.
 
-    ``leads`` returns whether this instance is the leader. ``provider`` is the provider's name if
+    ``is_leader`` returns whether this instance is the leader. ``provider`` is the provider's name if
     there are several.
     """
 
     def __init__(
         self,
         status: Watched[Status],
-        leads: Callable[[], bool],
+        is_leader: Callable[[], bool],
         post_event: Callable[[Event], None],
         provider: str = "",
     ) -> None:
         self._status = status
-        self._leads = leads
+        self._is_leader = is_leader
         self._post_event = post_event
         self._provider = provider
 
     def names(self) -> Collection[str]:
-        lbs = self._status.value.loadbalancers if self._leads() else ()
+        lbs = self._status.value.loadbalancers if self._is_leader() else ()
         return list(dict.fromkeys(map(plain_name, lbs)))
 
     def records(self, name: str) -> tuple[str, dict[RRsetKey, tuple[str, ...]]] | None:
@@ -42,37 +42,37 @@ class StatusPublishedRecords:
             qualify_if_known(name, self._provider, status.loadbalancers)
         )
         zone = None if view is None else status.zones.get(view.zone or "")
-        if view is None or zone is None or not self._leads() or zone.provider != self._provider:
+        if view is None or zone is None or not self._is_leader() or zone.provider != self._provider:
             return None
         # Skip verification while a write is in flight, unless the zone's writes are failing. Failed
         # writes change nothing, so the published records can still be verified.
         is_changing = zone.in_flight and not zone.error
         if view.unserved or is_changing or not zone.is_answered or view.name in zone.proxied:
             return None
-        found: dict[RRsetKey, tuple[str, ...]] = {}
+        records: dict[RRsetKey, tuple[str, ...]] = {}
         for address in view.published or ():
             key = RRsetKey(name, rtype_of(address))
-            found[key] = (*found.get(key, ()), address)
+            records[key] = (*records.get(key, ()), address)
         # A name without any record is left out, because a wildcard may answer for it.
-        for address in view.watched if found else ():
-            found.setdefault(RRsetKey(name, rtype_of(address)), ())
-        return plain_name(zone.name), found
+        for address in view.watched if records else ():
+            records.setdefault(RRsetKey(name, rtype_of(address)), ())
+        return plain_name(zone.name), records
 
     def watched_names(self) -> list[str]:
-        views = self._status.value.loadbalancers.values() if self._leads() else ()
+        views = self._status.value.loadbalancers.values() if self._is_leader() else ()
         return list(dict.fromkeys(plain_name(view.name) for view in views if view.watched))
 
     def withdrawn_as_down(self) -> dict[str, set[str]]:
-        found: dict[str, set[str]] = {}
-        for view in self._status.value.loadbalancers.values() if self._leads() else ():
-            if left := view.withdrawn_as_down:
-                found[plain_name(view.name)] = left
-        return found
+        by_name: dict[str, set[str]] = {}
+        for view in self._status.value.loadbalancers.values() if self._is_leader() else ():
+            if addresses := view.withdrawn_as_down:
+                by_name[plain_name(view.name)] = addresses
+        return by_name
 
     def report_mismatch(self, zone: str) -> None:
         zones = self._status.value.zones
-        known = zones.get(qualify_if_known(zone, self._provider, zones))
+        zone_view = zones.get(qualify_if_known(zone, self._provider, zones))
         # Request a fresh read of the zone, unless the zone has an error: it is then already being
         # reread as soon as possible.
-        if known is not None and not known.error:
-            self._post_event(ZonesPossiblyChanged((known.name,)))
+        if zone_view is not None and not zone_view.error:
+            self._post_event(ZonesPossiblyChanged((zone_view.name,)))

@@ -86,18 +86,18 @@ class WriteGate:
         self,
         clock: Clock,
         *,
-        closed: str | None = None,
+        closed_reason: str | None = None,
         pauses: Callable[[], Mapping[str, Pause]] = dict,
         provider_of: Callable[[str], str] = lambda zone: "",
     ) -> None:
         self._clock = clock
         self._lease: Lease | None = None
         self._writes_in_flight: dict[trio.CancelScope, WriteScope] = {}
-        self._idle = trio.Event()
-        self._idle.set()
+        self._idle_event = trio.Event()
+        self._idle_event.set()
         self._blocked_token: FencingToken | None = None
         # Why all writes are blocked regardless of the lease (dry run, shutdown), or None.
-        self.closed = closed
+        self.closed_reason = closed_reason
         # Returns the active pauses, by scope.
         self._pauses = pauses
         # Returns the name of the provider that hosts a zone.
@@ -105,14 +105,14 @@ class WriteGate:
 
     def close(self, reason: str) -> None:
         """Block all further writes."""
-        self.closed = reason
+        self.closed_reason = reason
 
     @property
     def lease(self) -> Lease | None:
         return self._lease
 
     @property
-    def under_way(self) -> int:
+    def in_flight_count(self) -> int:
         """The number of writes that have passed the gate and are still in progress."""
         return len(self._writes_in_flight)
 
@@ -127,24 +127,24 @@ class WriteGate:
             else:
                 scope.deadline = min(write.limit_mono, self._lease_end_mono(lease))
 
-    def refuses(self, plan: Plan, token: FencingToken | None = None) -> str | None:
+    def refusal_reason(self, plan: Plan, token: FencingToken | None = None) -> str | None:
         """Return why this plan must not be sent now, or None if it may be.
 
         ``token`` is the fencing token that the write was prepared with; None before it is prepared.
         """
         lease = self._lease
         if lease is not None and lease.term != plan.term:
-            return self.closed or _leadership_changed(plan.term)
-        return self.refuses_token(token) or self._paused(plan)
+            return self.closed_reason or _leadership_changed(plan.term)
+        return self.token_refusal(token) or self._pause_reason(plan)
 
-    def refuses_token(self, token: FencingToken | None) -> str | None:
+    def token_refusal(self, token: FencingToken | None) -> str | None:
         """Return why this instance must not write with the fencing ``token``, or None if it may.
 
         The refusal applies to ownership markers as well as records. If ``token`` is None, the
         current lease's token is checked.
         """
-        if self.closed is not None:
-            return self.closed
+        if self.closed_reason is not None:
+            return self.closed_reason
         lease = self._lease
         if lease is None:
             return "not sent: this instance does not hold the lease"
@@ -159,7 +159,7 @@ class WriteGate:
             )
         return None
 
-    def _paused(self, plan: Plan) -> str | None:
+    def _pause_reason(self, plan: Plan) -> str | None:
         if not (pauses := self._pauses()):
             return None
         names = (change.key.name for change in plan.changes)
@@ -172,7 +172,7 @@ class WriteGate:
         """Return the cancel scope in which to send a write.
 
         The scope is cancelled when ``limit_s`` seconds have passed, when the lease is about to
-        expire, or when the lease is lost. Enter it right after `refuses` has returned None, and
+        expire, or when the lease is lost. Enter it right after `refusal_reason` has returned None, and
         send immediately.
         """
         lease = self._lease
@@ -183,13 +183,13 @@ class WriteGate:
 
     def _enter(self, write: WriteScope) -> None:
         self._writes_in_flight[write.scope] = write
-        if self._idle.is_set():
-            self._idle = trio.Event()
+        if self._idle_event.is_set():
+            self._idle_event = trio.Event()
 
     def _leave(self, write: WriteScope) -> None:
         del self._writes_in_flight[write.scope]
         if not self._writes_in_flight:
-            self._idle.set()
+            self._idle_event.set()
 
     def _lease_end_mono(self, lease: Lease) -> float:
         now = self._clock.now()
@@ -206,7 +206,7 @@ class WriteGate:
         """Wait until no write is in progress."""
         await trio.lowlevel.checkpoint()
         while self._writes_in_flight:
-            await self._idle.wait()
+            await self._idle_event.wait()
 
     def cancel_all(self) -> None:
         """Cancel all writes in progress. Each zone is left in either its old or its new state."""
@@ -250,7 +250,7 @@ SLICE_S = 10.0
 """After this time a write starts no further batch, because its zone is not read until it ends."""
 CLOSE_S_MAX = 1.0
 _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
-_POSTPONED = Failure("gated", "not sent: the rest of this update will be planned again")
+_POSTPONED_FAILURE = Failure("gated", "not sent: the rest of this update will be planned again")
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
 PostEvent = Callable[[Event], None]
@@ -303,7 +303,7 @@ class WorkerContext:
     """Checks that we still held the lease after a plan was made, and returns the reason if not."""
     review: Review = _never_roll_back
     """Returns the part of a written plan that must be rolled back, if any."""
-    finds_at_once: int = 8
+    find_concurrency: int = 8
 
     @cached_property
     def queue(self) -> JobQueue:
@@ -320,8 +320,8 @@ class WorkerContext:
         kind: FailureKind = next((k for t, k in _KINDS if isinstance(error, t)), "temporary")
         retry_after_s = error.retry_after_s if isinstance(error, ProviderTemporary) else None
         refused_s_max = self.provider.capabilities.refused_s_max
-        known = (kind, str(error), retry_after_s, self.jitter(), refused_s_max, error.silent_server)
-        return AdvisedFailure(*known, error.next_step) if error.next_step else Failure(*known)
+        args = (kind, str(error), retry_after_s, self.jitter(), refused_s_max, error.silent_server)
+        return AdvisedFailure(*args, error.next_step) if error.next_step else Failure(*args)
 
 
 class ZoneWorker:
@@ -340,13 +340,13 @@ class ZoneWorker:
         self._wakeup = trio.Event()
         self._is_cancelled = False
         self._names: tuple[str, ...] = ()
-        self._running: Job | None = None
+        self._current_job: Job | None = None
         self._is_expedited = False
         self._turn = Turn(context.queue)
 
-    def read_nowait(self, wanted: ReadZone | ReadMarker) -> None:
+    def read_nowait(self, request: ReadZone | ReadMarker) -> None:
         """Queue a read of the zone or of its ownership marker, after the jobs already queued."""
-        self._jobs.append(wanted)
+        self._jobs.append(request)
         self._on_jobs_changed()
 
     def take_fence_nowait(self, token: FencingToken, names: tuple[str, ...] = ()) -> None:
@@ -387,20 +387,20 @@ class ZoneWorker:
     def _queued_plan(self) -> Plan | None:
         return next((job for job in self._jobs if isinstance(job, Plan)), None)
 
-    def _clear_slot(self, why: str) -> None:
+    def _clear_slot(self, reason: str) -> None:
         if (plan := self._queued_plan) is not None:
             self._jobs.remove(plan)
-            self._context.post_event(WriteEnded(WriteOutcome(plan, Failure("gated", why))))
+            self._context.post_event(WriteEnded(WriteOutcome(plan, Failure("gated", reason))))
 
     def _on_jobs_changed(self) -> None:
         """Give the zone the rank of its most urgent job, and let a failover displace a write."""
-        running, queued = self._running, self._queued_plan
-        ranks = [_rank_of(job) for job in (running, *self._jobs) if job is not None]
+        current_job, queued_plan = self._current_job, self._queued_plan
+        ranks = [_rank_of(job) for job in (current_job, *self._jobs) if job is not None]
         self._is_expedited &= bool(ranks)
         rank = Rank.FAILOVER if self._is_expedited else min(ranks, default=Rank.SCAN)
         self._context.queue.rerank(self._turn, rank)
-        self._turn.is_displaced = isinstance(running, Plan) and (
-            self._is_cancelled or (queued is not None and _displaces(queued, running))
+        self._turn.is_displaced = isinstance(current_job, Plan) and (
+            self._is_cancelled or (queued_plan is not None and _displaces(queued_plan, current_job))
         )
         self._wakeup.set()
 
@@ -409,16 +409,16 @@ class ZoneWorker:
 
         Sending it would only waste provider calls. The controller makes a new plan.
         """
-        if (queued := self._queued_plan) is None:
+        if (queued_plan := self._queued_plan) is None:
             return
         after, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
         if isinstance(result, WriteReceipt):
-            if any(one.before != after.get(one.key, one.before) for one in queued.changes):
+            if any(item.before != after.get(item.key, item.before) for item in queued_plan.changes):
                 self._clear_slot(
                     "not sent: another write changed the records first, so this update will be "
                     "planned again"
                 )
-        elif (result.kind == "refused" or result.is_isolated) and queued.keys & after.keys():
+        elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & after.keys():
             self._clear_slot(
                 "not sent: the provider refused the previous update, so this update will be "
                 "planned again"
@@ -433,10 +433,10 @@ class ZoneWorker:
                 await self._wakeup.wait()
             async with self._context.queue.slot(self._turn):
                 if self._jobs:  # A plan may have been cancelled meanwhile.
-                    self._running, self._is_cancelled = self._jobs.popleft(), False
+                    self._current_job, self._is_cancelled = self._jobs.popleft(), False
                     self._on_jobs_changed()
-                    await self._run_job(self._running)
-            self._running = None
+                    await self._run_job(self._current_job)
+            self._current_job = None
             self._on_jobs_changed()
 
     async def _run_job(self, job: Job) -> None:
@@ -462,7 +462,7 @@ class ZoneWorker:
         """
         context, zone = self._context, self._zone
         assert context.fence is not None
-        if (refusal := context.gate.refuses_token(token)) is not None:
+        if (refusal := context.gate.token_refusal(token)) is not None:
             return MarkerClaimEnded(zone, token, Failure("gated", refusal, jitter=context.jitter()))
         lease = context.gate.lease
         takeover = Takeover(runs=None if lease is None else lease.runs, names=self._names)
@@ -490,13 +490,13 @@ class ZoneWorker:
 
     # ------------------------------------------------------------------------------- reading
 
-    async def _read(self, wanted: ReadZone) -> None:
+    async def _read(self, request: ReadZone) -> None:
         context = self._context
         result: ZoneReading | Failure | None = None
         with trio.move_on_after(context.timeout_with_queueing_s(READ_S_MAX)):
             try:
                 result = await context.provider.read(
-                    self._zone, wanted.names, scan=wanted.scan, configured=wanted.configured
+                    self._zone, request.names, scan=request.scan, configured=request.configured
                 )
             except ProviderError as error:
                 result = context.failure(error)
@@ -510,31 +510,31 @@ class ZoneWorker:
     async def _write(self, plan: Plan) -> WriteOutcome:
         """Write the plan in as many batches as the provider needs; stop at the first failure."""
         context = self._context
-        began_mono = context.clock.now().mono
-        done: list[WriteReceipt] = []
-        failed: dict[RRsetKey, Failure] = {}
-        for planned in _split_into_batches(plan, context.provider.capabilities.batch_max):
-            is_long = context.clock.now().mono - began_mono >= SLICE_S
-            if failed or (done and (is_long or self._queued_plan is not None)):
-                failed |= dict.fromkeys(sorted(planned.keys), _POSTPONED)
+        start_mono = context.clock.now().mono
+        receipts: list[WriteReceipt] = []
+        failures: dict[RRsetKey, Failure] = {}
+        for batch in _split_into_batches(plan, context.provider.capabilities.batch_max):
+            is_long = context.clock.now().mono - start_mono >= SLICE_S
+            if failures or (receipts and (is_long or self._queued_plan is not None)):
+                failures |= dict.fromkeys(sorted(batch.keys), _POSTPONED_FAILURE)
                 continue
-            basis = done[-1].basis if done else None
-            part = planned if basis is None else replace(planned, basis=basis)
+            basis = receipts[-1].basis if receipts else None
+            part = batch if basis is None else replace(batch, basis=basis)
             try:
                 result = await self._write_part(part)
-            except PartlyWritten as partial:
-                done += filter(None, [partial.receipt])
-                for key, error in partial.unwritten.items():
+            except PartlyWritten as partial_write:
+                receipts += filter(None, [partial_write.receipt])
+                for key, error in partial_write.unwritten.items():
                     failure = error and replace(context.failure(error), is_isolated=True)
-                    failed[key] = failure or _POSTPONED
+                    failures[key] = failure or _POSTPONED_FAILURE
                 continue
             if isinstance(result, WriteReceipt):
                 result = await self._roll_back_rejected(part, result)
             if isinstance(result, Failure):
-                failed = dict.fromkeys(sorted(part.keys), result)
+                failures = dict.fromkeys(sorted(part.keys), result)
             else:
-                done.append(result)
-        return _to_outcome(plan, done, failed, context.clock.now().mono - began_mono)
+                receipts.append(result)
+        return _to_outcome(plan, receipts, failures, context.clock.now().mono - start_mono)
 
     async def _roll_back_rejected(
         self, plan: Plan, receipt: WriteReceipt
@@ -542,33 +542,33 @@ class ZoneWorker:
         """Roll back any part of a written plan that the name servers rejected, through the same
         write gate.
         """
-        found = await self._context.review(plan)
-        if found is None:
+        rollback = await self._context.review(plan)
+        if rollback is None:
             return receipt
-        self._running, self._turn.is_displaced = None, False  # Nothing may displace a rollback.
-        undone = await self._write_part(found.undo)
-        sentence = found.sentence
-        if isinstance(undone, Failure):
-            sentence += f"; the rollback failed: {undone.sentence}"
+        self._current_job, self._turn.is_displaced = None, False  # Nothing may displace a rollback.
+        undo_result = await self._write_part(rollback.undo)
+        sentence = rollback.sentence
+        if isinstance(undo_result, Failure):
+            sentence += f"; the rollback failed: {undo_result.sentence}"
         return Failure("refused", sentence, jitter=self._context.jitter())
 
     async def _write_part(self, plan: Plan) -> WriteReceipt | Failure:
         context = self._context
         # Check the write gate before preparing the write, not only before sending it, so that a
         # blocked write wastes no provider calls.
-        refusal = self._refuses(plan) or await context.confirm(plan) or self._refuses(plan)
+        refusal = self._refusal(plan) or await context.confirm(plan) or self._refusal(plan)
         if refusal is not None:
             return Failure("gated", refusal, jitter=context.jitter())
         lease = context.gate.lease
         assert lease is not None
-        prepared = None
-        began_mono = context.clock.now().mono
+        prepared_write = None
+        start_mono = context.clock.now().mono
         try:
             with trio.move_on_after(context.timeout_with_queueing_s(PREPARE_S_MAX)):
-                prepared = await context.provider.prepare(plan, lease.token)
-            if prepared is not None:
-                took_s = context.clock.now().mono - began_mono
-                return await self._send(plan, lease.token, prepared, took_s)
+                prepared_write = await context.provider.prepare(plan, lease.token)
+            if prepared_write is not None:
+                elapsed_s = context.clock.now().mono - start_mono
+                return await self._send(plan, lease.token, prepared_write, elapsed_s)
         except PartlyWritten:
             raise
         except ProviderError as error:
@@ -576,43 +576,43 @@ class ZoneWorker:
         sentence = f"preparing the write took longer than {PREPARE_S_MAX:g} s"
         return Failure("temporary", sentence, jitter=context.jitter())
 
-    def _refuses(self, plan: Plan, token: FencingToken | None = None) -> str | None:
+    def _refusal(self, plan: Plan, token: FencingToken | None = None) -> str | None:
         if self._is_cancelled:
             return _CANCELLED_MESSAGE
         if self._turn.is_displaced:
-            return _POSTPONED.sentence
-        return self._context.gate.refuses(plan, token)
+            return _POSTPONED_FAILURE.sentence
+        return self._context.gate.refusal_reason(plan, token)
 
     async def _send(
-        self, plan: Plan, token: FencingToken, prepared: PreparedWrite, took_s: float
+        self, plan: Plan, token: FencingToken, prepared_write: PreparedWrite, took_s: float
     ) -> WriteReceipt | Failure:
         context = self._context
         try:
-            refusal = self._refuses(plan, token)
+            refusal = self._refusal(plan, token)
             if took_s > PREPARE_S_MAX and self._queued_plan is not None:
                 refusal = refusal or "not sent: replaced by a newer plan while it was queued"
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
             receipt = None
             with context.gate.write_scope(token, SEND_S_MAX):
-                receipt = await prepared.send()
+                receipt = await prepared_write.send()
             if receipt is not None:
                 return receipt
             sentence = "the write was interrupted; its outcome is unknown"
             return Failure("unknown", sentence, jitter=context.jitter())
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
-                await prepared.aclose()
+                await prepared_write.aclose()
 
 
-def _displaces(queued: Plan, running: Plan) -> bool:
+def _displaces(queued_plan: Plan, running: Plan) -> bool:
     """Return whether a write should end after its current call, because a failover is waiting.
 
     A failover that is still partly due continues, or flapping servers could keep restarting it.
     """
-    repeated = running.keys & queued.keys
-    is_still_due = bool(repeated) if running.is_failover else repeated == running.keys
-    return queued.is_failover and not is_still_due
+    common_keys = running.keys & queued_plan.keys
+    is_still_due = bool(common_keys) if running.is_failover else common_keys == running.keys
+    return queued_plan.is_failover and not is_still_due
 
 
 def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
@@ -620,10 +620,10 @@ def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
         return [plan]
     # A deletion follows the other changes of its name, so that a name that moves between IPv4 and
     # IPv6 is not empty between two batches.
-    last = {change.key.name: at for at, change in enumerate(plan.changes)}
-    changes = tuple(sorted(plan.changes, key=lambda one: (last[one.key.name], one.after is None)))
+    last = {change.key.name: index for index, change in enumerate(plan.changes)}
+    changes = tuple(sorted(plan.changes, key=lambda c: (last[c.key.name], c.after is None)))
     starts = range(0, len(changes), batch_max)
-    return [replace(plan, changes=changes[at : at + batch_max]) for at in starts]
+    return [replace(plan, changes=changes[start : start + batch_max]) for start in starts]
 
 
 def _to_outcome(
@@ -631,13 +631,13 @@ def _to_outcome(
 ) -> WriteOutcome:
     # A deletion waits for its name's other changes, so they fail, and back off, as one.
     deleted = {change.key.name for change in plan.changes if change.after is None}
-    shared = {k.name: one for k, one in failed.items() if k.name in deleted and one.kind != "gated"}
+    shared = {k.name: f for k, f in failed.items() if k.name in deleted and f.kind != "gated"}
     groups: dict[Failure, list[RRsetKey]] = {}
     for key, failure in failed.items():
         groups.setdefault(shared.get(key.name, failure), []).append(key)
-    result = _merge_receipts(done) if done else min(groups, key=lambda one: one.kind == "gated")
-    others = tuple((one, tuple(keys)) for one, keys in groups.items() if one is not result)
-    return WriteOutcome(plan, result, took_s, others)
+    result = _merge_receipts(done) if done else min(groups, key=lambda item: item.kind == "gated")
+    failures = tuple((cause, tuple(keys)) for cause, keys in groups.items() if cause is not result)
+    return WriteOutcome(plan, result, took_s, failures)
 
 
 def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
@@ -646,7 +646,7 @@ def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
         basis=receipts[-1].basis,
         notices=tuple(notice for receipt in receipts for notice in receipt.notices),
         proxied=frozenset(name for receipt in receipts for name in receipt.proxied),
-        attributes={key: one for receipt in receipts for key, one in receipt.attributes.items()},
+        attributes={key: item for receipt in receipts for key, item in receipt.attributes.items()},
     )
 
 
@@ -671,10 +671,10 @@ class ZoneFinder:
     async def run(self) -> None:
         """Look up queued names until cancelled."""
         async with trio.open_nursery() as nursery:
-            for _ in range(self._context.finds_at_once):
-                nursery.start_soon(self._work)
+            for _ in range(self._context.find_concurrency):
+                nursery.start_soon(self._run_worker)
 
-    async def _work(self) -> None:
+    async def _run_worker(self) -> None:
         turn = Turn(self._context.queue)
         while True:
             while not self._names:
@@ -683,12 +683,12 @@ class ZoneFinder:
                     self._wakeup = trio.Event()
                 await self._wakeup.wait()
             name = self._names.popleft()
-            await turn.give_way()
-            self._context.post_event(ZoneLookupEnded(name, await self._find(name)))
+            await turn.yield_to_failovers()
+            self._context.post_event(ZoneLookupEnded(name, await self._find_zone(name)))
             # Yield explicitly: a cached lookup never does, and there can be thousands of names.
             await trio.lowlevel.checkpoint()
 
-    async def _find(self, name: str) -> str | Failure | None:
+    async def _find_zone(self, name: str) -> str | Failure | None:
         with trio.move_on_after(FIND_S_MAX):
             try:
                 return await self._context.provider.find_zone(name)
@@ -735,9 +735,9 @@ class ZoneChangeForwarder:
 
     def report_changed(self, zones: Collection[str]) -> None:
         if zones:
-            known = self._status.value.zones
-            qualified = tuple(qualify_if_known(zone, self._provider, known) for zone in zones)
-            self._post_event(ZonesPossiblyChanged(qualified))
+            known_zones = self._status.value.zones
+            zone_keys = tuple(qualify_if_known(zone, self._provider, known_zones) for zone in zones)
+            self._post_event(ZonesPossiblyChanged(zone_keys))
 
     def report_unresponsive(self, error: ProviderError | None) -> None:
         if error is None:
@@ -749,11 +749,11 @@ class ZoneChangeForwarder:
             self._is_alerting = False
             return
         self._is_alerting = True
-        where = f" at provider {self._provider}" if self._provider else ""
+        provider_note = f" at provider {self._provider}" if self._provider else ""
         problem, advice = str(error), "restore that server"
         if isinstance(error, ServerUnresponsive) and error.advice:
             problem, advice = error.problem, error.advice
-        sentence = f"DNS updates{where} are not possible: {problem}"
+        sentence = f"DNS updates{provider_note} are not possible: {problem}"
         step = f"{advice}; dnslb resumes updates automatically once the server responds"
         facts = AlertFacts(server=error.silent_server)
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
@@ -765,8 +765,8 @@ class ZoneChangeForwarder:
         disappear from the status.
         """
         zones = self._status.value.zones
-        failing = [name for name, zone in zones.items() if zone.failures]
-        own_zones = [name for name in failing if zones[name].provider == self._provider]
+        failing_zones = [name for name, zone in zones.items() if zone.failures]
+        own_zones = [name for name in failing_zones if zones[name].provider == self._provider]
         if own_zones and self._may_read():
             self._post_event(ZonesPossiblyChanged(tuple(own_zones)))
 
@@ -784,7 +784,7 @@ async def finish_writes(gate: WriteGate) -> bool:
     """
     with trio.move_on_after(WRITE_S_MAX):
         await gate.wait_idle()
-    if gate.under_way == 0:
+    if gate.in_flight_count == 0:
         return True
     log.warning("cancelling the write in progress; the zone will be read again")
     gate.cancel_all()

@@ -32,12 +32,12 @@ def _digest(*facts: object) -> bytes:
 
 def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
     """Map each address to its priority or, if it has several, to (priority, monitor id) pairs."""
-    found: dict[str, set[tuple[int, str]]] = {}
-    for one in endpoints:
-        found.setdefault(one.address, set()).add((one.priority, one.monitor.id))
+    by_address: dict[str, set[tuple[int, str]]] = {}
+    for endpoint in endpoints:
+        by_address.setdefault(endpoint.address, set()).add((endpoint.priority, endpoint.monitor.id))
     return {
         address: min(pairs)[0] if min(pairs)[0] == max(pairs)[0] else sorted(pairs)
-        for address, pairs in found.items()
+        for address, pairs in by_address.items()
     }
 
 
@@ -49,50 +49,50 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     members use the same discovery results.
     """
     checks: dict[str, list[str]] = {}
-    listed = _configured_endpoints(lb)
-    for endpoint in listed:
+    endpoints = _configured_endpoints(lb)
+    for endpoint in endpoints:
         checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
     options = (lb.visits.options_path,) if lb.visits.options_path else ()
     for server in lb.visits.servers:
         checks[server.address] += options
-    priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(listed)}
+    priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(endpoints)}
     parts = {_digest(address, sorted(ids)) for address, ids in checks.items()}
     parts |= {_digest(address, priority) for address, priority in priorities.items()}
     sources = (_digest(lb.sources),) if lb.sources else ()
     full_digest = _digest(
-        lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources, *options
+        lb.policy, sorted(endpoint.fingerprint() for endpoint in endpoints), *sources, *options
     )
     return full_digest + b"".join(sorted(parts.union(sources)))
 
 
 def _deletion_digests(settings: Settings) -> dict[str, bytes]:
     """Return the digest of each table's ``delete-after``, which its templates do not have."""
-    tables = (one for one in settings.name_tables if one.delete_after_s)
-    return {table_key(lb): _digest(one.delete_after_s) for one in tables for lb in one.templates}
+    tables = (table for table in settings.name_tables if table.delete_after_s)
+    return {table_key(lb): _digest(item.delete_after_s) for item in tables for lb in item.templates}
 
 
 def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
     """Return the endpoints as configured, without discovered ones or auto-detected checks."""
-    listed = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
+    endpoints = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
     if not lb.visits.servers:
-        return listed
-    return (*(one for one in listed if one not in lb.visits.checks), *lb.visits.servers)
+        return endpoints
+    return (*(entry for entry in endpoints if entry not in lb.visits.checks), *lb.visits.servers)
 
 
 class _DigestComparison:
     """Compares one of our load balancers with its digests in the active configuration."""
 
     def __init__(
-        self, digests: bytes, ours: LoadBalancer, sources: tuple[EndpointSource, ...]
+        self, digests: bytes, lb: LoadBalancer, sources: tuple[EndpointSource, ...]
     ) -> None:
         step = _DIGEST_BYTES
         self._fingerprints = {digests[i : i + step] for i in range(step, len(digests), step)}
         self._checks: dict[str, list[str]] = {}
-        fallback = dict.fromkeys(ours.policy.fallback, _FALLBACK_PRIORITY)
-        self._priorities = {**fallback, **_priorities((*_configured_endpoints(ours), *ours.found))}
-        self._discovered_addresses = {endpoint.address for endpoint in ours.found}
+        fallback = dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY)
+        self._priorities = {**fallback, **_priorities((*_configured_endpoints(lb), *lb.found))}
+        self._discovered_addresses = {endpoint.address for endpoint in lb.found}
         self._has_same_sources = bool(sources) and _digest(sources) in self._fingerprints
-        for endpoint in (*_configured_endpoints(ours), *ours.found):
+        for endpoint in (*_configured_endpoints(lb), *lb.found):
             self._checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
     def has_same_monitors(self, address: str) -> bool:
@@ -124,26 +124,26 @@ def _without_configuration_changes(
     ttl = d.existing.ttl if d.existing else d.ttl
     if digests is None:
         return d._replace(wanted=d.before, ttl=ttl)
-    balancer, known = d.balancer, _DigestComparison(digests, d.balancer.lb, sources)
+    balancer, comparison = d.balancer, _DigestComparison(digests, d.balancer.lb, sources)
     ours = frozenset(a for values in (d.owned.possible_values if d.owned else ()) for a in values)
-    unchanged = all(map(known.has_same_priority_and_monitors, balancer.desired.addresses))
+    is_unchanged = all(map(comparison.has_same_priority_and_monitors, balancer.desired.addresses))
 
     def may_withdraw(address: str) -> bool:
         if address in balancer.excluded or address not in ours:
             return True
-        is_unhealthy = address not in balancer.healthy and known.has_same_monitors(address)
-        return is_unhealthy or (unchanged and known.has_same_priority_and_monitors(address))
+        is_unhealthy = address not in balancer.healthy and comparison.has_same_monitors(address)
+        return is_unhealthy or (is_unchanged and comparison.has_same_priority_and_monitors(address))
 
-    withdrawn = {a for a in d.withdrawn if may_withdraw(a)}
+    withdrawals = {a for a in d.withdrawn if may_withdraw(a)}
     # An address that only an earlier write had may have been removed by the active configuration.
     newest = d.owned.newest if d.owned else ()
-    added = {a for a in d.wanted if a in newest or known.has_same_priority_and_monitors(a)}
-    wanted = tuple(sorted((set(d.before) - withdrawn) | added))
-    if d.key.rtype == CNAME and len(wanted) != 1:
+    additions = {a for a in d.wanted if a in newest or comparison.has_same_priority_and_monitors(a)}
+    new_values = tuple(sorted((set(d.before) - withdrawals) | additions))
+    if d.key.rtype == CNAME and len(new_values) != 1:
         # A CNAME needs exactly one target, so if only half of the switch is allowed, keep the
         # current target.
-        wanted = d.before
-    return d._replace(wanted=wanted, ttl=d.owned.ttl if d.owned else ttl)
+        new_values = d.before
+    return d._replace(wanted=new_values, ttl=d.owned.ttl if d.owned else ttl)
 
 
 class ActiveConfiguration:
@@ -160,7 +160,7 @@ class ActiveConfiguration:
     def __init__(self) -> None:
         self._digest = ""
         # What this instance's configuration has: load balancers by name, and templates by table.
-        self._configured: dict[str, LoadBalancer] = {}
+        self._configured_lbs: dict[str, LoadBalancer] = {}
         self._settings = Settings()
         # The digest of each load balancer in this instance's configuration, by name.
         self._local_digests: dict[str, bytes] = {}
@@ -175,8 +175,8 @@ class ActiveConfiguration:
         They keep their previously active configuration.
         """
         # The configuration that is to become active but is not stored yet.
-        self.due: ConfigDigests | None = None
-        # Incremented whenever ``current`` or ``due`` may have changed.
+        self.pending_digests: ConfigDigests | None = None
+        # Incremented whenever ``current`` or ``pending_digests`` may have changed.
         self.revision = 0
 
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
@@ -185,7 +185,7 @@ class ActiveConfiguration:
         If this is the leader and its previous configuration of a load balancer was the active one,
         the new configuration becomes active without approval.
         """
-        before, stored = self._local_digests, self._stored.prints
+        prev, stored_digests = self._local_digests, self._stored.prints
         lbs: dict[str, LoadBalancer] = {}
         if settings.digest:
             lbs = {lb.name: lb for lb in settings.loadbalancers if not lb.table}
@@ -193,19 +193,19 @@ class ActiveConfiguration:
         self._invalid_names = {key for key, lb in lbs.items() if lb.fault}
         deletions, earlier = _deletion_digests(settings), _deletion_digests(self._settings)
         self._digest, self._settings = settings.digest, settings
-        old, self._configured = self._configured, lbs
-        same = {k for k in lbs if lbs[k] is old.get(k) and deletions.get(k) == earlier.get(k)}
-        if len(same) == len(lbs) == len(old):
+        old_lbs, self._configured_lbs = self._configured_lbs, lbs
+        same = {k for k in lbs if lbs[k] is old_lbs.get(k) and deletions.get(k) == earlier.get(k)}
+        if len(same) == len(lbs) == len(old_lbs):
             return
         self._local_digests = {
-            key: before[key] if key in same else load_balancer_digests(lb) + deletions.get(key, b"")
+            key: prev[key] if key in same else load_balancer_digests(lb) + deletions.get(key, b"")
             for key, lb in lbs.items()
             if not lb.fault
         }
         if is_leader and self._last_basis:
-            names = {*before, *self._local_digests}
+            names = {*prev, *self._local_digests}
             self._names_to_activate |= {
-                name for name in names if stored.get(name) == before.get(name)
+                name for name in names if stored_digests.get(name) == prev.get(name)
             }
 
     def set_agreed(self, digest: str) -> None:
@@ -221,94 +221,94 @@ class ActiveConfiguration:
         """Discard the pending updates of the active configuration, because the next leader may
         activate its own configuration.
         """
-        self._last_basis, self._names_to_activate, self.due = (), set(), None
+        self._last_basis, self._names_to_activate, self.pending_digests = (), set(), None
 
-    def refresh(self, stored: ConfigDigests, *, storable: bool) -> None:
-        """Compare the stored active configuration with this instance's, and set ``due`` to any
+    def refresh(self, stored_digests: ConfigDigests, *, can_store: bool) -> None:
+        """Compare the stored active configuration with this instance's, and set ``pending_digests`` to any
         update.
 
-        The leader calls this before it plans DNS changes. ``storable`` is false after a failed
+        The leader calls this before it plans DNS changes. ``can_store`` is false after a failed
         attempt to store an update. In that case the stored configuration stays active, and failover
         continues.
         """
-        basis = (stored, self._local_digests, self._agreed_digest, storable)
+        basis = (stored_digests, self._local_digests, self._agreed_digest, can_store)
         if len(self._last_basis) and all(map(is_, basis, self._last_basis)):
             return
-        self._last_basis, self._stored = basis, stored
+        self._last_basis, self._stored = basis, stored_digests
         self.revision += 1
-        self.due = None
+        self.pending_digests = None
         if not self._digest:
             return
-        if not stored.digest or self._agreed_digest == self._digest:
-            self._names_to_activate = {*stored.prints, *self._local_digests}
-        due = self._with_ours(stored, self._names_to_activate)
-        if due == stored:
+        if not stored_digests.digest or self._agreed_digest == self._digest:
+            self._names_to_activate = {*stored_digests.prints, *self._local_digests}
+        new_digests = self._with_local(stored_digests, self._names_to_activate)
+        if new_digests == stored_digests:
             self._names_to_activate = set()
-        elif storable:
-            self.due = due
+        elif can_store:
+            self.pending_digests = new_digests
 
     @property
     def current(self) -> ConfigDigests | None:
         """The cluster's active configuration, or None if none is stored or this is a single
         instance.
         """
-        newest = self.due or self._stored
-        return newest if self._digest and newest.digest else None
+        digests = self.pending_digests or self._stored
+        return digests if self._digest and digests.digest else None
 
     @property
-    def lacking(self) -> ConfigDigests | None:
+    def mismatched_config(self) -> ConfigDigests | None:
         """The active configuration, if this instance leads with a different one."""
-        active = self.current if self._last_basis else None
-        return active if active is not None and active.digest != self._digest else None
+        digests = self.current if self._last_basis else None
+        return digests if digests is not None and digests.digest != self._digest else None
 
     @property
     def missing_names(self) -> Collection[str]:
         """The names and tables that only the active configuration has, if this instance leads
         without it.
         """
-        if (active := self.lacking) is None:
+        if (digests := self.mismatched_config) is None:
             return frozenset()
-        others = active.prints.keys() - self._local_digests.keys() - self._invalid_names
-        return {name for name in others if name not in self._settings.by_name}
+        missing_keys = digests.prints.keys() - self._local_digests.keys() - self._invalid_names
+        return {name for name in missing_keys if name not in self._settings.by_name}
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
-        active, key = self.current, self._key(name)
-        return active is not None and active.prints.get(key) != self._local_digests.get(key)
+        digests, key = self.current, self._key(name)
+        return digests is not None and digests.prints.get(key) != self._local_digests.get(key)
 
     def _key(self, name: str) -> str:
         """Return what stands for a name in the active configuration: itself, or its table.
 
         A name that is discovered here stands for itself while the active one has it in ``[lb]``.
         """
-        lb, active = self._settings.by_name.get(name), self.due or self._stored
-        return lb.table if lb and lb.table and name not in active.prints else name
+        lb, digests = self._settings.by_name.get(name), self.pending_digests or self._stored
+        return lb.table if lb and lb.table and name not in digests.prints else name
 
-    def allowed_part(self, d: RRsetDifference) -> RRsetDifference:
-        """Return the RRset difference ``d`` without the changes that need configuration approval.
+    def allowed_part(self, diff: RRsetDifference) -> RRsetDifference:
+        """Return the RRset difference ``diff`` without the changes that need configuration approval.
 
         A change needs approval if it results only from this instance's configuration differing from
-        the active one. If there is no such change, ``d`` itself is returned.
+        the active one. If there is no such change, ``diff`` itself is returned.
         """
-        active, name = self.current, d.balancer.lb.name
-        if active is None or not self.differs(name):
-            return d
+        digests, name = self.current, diff.balancer.lb.name
+        if digests is None or not self.differs(name):
+            return diff
         key = self._key(name)
         allowed = _without_configuration_changes(
-            d, active.prints.get(key), self._configured.get(key, d.balancer.lb).sources
+            diff, digests.prints.get(key), self._configured_lbs.get(key, diff.balancer.lb).sources
         )
-        return d if (allowed.wanted, allowed.ttl) == (d.wanted, d.ttl) else allowed
+        return diff if (allowed.wanted, allowed.ttl) == (diff.wanted, diff.ttl) else allowed
 
     def after_approving(self, names: Iterable[str]) -> ConfigDigests:
         """Return what the active configuration would be if this instance's version of ``names``
         were approved.
         """
-        return self._with_ours(self._stored, self._names_to_activate.union(map(self._key, names)))
+        return self._with_local(self._stored, self._names_to_activate.union(map(self._key, names)))
 
-    def _with_ours(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:
+    def _with_local(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:
         names = names - self._invalid_names
         digests: Mapping[str, bytes] = {
-            **{name: one for name, one in base.prints.items() if name not in names},
+            **{name: digest for name, digest in base.prints.items() if name not in names},
             **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
         if digests == self._local_digests:

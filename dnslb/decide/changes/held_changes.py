@@ -65,8 +65,8 @@ def _build_held_change(
     id_: str,
     zone: str,
     key: RRsetKey,
-    before: Iterable[str],
-    after: Iterable[str],
+    old_values: Iterable[str],
+    new_values: Iterable[str],
     ttl: int,
     addresses: Iterable[str],
     sentence: str,
@@ -77,8 +77,8 @@ def _build_held_change(
         id=id_,
         zone=zone,
         key=key,
-        before=tuple(sorted(before)),
-        after=tuple(sorted(after)),
+        before=tuple(sorted(old_values)),
+        after=tuple(sorted(new_values)),
         ttl=ttl,
         reason=sentence,
         cause=_CAUSES.get(kind, "health"),
@@ -88,10 +88,10 @@ def _build_held_change(
     return HeldChange(kind, change, frozenset(addresses))
 
 
-def ownership_id(kind: HeldChangeKind, zone: str, d: RRsetDifference) -> str:
+def ownership_id(kind: HeldChangeKind, zone: str, diff: RRsetDifference) -> str:
     """Return the id of the held change for an unmanaged or externally changed RRset."""
-    shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
-    return held_change_id(kind, zone, d.key, shown, 0)
+    parts = [*(f"- {v}" for v in diff.before), *(f"+ {v}" for v in diff.wanted), f"ttl {diff.ttl}"]
+    return held_change_id(kind, zone, diff.key, parts, 0)
 
 
 def held_for_ownership(
@@ -103,20 +103,20 @@ def held_for_ownership(
 
 
 def held_for_wildcard(
-    zone: str, different: Sequence[RRsetDifference], wildcard: Wildcard, describe: Describe
+    zone: str, diffs: Sequence[RRsetDifference], wildcard: Wildcard, describe: Describe
 ) -> HeldChange:
     """Build the held change for a name's first records, which shadow ``wildcard``."""
-    key, ttl = different[0].key, different[0].ttl
-    wanted = [value for d in different for value in d.wanted]
-    shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
-    id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
-    text = describe(reasons.WildcardHold(different, wildcard))
-    return _build_held_change("wildcard", id_, zone, key, (), wanted, ttl, (), text)
+    key, ttl = diffs[0].key, diffs[0].ttl
+    new_values = [value for d in diffs for value in d.wanted]
+    id_parts = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in new_values)]
+    id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), id_parts, 0)
+    text = describe(reasons.WildcardHold(diffs, wildcard))
+    return _build_held_change("wildcard", id_, zone, key, (), new_values, ttl, (), text)
 
 
-def withdrawal_id(zone: str, key: RRsetKey, kept: frozenset[str], episode: HoldEpisode) -> str:
+def withdrawal_id(zone: str, key: RRsetKey, addresses: frozenset[str], episode: HoldEpisode) -> str:
     """Return the id of the held change for addresses that exceed the withdrawal limit."""
-    return held_change_id("withdrawal", zone, key, kept, episode.number)
+    return held_change_id("withdrawal", zone, key, addresses, episode.number)
 
 
 def held_for_withdrawal_limit(
@@ -142,11 +142,11 @@ def held_for_failback(
 ) -> HeldChange:
     """Build the held change for a recovered address that awaits manual failback."""
     id_, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
-    before = existing.values if (existing := zone.rrsets.get(key)) else ()
-    after = {address} if key.rtype == CNAME else {*before, address}
+    old_values = rrset.values if (rrset := zone.rrsets.get(key)) else ()
+    new_values = {address} if key.rtype == CNAME else {*old_values, address}
     text = describe(reasons.FailbackHold(lb.name, address))
     return _build_held_change(
-        "return", id_, zone.name, key, before, after, lb.policy.ttl, (address,), text
+        "return", id_, zone.name, key, old_values, new_values, lb.policy.ttl, (address,), text
     )
 
 
@@ -159,14 +159,14 @@ def held_for_configuration(
     that needs no approval, and the whole difference.
     """
     allowed = {value for part, _ in parts for value in part.wanted}
-    wanted = {value for _, whole in parts for value in whole.wanted}
+    wanted = {value for _, full_diff in parts for value in full_diff.wanted}
     key, ttl = parts[0][1].key, parts[0][1].ttl
-    withdrawn, added = sorted(allowed - wanted), sorted(wanted - allowed)
-    shown = [*(f"- {value}" for value in withdrawn), *(f"+ {value}" for value in added)]
-    if has_new_ttl := any(part.ttl != whole.ttl for part, whole in parts):
-        shown.append(f"ttl {ttl}")
-    id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
-    reason = reasons.ConfigurationHold(key.name, withdrawn, added, ttl if has_new_ttl else None)
+    withdrawals, added = sorted(allowed - wanted), sorted(wanted - allowed)
+    id_parts = [*(f"- {value}" for value in withdrawals), *(f"+ {value}" for value in added)]
+    if has_new_ttl := any(part.ttl != full_diff.ttl for part, full_diff in parts):
+        id_parts.append(f"ttl {ttl}")
+    id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), id_parts, 0)
+    reason = reasons.ConfigurationHold(key.name, withdrawals, added, ttl if has_new_ttl else None)
     return _build_held_change(
         "configuration", id_, zone, key, allowed, wanted, ttl, allowed ^ wanted, describe(reason)
     )
@@ -176,15 +176,13 @@ def held_for_deletion(
     zone: str, rrsets: Sequence[RRset], tombstone: Tombstone, describe: Describe
 ) -> HeldChange:
     """Build the held change for the deletion of all ``rrsets`` of an undeclared name."""
-    key, ttl, values = rrsets[0].key, rrsets[0].ttl, [v for one in rrsets for v in one.values]
+    key, ttl, values = rrsets[0].key, rrsets[0].ttl, [v for rrset in rrsets for v in rrset.values]
     id_ = held_change_id("deletion", zone, RRsetKey(key.name, ""), (), tombstone.since_wall)
     text = describe(reasons.DeletionHold(key.name, tombstone.domain))
     return _build_held_change("deletion", id_, zone, key, values, (), ttl, values, text)
 
 
-def mark_rejected(held: Iterable[HeldChange], operator: OperatorState) -> list[HeldChange]:
+def mark_rejected(changes: Iterable[HeldChange], operator: OperatorState) -> list[HeldChange]:
     """Return the held changes, with ``dropped_by`` set on those that an operator rejected."""
     dropped = operator.dropped
-    return [
-        one._replace(dropped_by=dropped[one.id].by) if one.id in dropped else one for one in held
-    ]
+    return [c._replace(dropped_by=dropped[c.id].by) if c.id in dropped else c for c in changes]

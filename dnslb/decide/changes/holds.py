@@ -48,7 +48,7 @@ Rule = Callable[[ZoneDraft, Differences], Differences]
 
 def frozen(_: ZoneDraft, balancer: Balancer) -> bool:
     """Skip a load balancer that is frozen (`safety.md` 4.8), or has not been evaluated yet."""
-    return balancer.frozen is not None or not balancer.decided
+    return balancer.freeze_cause is not None or not balancer.is_evaluated
 
 
 def record_type(draft: ZoneDraft, balancer: Balancer) -> bool:
@@ -67,10 +67,10 @@ def cluster_upgrade(draft: ZoneDraft, balancer: Balancer) -> bool:
 
     A CNAME that dnslb already manages keeps failing over while a member is rolled back or down.
     """
-    lb, older = balancer.lb, draft.inputs.members_without_cname
-    if not (older and lb.policy.is_cname) or (lb.name, CNAME) in draft.inputs.decisions.owned:
+    lb, old_members = balancer.lb, draft.inputs.members_without_cname
+    if not (old_members and lb.policy.is_cname) or (lb.name, CNAME) in draft.inputs.decisions.owned:
         return False
-    draft.plan.problems.append(reasons.UpgradeWait(RRsetKey(lb.name, CNAME), older))
+    draft.plan.problems.append(reasons.UpgradeWait(RRsetKey(lb.name, CNAME), old_members))
     draft.plan.unsynced_names.add(lb.name)
     return True
 
@@ -78,7 +78,7 @@ def cluster_upgrade(draft: ZoneDraft, balancer: Balancer) -> bool:
 # ------------------------------------------------ 2. Before the guard: may dnslb make this change?
 
 
-def ownership(draft: ZoneDraft, different: Differences) -> Differences:
+def ownership(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Overwrite what someone else wrote only if a setting or an approval allows it.
 
     Without that, the whole RRset stays as it is, including its failed addresses (`safety.md` 3.3).
@@ -89,121 +89,121 @@ def ownership(draft: ZoneDraft, different: Differences) -> Differences:
       approval, and "report" leaves it.
     """
     return [
-        d
-        for d in different
-        if (_may_revert(draft, d) if d.ownership == "drifted" else _may_manage(draft, d))
+        diff
+        for diff in diffs
+        if (_may_revert(draft, diff) if diff.ownership == "drifted" else _may_manage(draft, diff))
     ]
 
 
-def _may_manage(draft: ZoneDraft, d: RRsetDifference) -> bool:
+def _may_manage(draft: ZoneDraft, diff: RRsetDifference) -> bool:
     """Return whether an RRset is new, is ours, or is unmanaged and may be adopted."""
-    if d.ownership == "unmanaged":
-        if d.balancer.desired.mirrors_dns and d.withdrawn.isdisjoint(d.balancer.excluded):
+    if diff.ownership == "unmanaged":
+        if diff.balancer.desired.mirrors_dns and diff.withdrawn.isdisjoint(diff.balancer.excluded):
             # No address is known to be healthy, so only an override is a reason to adopt it.
             return False
         if not draft.inputs.settings.adopt_existing:
-            return _hold_unless_approved(draft, d, "first-contact")
+            return _hold_unless_approved(draft, diff, "first-contact")
     if draft.inputs.operator.approvals:
         # An adopted RRset counts as ours before it is written, and the write uses the approval.
-        id_ = held_changes.ownership_id("first-contact", draft.zone.name, d)
-        draft.use_approval(id_, d.key, d.withdrawn)
+        id_ = held_changes.ownership_id("first-contact", draft.zone.name, diff)
+        draft.use_approval(id_, diff.key, diff.withdrawn)
     return True
 
 
-def _may_revert(draft: ZoneDraft, d: RRsetDifference) -> bool:
+def _may_revert(draft: ZoneDraft, diff: RRsetDifference) -> bool:
     """Return whether the `drift` setting allows overwriting an external edit of our RRset now."""
     plan, drift, mono = draft.plan, draft.inputs.settings.drift, draft.inputs.now.mono
-    draft.rewrites.note_drift(d.key, d.existing, mono)
+    draft.backoff.note_drift(diff.key, diff.existing, mono)
     if drift == "report":
-        plan.problems.append(reasons.ReportedEdit(d.key, d.before, d.wanted))
+        plan.problems.append(reasons.ReportedEdit(diff.key, diff.before, diff.wanted))
         return False
     if drift == "hold":
-        return _hold_unless_approved(draft, d, "drift")
+        return _hold_unless_approved(draft, diff, "drift")
     # With "restore", repeated repairs back off, but a failover never waits (`safety.md` 3.15).
-    episode = draft.inputs.decisions.guard.episode(d.key)
-    held = episode.addresses if episode else frozenset()
-    if d.withdrawn & exempt_addresses(draft, d) or not can_delay_repair(d, held):
+    episode = draft.inputs.decisions.guard.episode(diff.key)
+    held_addresses = episode.addresses if episode else frozenset()
+    if diff.withdrawn & exempt_addresses(draft, diff) or not can_delay_repair(diff, held_addresses):
         return True
-    plan.repairs.add(d.key)
-    repair_mono = draft.rewrites.next_repair_mono(d.key)
+    plan.repairs.add(diff.key)
+    repair_mono = draft.backoff.next_repair_mono(diff.key)
     if mono < repair_mono:
         plan.due_mono = min(plan.due_mono, repair_mono)
     return mono >= repair_mono
 
 
 def _hold_unless_approved(
-    draft: ZoneDraft, d: RRsetDifference, kind: held_changes.HeldChangeKind
+    draft: ZoneDraft, diff: RRsetDifference, kind: held_changes.HeldChangeKind
 ) -> bool:
     """Return whether exactly this change is approved; if it is not, hold it for approval."""
-    held = held_changes.held_for_ownership(kind, draft.zone.name, d, draft.describe)
-    is_approved = draft.use_approval(held.id, d.key, d.withdrawn)
+    held_change = held_changes.held_for_ownership(kind, draft.zone.name, diff, draft.describe)
+    is_approved = draft.use_approval(held_change.id, diff.key, diff.withdrawn)
     if not is_approved:
-        draft.plan.held.append(held)
+        draft.plan.held_changes.append(held_change)
     return is_approved
 
 
-def wildcard(draft: ZoneDraft, different: Differences) -> Differences:
+def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Hold the creation of a name that a wildcard answers for (`safety.md` 3.13)."""
-    key, lb = different[0].key, different[0].balancer.lb
-    if (shadowed := draft.zone.wildcards.get(lb.name)) is None:
-        return different
-    held = held_changes.held_for_wildcard(draft.zone.name, different, shadowed, draft.describe)
-    created = [d.key.rtype for d in different if d.wanted]
+    key, lb = diffs[0].key, diffs[0].balancer.lb
+    if (covering_wildcard := draft.zone.wildcards.get(lb.name)) is None:
+        return diffs
+    hold = held_changes.held_for_wildcard(draft.zone.name, diffs, covering_wildcard, draft.describe)
+    new_rtypes = [d.key.rtype for d in diffs if d.wanted]
     is_allowed = (
-        draft.use_approval(held.id, key, frozenset())
+        draft.use_approval(hold.id, key, frozenset())
         or (
             draft.inputs.settings.adopt_existing
-            and shadowed.is_adoptable(plain_name(lb.name), created)
+            and covering_wildcard.is_adoptable(plain_name(lb.name), new_rtypes)
         )
         or _had_records(draft, lb)
     )
     if is_allowed:
-        return different
-    draft.plan.held.append(held)
+        return diffs
+    draft.plan.held_changes.append(hold)
     return []
 
 
 def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
     """Return whether the name had records of ours, which may be restored without approval."""
     decisions = draft.inputs.decisions
-    was_emptied = lb.policy.when_all_down == "none" and lb.name in decisions.emptied
+    was_emptied = lb.policy.when_all_down == "none" and lb.name in decisions.emptied_names
     return was_emptied or any((lb.name, rtype) in decisions.owned for rtype in lb.rtypes)
 
 
-def configuration(draft: ZoneDraft, different: Differences) -> Differences:
+def configuration(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Hold what only this leader's configuration would change, unless that is the active one.
 
     This applies only in a cluster whose members have different files (`safety.md` 3.5). The part of
     a difference that health or an override causes proceeds. Adding or removing an endpoint, and
     changing a priority, a check or the TTL, waits for an approval or for the files to match.
     """
-    active = draft.inputs.active_configuration
-    parts = [(active.allowed_part(whole), whole) for whole in different]
-    if reduced := [(part, whole) for part, whole in parts if part is not whole]:
-        held = held_changes.held_for_configuration(draft.zone.name, reduced, draft.describe)
-        draft.plan.held.append(held)
-    return [part for part, whole in parts if part is whole or part.has_changes]
+    active_config = draft.inputs.active_configuration
+    parts = [(active_config.allowed_part(diff), diff) for diff in diffs]
+    if reduced_parts := [(part, diff) for part, diff in parts if part is not diff]:
+        hold = held_changes.held_for_configuration(draft.zone.name, reduced_parts, draft.describe)
+        draft.plan.held_changes.append(hold)
+    return [part for part, diff in parts if part is diff or part.has_changes]
 
 
 # ------------------------------------------------ 3. After the guard: how much may be written now?
 
 
-def stall(draft: ZoneDraft, different: Differences) -> Differences:
+def stall(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Delay withdrawals after a long event loop stall, until all endpoints are checked again.
 
     Additions proceed, as do withdrawals by an override or with an approval (`safety.md` 3.2).
     """
     if not draft.inputs.blocks_withdrawals:
-        return different
-    parts = [d._replace(kept=d.withdrawn - draft.exempt[d.key]) for d in different]
-    for part, whole in zip(parts, different, strict=True):
-        if part.kept and (later := draft.to_change(whole, parts)):
-            draft.add_waiting(later, reasons.Stall(draft.inputs.settings))
+        return diffs
+    parts = [d._replace(kept_values=d.withdrawn - draft.exempt[d.key]) for d in diffs]
+    for part, diff in zip(parts, diffs, strict=True):
+        if part.kept_values and (delayed_change := draft.to_change(diff, parts)):
+            draft.add_waiting(delayed_change, reasons.Stall(draft.inputs.settings))
             draft.plan.is_stalled = True
     return parts
 
 
-def withdrawal_limit(draft: ZoneDraft, different: Differences) -> Differences:
+def withdrawal_limit(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Keep the addresses in DNS that the guard holds for approval (`safety.md` 4.4).
 
     The rest of the difference proceeds: the additions, and the withdrawals within the limit.
@@ -212,40 +212,40 @@ def withdrawal_limit(draft: ZoneDraft, different: Differences) -> Differences:
     only if at least ten addresses are published. A held address stays held in later windows.
     """
     excess = draft.over_limit
-    return [d._replace(kept=excess[d.key]) if d.key in excess else d for d in different]
+    return [d._replace(kept_values=excess[d.key]) if d.key in excess else d for d in diffs]
 
 
-def empty_name(draft: ZoneDraft, different: Differences) -> Differences:
+def empty_name(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Never delete the last addresses of a name, unless ``when-all-down = "none"`` asks for it."""
-    allowed = []
-    for d in different:
-        if d.wanted or d.kept:
-            allowed.append(d)
-        elif not draft.reason_to_delete(d, different):
-            draft.plan.problems.append(reasons.WouldEmpty(d.key))
-        elif not _is_other_family_being_deleted(draft, d):
-            allowed.append(d)
-    return allowed
+    allowed_diffs = []
+    for diff in diffs:
+        if diff.wanted or diff.kept_values:
+            allowed_diffs.append(diff)
+        elif not draft.reason_to_delete(diff, diffs):
+            draft.plan.problems.append(reasons.WouldEmpty(diff.key))
+        elif not _is_other_family_being_deleted(draft, diff):
+            allowed_diffs.append(diff)
+    return allowed_diffs
 
 
-def _is_other_family_being_deleted(draft: ZoneDraft, d: RRsetDifference) -> bool:
-    """Return whether a write in flight deletes the RRset on which the deletion of ``d`` relies.
+def _is_other_family_being_deleted(draft: ZoneDraft, diff: RRsetDifference) -> bool:
+    """Return whether a write in flight deletes the RRset on which the deletion of ``diff`` relies.
 
     The name is planned again when that write ends, and then gets that RRset back first.
     """
-    return d.balancer.desired.rule != "none" and any(
-        change.after is None and change.key.name == d.key.name and change.key != d.key
-        for plan in draft.zone.outstanding.values()
+    return diff.balancer.desired.rule != "none" and any(
+        change.after is None and change.key.name == diff.key.name and change.key != diff.key
+        for plan in draft.zone.plans_in_flight.values()
         for change in plan.changes
     )
 
 
-def pause(draft: ZoneDraft, different: Differences) -> Differences:
+def pause(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Write nothing for a paused name, not even the effect of an override (`safety.md` 4.3)."""
-    if (paused := draft.find_pause(different[0].key.name)) is None:
-        return different
-    for change in draft.to_changes(different):
-        draft.add_waiting(change, paused)
+    if (active_pause := draft.find_pause(diffs[0].key.name)) is None:
+        return diffs
+    for change in draft.to_changes(diffs):
+        draft.add_waiting(change, active_pause)
     return []
 
 
@@ -256,8 +256,8 @@ BEFORE_GUARD = (ownership, wildcard, configuration)
 AFTER_GUARD = (stall, withdrawal_limit, empty_name, pause)
 
 
-def apply_rules(rules: Iterable[Rule], draft: ZoneDraft, different: Differences) -> Differences:
+def apply_rules(rules: Iterable[Rule], draft: ZoneDraft, diffs: Differences) -> Differences:
     """Pass one name's differences through ``rules`` in order, and return those that remain."""
     for rule in rules:
-        different = different and rule(draft, different)
-    return different
+        diffs = diffs and rule(draft, diffs)
+    return diffs

@@ -60,7 +60,7 @@ class Planner:
 
     def __init__(self, describe: reasons.Describe) -> None:
         self._describe = describe
-        self.rewrites = RepairBackoff()
+        self.repair_backoff = RepairBackoff()
         # For each name, the RRsets from which its held changes were computed, and those changes.
         self._last_held: dict[str, tuple[list[RRset | None], list[HeldChange]]] = {}
 
@@ -68,38 +68,38 @@ class Planner:
         self, zone: ZoneState, balancers: list[Balancer], inputs: PlanningInputs
     ) -> Generator[None, None, ZoneDraft]:
         """Compare load balancers with the zone's records, and apply the rules before the guard."""
-        draft = ZoneDraft(zone, balancers, inputs, self.rewrites, self._describe)
-        in_flight = zone.keys_in_flight()
+        draft = ZoneDraft(zone, balancers, inputs, self.repair_backoff, self._describe)
+        keys_in_flight = zone.keys_in_flight()
         for balancer in balancers:
             if not any(rule(draft, balancer) for rule in holds.BEFORE_COMPARISON):
-                different = _compare(draft, balancer, in_flight)
-                if allowed := holds.apply_rules(holds.BEFORE_GUARD, draft, different):
-                    draft.different.append(allowed)
+                diffs = _compare(draft, balancer, keys_in_flight)
+                if allowed_diffs := holds.apply_rules(holds.BEFORE_GUARD, draft, diffs):
+                    draft.diff_groups.append(allowed_diffs)
             _report_competing_writers(draft, balancer)
             yield
         _use_failback_approvals(draft)
-        for d in chain.from_iterable(draft.different):
-            draft.exempt[d.key] = exempt_addresses(draft, d)
-            if d.withdrawn and draft.find_pause(d.key.name) is None:
-                draft.withdrawals.append(to_withdrawal(draft, d))
+        for diff in chain.from_iterable(draft.diff_groups):
+            draft.exempt[diff.key] = exempt_addresses(draft, diff)
+            if diff.withdrawn and draft.find_pause(diff.key.name) is None:
+                draft.withdrawals.append(to_withdrawal(draft, diff))
         return draft
 
-    def finish(self, draft: ZoneDraft, kept: KeptAddresses) -> Generator[None, None, ZonePlan]:
-        """Apply the rules after the guard, whose result is ``kept``, and complete the plan."""
-        plan, inputs, draft.over_limit = draft.plan, draft.inputs, kept
+    def finish(self, draft: ZoneDraft, excess: KeptAddresses) -> Generator[None, None, ZonePlan]:
+        """Apply the rules after the guard, whose result is ``excess``, and complete the plan."""
+        plan, inputs, draft.over_limit = draft.plan, draft.inputs, excess
         list_held_withdrawals(draft)
         _list_held_failbacks(draft)
         self._keep_held_while_unknown(draft)
-        for different in draft.different:
+        for diffs in draft.diff_groups:
             yield
-            for change in draft.to_changes(holds.apply_rules(holds.AFTER_GUARD, draft, different)):
+            for change in draft.to_changes(holds.apply_rules(holds.AFTER_GUARD, draft, diffs)):
                 inputs.decisions.remembered.note_ttl(change, inputs.now.wall)
                 plan.changes.append(change)
-        plan.waiting.sort(key=lambda waiting: waiting[0].key)
+        plan.waiting.sort(key=lambda entry: entry[0].key)
         _delete_released(draft)
         if not plan.changes:
             _bump_serial(draft)
-        plan.held = mark_rejected(plan.held, inputs.operator)
+        plan.held_changes = mark_rejected(plan.held_changes, inputs.operator)
         return plan
 
     def _keep_held_while_unknown(self, draft: ZoneDraft) -> None:
@@ -108,24 +108,24 @@ class Planner:
         They are dropped if the name's records have changed in the meantime.
         """
         plan, inputs = draft.plan, draft.inputs
-        held_now: dict[str, list[HeldChange]] = {}
-        for one in plan.held:
-            if one.kind != "withdrawal":
-                held_now.setdefault(one.lb, []).append(one)
+        held_by_lb: dict[str, list[HeldChange]] = {}
+        for hold in plan.held_changes:
+            if hold.kind != "withdrawal":
+                held_by_lb.setdefault(hold.lb, []).append(hold)
         for balancer in draft.balancers:
             name = balancer.lb.name
             rrsets = [draft.zone.rrsets.get(RRsetKey(name, rtype)) for rtype in balancer.lb.rtypes]
             last_rrsets, last_held = self._last_held.pop(name, (None, []))
-            held = held_now.get(name)
+            held = held_by_lb.get(name)
             if not held and rrsets == last_rrsets and balancer.desired.rule in UNKNOWN_HEALTH_RULES:
                 differs = inputs.active_configuration.differs(name)
                 held = [
-                    one
-                    for one in last_held
-                    if not inputs.is_approved(one.id) and (differs or one.kind != "configuration")
+                    hold
+                    for hold in last_held
+                    if not inputs.is_approved(hold.id) and (differs or hold.kind != "configuration")
                 ]
-                plan.held += held
-                plan.unsynced_names.update(one.lb for one in held)
+                plan.held_changes += held
+                plan.unsynced_names.update(hold.lb for hold in held)
             if held:
                 self._last_held[name] = rrsets, held
 
@@ -143,17 +143,17 @@ def _compare(draft: ZoneDraft, balancer: Balancer, in_flight: AbstractSet[RRsetK
         for rtype in balancer.lb.rtypes:
             _release_and_adopt(draft, balancer, RRsetKey(name, rtype))
     ttl_min = draft.inputs.settings.provider_of(zone.name).capabilities.ttl_min
-    different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
+    diffs, synced_keys = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
     # While a write is in flight, the RRset's ownership record lists the addresses being written,
     # and must not be replaced.
-    for key in equal:
+    for key in synced_keys:
         if is_visible and key not in in_flight:
             _record_in_sync(draft, balancer, key)
-    for d in different:
+    for diff in diffs:
         draft.plan.unsynced_names.add(name)
-        if d.key not in in_flight:
-            decisions.guard.note_published(name, frozenset(d.before).intersection(d.wanted))
-    return different
+        if diff.key not in in_flight:
+            decisions.guard.note_published(name, frozenset(diff.before).intersection(diff.wanted))
+    return diffs
 
 
 def _forget_other_record_types(
@@ -175,34 +175,34 @@ def _release_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> N
     The withdrawal of an address is no longer held once it has recovered or left DNS. A healthy
     address that should still be withdrawn, because a better priority has taken over, stays held.
     """
-    zone, decisions, existing = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
+    zone, decisions, rrset = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
     if episode := decisions.guard.episode(key):
-        gone = episode.addresses - set(existing.values if existing else ())
-        recovered = balancer.healthy.intersection(balancer.desired.addresses)
-        decisions.guard.release_held(key, recovered | gone)
+        absent_addresses = episode.addresses - set(rrset.values if rrset else ())
+        recoveries = balancer.healthy.intersection(balancer.desired.addresses)
+        decisions.guard.release_held(key, recoveries | absent_addresses)
     if (
-        existing
-        and is_adoptable(balancer, zone, existing, decisions.owned.get(key))
+        rrset
+        and is_adoptable(balancer, zone, rrset, decisions.owned.get(key))
         and not is_adoption_rejected(draft, balancer, key)
     ):
-        decisions.set_owned(key, owned_from_existing(zone.name, existing, None))
+        decisions.set_owned(key, owned_from_existing(zone.name, rrset, None))
 
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
     """Record an RRset that has the desired contents as ours, and its addresses as published."""
-    decisions, existing = draft.inputs.decisions, draft.zone.rrsets.get(key)
-    known = decisions.owned.get(key)
-    if balancer.desired.mirrors_dns and not matches_our_write(existing, known):
+    decisions, rrset = draft.inputs.decisions, draft.zone.rrsets.get(key)
+    owned_rrset = decisions.owned.get(key)
+    if balancer.desired.mirrors_dns and not matches_our_write(rrset, owned_rrset):
         return  # The desired addresses were copied from DNS, so the match proves nothing.
-    if known is None and is_adoption_rejected(draft, balancer, key):
+    if owned_rrset is None and is_adoption_rejected(draft, balancer, key):
         return
-    draft.rewrites.note_reverted(key)
-    if existing is None:
+    draft.backoff.note_reverted(key)
+    if rrset is None:
         decisions.set_absent(key)
     else:
-        decisions.guard.outages.allow_failback(key.name, existing.values)
-        decisions.guard.note_published(key.name, existing.values)
-        decisions.set_owned(key, owned_from_existing(draft.zone.name, existing, known))
+        decisions.guard.outages.allow_failback(key.name, rrset.values)
+        decisions.guard.note_published(key.name, rrset.values)
+        decisions.set_owned(key, owned_from_existing(draft.zone.name, rrset, owned_rrset))
 
 
 def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
@@ -210,7 +210,7 @@ def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
     plan, name, settings = draft.plan, balancer.lb.name, draft.inputs.settings
     for rtype in balancer.lb.rtypes if settings.drift == "restore" else ():
         key = RRsetKey(name, rtype)
-        if (until_mono := draft.rewrites.contested_until(key, draft.inputs.now.mono)) is not None:
+        if (until_mono := draft.backoff.contested_until(key, draft.inputs.now.mono)) is not None:
             pause = draft.find_pause(name)
             plan.problems.append(reasons.CompetingWriter(key, pause, settings.dry_run))
             plan.unsynced_names.add(name)
@@ -220,19 +220,19 @@ def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
 def _use_failback_approvals(draft: ZoneDraft) -> None:
     """Make the write consume the failback approvals of the addresses that it publishes."""
     approvals = draft.inputs.operator.approvals
-    for d in chain.from_iterable(draft.different) if approvals else ():
-        for address in frozenset(d.wanted).difference(d.before):
-            if (id_ := failback_id(d.key.name, address)) in approvals:
-                draft.plan.approvals[id_] = (d.key, frozenset((address,)))
+    for diff in chain.from_iterable(draft.diff_groups) if approvals else ():
+        for address in frozenset(diff.wanted).difference(diff.before):
+            if (id_ := failback_id(diff.key.name, address)) in approvals:
+                draft.plan.approvals[id_] = (diff.key, frozenset((address,)))
 
 
 def _list_held_failbacks(draft: ZoneDraft) -> None:
     """List the recovered addresses that selection keeps out of DNS until they are approved."""
     for balancer in draft.balancers:
         for address in sorted(balancer.awaiting_failback):
-            held = held_for_failback(draft.zone, balancer.lb, address, draft.describe)
-            draft.plan.held.append(held)
-            draft.plan.unsynced_names.add(held.lb)
+            held_change = held_for_failback(draft.zone, balancer.lb, address, draft.describe)
+            draft.plan.held_changes.append(held_change)
+            draft.plan.unsynced_names.add(held_change.lb)
 
 
 def _delete_released(draft: ZoneDraft) -> None:
@@ -241,28 +241,28 @@ def _delete_released(draft: ZoneDraft) -> None:
     requests = draft.inputs.operator.deletions
     for name in {**requests, **draft.inputs.undeclared}:
         keys = (RRsetKey(name, rtype) for rtype in MANAGED_RTYPES)
-        owned = {key: decisions.owned[key] for key in keys if key in decisions.owned}
+        rrsets = {key: decisions.owned[key] for key in keys if key in decisions.owned}
         # The deletion is finished if the name is configured again or has no records of ours.
         # Records that we wrote to a previous server or account still count as ours until their
         # ownership is settled.
-        if name in draft.inputs.settings.by_name or not (owned or name in decisions.names()):
+        if name in draft.inputs.settings.by_name or not (rrsets or name in decisions.names()):
             plan.deleted_names.append(name)
             continue
         if name not in zone.names_read or name in zone.hidden:
             continue
         if name in requests:
             text = draft.describe(reasons.Deletion("release", requests[name].by))
-        elif _hold_mass_deletion(draft, name, [zone.rrsets[k] for k in owned if k in zone.rrsets]):
+        elif _hold_mass_deletion(draft, name, [zone.rrsets[k] for k in rrsets if k in zone.rrsets]):
             continue
         else:
             text = draft.describe(reasons.Deletion("undeclared"))
-        for key, ours in sorted(owned.items()):
-            existing = zone.rrsets.get(key)
-            change = Change(key, existing, None, text, "release", text)
-            if existing is None:
+        for key, owned_rrset in sorted(rrsets.items()):
+            rrset = zone.rrsets.get(key)
+            change = Change(key, rrset, None, text, "release", text)
+            if rrset is None:
                 decisions.set_owned(key, None)
-            elif not matches_our_write(existing, ours):
-                plan.problems.append(reasons.NotDeleted(key, existing.values))
+            elif not matches_our_write(rrset, owned_rrset):
+                plan.problems.append(reasons.NotDeleted(key, rrset.values))
             elif pause := draft.find_pause(name):
                 draft.add_waiting(change, pause)
             else:
@@ -275,10 +275,10 @@ def _hold_mass_deletion(draft: ZoneDraft, name: str, rrsets: list[RRset]) -> boo
     tombstone = draft.inputs.undeclared[name]
     if not (tombstone.needs_approval and rrsets):
         return False
-    held = held_for_deletion(draft.zone.name, rrsets, tombstone, draft.describe)
-    if draft.use_approval(held.id, held.change.key, held.addresses):
+    held_change = held_for_deletion(draft.zone.name, rrsets, tombstone, draft.describe)
+    if draft.use_approval(held_change.id, held_change.change.key, held_change.addresses):
         return False
-    draft.plan.held.append(held)
+    draft.plan.held_changes.append(held_change)
     return True
 
 
@@ -288,11 +288,11 @@ def _bump_serial(draft: ZoneDraft) -> None:
     is_repair = zone.serial_fell and inputs.settings.drift == "restore"
     cause: Cause = "drift" if is_repair else "configuration"
     for _, key in draft.rrset_keys() if is_repair or zone.needs_test_write else ():
-        existing = zone.rrsets.get(key)
-        if existing is None or not matches_our_write(existing, inputs.decisions.owned.get(key)):
+        rrset = zone.rrsets.get(key)
+        if rrset is None or not matches_our_write(rrset, inputs.decisions.owned.get(key)):
             continue
         text = draft.describe(reasons.SerialBump(is_test_write=not is_repair))
-        change = Change(key, existing, existing, text, cause, renews=True)
+        change = Change(key, rrset, rrset, text, cause, renews=True)
         draft.plan.unsynced_names.add(key.name)
         if (pause := draft.find_pause(key.name)) is None:
             draft.plan.changes.append(change)

@@ -55,7 +55,7 @@ class OwnershipHold(NamedTuple):
 class WildcardHold(NamedTuple):
     """A name's first records would shadow a wildcard."""
 
-    different: Sequence[RRsetDifference]
+    diffs: Sequence[RRsetDifference]
     wildcard: Wildcard
 
 
@@ -119,8 +119,8 @@ class ReportedEdit(NamedTuple):
     """An external edit stays in place, because of ``drift = "report"``."""
 
     key: RRsetKey
-    found: Sequence[str]
-    wanted: Sequence[str]
+    actual_values: Sequence[str]
+    desired_values: Sequence[str]
 
 
 class CompetingWriter(NamedTuple):
@@ -141,7 +141,7 @@ class NotDeleted(NamedTuple):
     """An RRset of a released name is not deleted, because it was edited externally."""
 
     key: RRsetKey
-    found: Sequence[str]
+    actual_values: Sequence[str]
 
 
 class UnsafePlan(NamedTuple):

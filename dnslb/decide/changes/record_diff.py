@@ -26,72 +26,70 @@ Ownership = Literal["ours", "new", "unmanaged", "drifted"]
 
 
 def classify_ownership(
-    existing: RRset | None, wanted: Sequence[str], ttl: int, owned: OwnedRRset | None
+    rrset: RRset | None, desired_values: Sequence[str], ttl: int, owned: OwnedRRset | None
 ) -> Ownership:
     """Classify an RRset's ownership by comparing it with what dnslb last wrote or intended."""
-    values = existing.values if existing else ()
+    values = rrset.values if rrset else ()
     if owned is None:
-        if existing is None:
+        if rrset is None:
             return "new"
-        return "ours" if values == tuple(wanted) and existing.ttl == ttl else "unmanaged"
-    if matches_our_write(existing, owned) and (
-        existing is None or existing.ttl in (owned.ttl, ttl)
-    ):
+        return "ours" if values == tuple(desired_values) and rrset.ttl == ttl else "unmanaged"
+    if matches_our_write(rrset, owned) and (rrset is None or rrset.ttl in (owned.ttl, ttl)):
         return "ours"
-    if matches_our_write(existing, owned) and values != owned.values:
+    if matches_our_write(rrset, owned) and values != owned.values:
         # These addresses come from a write that dnslb started but whose result it never stored.
         # Accept any TTL, because we do not know which TTL the provider set in that write.
         return "ours"
-    if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
+    if values == tuple(desired_values) and (rrset is None or rrset.ttl == ttl):
         return "ours"
     return "drifted"
 
 
-def matches_our_write(existing: RRset | None, owned: OwnedRRset | None) -> bool:
+def matches_our_write(rrset: RRset | None, owned_rrset: OwnedRRset | None) -> bool:
     """Return whether the addresses in DNS are ones that dnslb last wrote or intended to write."""
-    values = existing.values if existing else ()
-    return owned is not None and values in owned.possible_values
+    values = rrset.values if rrset else ()
+    return owned_rrset is not None and values in owned_rrset.possible_values
 
 
 def earlier_possible_values(
-    intended: tuple[str, ...] | None, values: tuple[str, ...], known: OwnedRRset
+    intended: tuple[str, ...] | None, values: tuple[str, ...], owned_rrset: OwnedRRset
 ) -> tuple[tuple[str, ...], ...]:
     """Return the address sets that earlier, unconfirmed writes may leave in DNS, newest first.
 
     ``values`` and ``intended`` are excluded. The next leader must recognize each set as ours.
     """
-    before = () if known.intended is None else (known.intended,)
-    listed = dict.fromkeys((*before, *known.earlier))
-    return tuple(one for one in listed if one not in (values, intended))[:EARLIER_MAX]
+    prior_intent = () if owned_rrset.intended is None else (owned_rrset.intended,)
+    candidates = dict.fromkeys((*prior_intent, *owned_rrset.earlier))
+    return tuple(entry for entry in candidates if entry not in (values, intended))[:EARLIER_MAX]
 
 
-def owned_after_write(zone: str, stored: RRset, asked_ttl: int) -> OwnedRRset:
+def owned_after_write(zone: str, stored_rrset: RRset, requested_ttl: int) -> OwnedRRset:
     """Return the ownership record for an RRset that dnslb has just written.
 
-    ``stored`` is the RRset as the provider accepted it, and ``asked_ttl`` is the TTL that the write
+    ``stored_rrset`` is the RRset as the provider accepted it, and ``requested_ttl`` is the TTL that the write
     requested.
     """
-    if stored.ttl == asked_ttl:
-        return OwnedRRset(zone, stored.ttl, stored.values)
-    return OwnedRRset(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
+    if stored_rrset.ttl == requested_ttl:
+        return OwnedRRset(zone, stored_rrset.ttl, stored_rrset.values)
+    return OwnedRRset(zone, stored_rrset.ttl, stored_rrset.values, asked_ttl=requested_ttl)
 
 
-def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) -> OwnedRRset:
+def owned_from_existing(zone: str, rrset: RRset, owned_rrset: OwnedRRset | None) -> OwnedRRset:
     """Return the ownership record for an RRset that already has the desired contents."""
-    if known is None or known.ttl != existing.ttl:
-        return OwnedRRset(zone, existing.ttl, existing.values)
+    if owned_rrset is None or owned_rrset.ttl != rrset.ttl:
+        return OwnedRRset(zone, rrset.ttl, rrset.values)
     return OwnedRRset(
         zone,
-        existing.ttl,
-        existing.values,
-        asked_ttl=known.asked_ttl,
-        proxied=known.proxied,
-        attributes=known.attributes,
-        old_ttl=known.old_ttl,
-        empty_sources=known.empty_sources,
-        withdrawn=known.withdrawn,
-        created=known.created,
-        passed_paths=known.passed_paths,
+        rrset.ttl,
+        rrset.values,
+        asked_ttl=owned_rrset.asked_ttl,
+        proxied=owned_rrset.proxied,
+        attributes=owned_rrset.attributes,
+        old_ttl=owned_rrset.old_ttl,
+        empty_sources=owned_rrset.empty_sources,
+        withdrawn=owned_rrset.withdrawn,
+        created=owned_rrset.created,
+        passed_paths=owned_rrset.passed_paths,
     )
 
 
@@ -106,9 +104,9 @@ class RRsetDifference(NamedTuple):
     ttl: int
     ownership: Ownership
     owned: OwnedRRset | None
-    asked_ttl: int | None = None
+    requested_ttl: int | None = None
     """The TTL to request, if the provider is known to change it to ``ttl``; otherwise None."""
-    kept: frozenset[str] = frozenset()
+    kept_values: frozenset[str] = frozenset()
     """The addresses that should be withdrawn, but that a hold keeps in DNS for now."""
 
     @property
@@ -118,9 +116,9 @@ class RRsetDifference(NamedTuple):
     @property
     def after(self) -> tuple[str, ...]:
         """The addresses to write now. A CNAME has one target, so its switch is held as a whole."""
-        if self.kept and self.key.rtype == CNAME:
-            return tuple(sorted(self.kept))
-        return tuple(sorted(self.kept.union(self.wanted)))
+        if self.kept_values and self.key.rtype == CNAME:
+            return tuple(sorted(self.kept_values))
+        return tuple(sorted(self.kept_values.union(self.wanted)))
 
     @property
     def withdrawn(self) -> frozenset[str]:
@@ -148,67 +146,65 @@ class RRsetDifference(NamedTuple):
         return "health"
 
 
-def _wanted_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
+def _desired_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
     return tuple(sorted(a for a in balancer.desired.addresses if rtype_of(a) == rtype))
 
 
-def _owned_in(
-    zone: ZoneState, existing: RRset | None, owned: OwnedRRset | None
-) -> OwnedRRset | None:
+def _owned_in(zone: ZoneState, rrset: RRset | None, owned: OwnedRRset | None) -> OwnedRRset | None:
     """Return ``owned``, or None if the name has moved and our records were in another zone."""
-    is_same_zone = owned is None or owned.zone == zone.name or matches_our_write(existing, owned)
+    is_same_zone = owned is None or owned.zone == zone.name or matches_our_write(rrset, owned)
     return owned if is_same_zone else None
 
 
 def is_adoptable(
-    balancer: Balancer, zone: ZoneState, existing: RRset, owned: OwnedRRset | None
+    balancer: Balancer, zone: ZoneState, rrset: RRset, owned_rrset: OwnedRRset | None
 ) -> bool:
     """Return whether an unmanaged RRset has addresses that dnslb wants, or has wanted.
 
     Its TTL does not matter (`safety.md` 3.3). At startup, healthy addresses that are in DNS are
     wanted while the others still wait for `up-after`, so a subset of the endpoints is adoptable.
     """
-    if _owned_in(zone, existing, owned) is not None:
+    if _owned_in(zone, rrset, owned_rrset) is not None:
         return False
-    if balancer.first is not None and balancer.first.was_desired(existing.values):
+    if balancer.first is not None and balancer.first.was_desired(rrset.values):
         return True
-    is_wanted = existing.values == _wanted_values(balancer, existing.key.rtype)
-    return is_wanted and not balancer.desired.mirrors_dns
+    is_desired = rrset.values == _desired_values(balancer, rrset.key.rtype)
+    return is_desired and not balancer.desired.mirrors_dns
 
 
 def diff_load_balancer(
     balancer: Balancer,
     zone: ZoneState,
-    owned: Mapping[RRsetKey, OwnedRRset],
+    owned_rrsets: Mapping[RRsetKey, OwnedRRset],
     ttl_min: int,
 ) -> tuple[list[RRsetDifference], list[RRsetKey]]:
     """Return a load balancer's RRsets that differ from the desired state, and those that match."""
     policy = balancer.lb.policy
-    different: list[RRsetDifference] = []
-    equal: list[RRsetKey] = []
+    diffs: list[RRsetDifference] = []
+    synced_keys: list[RRsetKey] = []
     for rtype in balancer.lb.rtypes:
         key = RRsetKey(balancer.lb.name, rtype)
-        existing, wanted = zone.rrsets.get(key), _wanted_values(balancer, rtype)
-        owned_rrset = _owned_in(zone, existing, owned.get(key))
-        if existing is None and not wanted:
+        rrset, values = zone.rrsets.get(key), _desired_values(balancer, rtype)
+        owned_rrset = _owned_in(zone, rrset, owned_rrsets.get(key))
+        if rrset is None and not values:
             if owned_rrset is not None:
-                equal.append(key)
+                synced_keys.append(key)
             continue
-        current = owned_rrset or existing
-        kept_ttl = current.ttl if current and policy.keeps_ttl else 0
+        ttl_source = owned_rrset or rrset
+        kept_ttl = ttl_source.ttl if ttl_source and policy.keeps_ttl else 0
         # An existing TTL below the provider's usual minimum shows that this account may use it.
-        ttl = max(kept_ttl or policy.ttl, min(ttl_min, (existing and existing.ttl) or ttl_min))
-        if existing is not None and key.name in zone.proxied:
-            ttl = existing.ttl  # The provider does not allow changing the TTL of a proxied name.
+        ttl = max(kept_ttl or policy.ttl, min(ttl_min, (rrset and rrset.ttl) or ttl_min))
+        if rrset is not None and key.name in zone.proxied:
+            ttl = rrset.ttl  # The provider does not allow changing the TTL of a proxied name.
         asked_ttl = None
-        if owned_rrset and owned_rrset.asked_ttl == ttl and not (existing and existing.ttl == ttl):
+        if owned_rrset and owned_rrset.asked_ttl == ttl and not (rrset and rrset.ttl == ttl):
             # The provider changed the TTL that we requested, and would do so again; accept it.
             asked_ttl, ttl = ttl, owned_rrset.ttl
-        if existing is not None and existing.values == wanted and existing.ttl == ttl:
-            equal.append(key)
+        if rrset is not None and rrset.values == values and rrset.ttl == ttl:
+            synced_keys.append(key)
             continue
-        ownership = classify_ownership(existing, wanted, ttl, owned_rrset)
-        different.append(
-            RRsetDifference(balancer, key, existing, wanted, ttl, ownership, owned_rrset, asked_ttl)
+        ownership = classify_ownership(rrset, values, ttl, owned_rrset)
+        diffs.append(
+            RRsetDifference(balancer, key, rrset, values, ttl, ownership, owned_rrset, asked_ttl)
         )
-    return different, equal
+    return diffs, synced_keys

@@ -18,16 +18,16 @@ def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) ->
     zone, inputs = draft.zone, draft.inputs
     rejections = inputs.operator.dropped
     # Releases before 0.4.0 stored only the id of a rejected change.
-    subjects = {(one.lb, one.kind) for one in rejections.values()}
+    subjects = {(rejection.lb, rejection.kind) for rejection in rejections.values()}
     is_named = (key.name, "first-contact") in subjects
     if not (is_named or ("", "") in subjects):
         return False
     if balancer.unknown:
         return True  # The change is not known until every address has a health state.
     ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
-    different, _ = diff_load_balancer(balancer, zone, inputs.decisions.owned, ttl_min)
+    diffs, _ = diff_load_balancer(balancer, zone, inputs.decisions.owned, ttl_min)
     # A failover would also write the TTL, whose change may have been rejected on its own.
-    changes = (one for d in different if d.key == key for one in (d, d._replace(wanted=d.before)))
+    changes = (diff for d in diffs if d.key == key for diff in (d, d._replace(wanted=d.before)))
     return any(
-        is_named or ownership_id("first-contact", zone.name, one) in rejections for one in changes
+        is_named or ownership_id("first-contact", zone.name, diff) in rejections for diff in changes
     )

@@ -24,24 +24,24 @@ This exceeds the longest back-off plus the default interval between two reads of
 """
 
 
-def can_delay_repair(d: RRsetDifference, held: AbstractSet[str]) -> bool:
+def can_delay_repair(d: RRsetDifference, held_addresses: AbstractSet[str]) -> bool:
     """Return whether rewriting a drifted RRset is only a repair, which may be delayed.
 
     The write is urgent if the RRset is gone, if one of our own addresses must be withdrawn, or if
-    it adds an address that we had not published before the edit. ``held`` has the addresses that
+    it adds an address that we had not published before the edit. ``held_addresses`` has the addresses that
     the guard keeps in DNS anyway.
     """
     if d.existing is None or d.owned is None:
         return False
     lb = d.balancer.lb
     managed = {*lb.addresses, *lb.policy.fallback, *d.owned.values, *d.balancer.removed_while_down}
-    return managed.isdisjoint(d.withdrawn - held) and set(d.wanted) <= set(d.owned.values)
+    return managed.isdisjoint(d.withdrawn - held_addresses) and set(d.wanted) <= set(d.owned.values)
 
 
 class _EditStreak(NamedTuple):
     """The number of consecutive external edits of an RRset, and the time of the last one."""
 
-    edits: int
+    edit_count: int
     last_mono: float
 
 
@@ -55,14 +55,14 @@ class RepairBackoff:
         once. The entry is removed when the edit is reverted.
         """
 
-    def note_drift(self, key: RRsetKey, existing: RRset | None, mono: float) -> None:
+    def note_drift(self, key: RRsetKey, rrset: RRset | None, mono: float) -> None:
         """Count an external edit of an RRset, unless the same contents were already counted."""
-        if key in self._last_external_edit and self._last_external_edit[key] == existing:
+        if key in self._last_external_edit and self._last_external_edit[key] == rrset:
             return
-        self._last_external_edit[key] = existing
+        self._last_external_edit[key] = rrset
         streak = self._streaks.get(key)
-        before = streak.edits if streak and mono < streak.last_mono + QUIET_S else 0
-        self._streaks[key] = _EditStreak(before + 1, mono)
+        prior_edits = streak.edit_count if streak and mono < streak.last_mono + QUIET_S else 0
+        self._streaks[key] = _EditStreak(prior_edits + 1, mono)
 
     def note_reverted(self, key: RRsetKey) -> None:
         """Record that the RRset is correct again, so the same drift will count as a new edit."""
@@ -80,7 +80,7 @@ class RepairBackoff:
         This assumes that there is no further edit. Returns None if the RRset is not contested now.
         """
         streak = self._streaks.get(key)
-        if streak is None or streak.edits < _CONTESTED_EDITS_MIN:
+        if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return None
         until_mono = streak.last_mono + QUIET_S
         return until_mono if mono < until_mono else None
@@ -88,7 +88,7 @@ class RepairBackoff:
     def next_repair_mono(self, key: RRsetKey) -> float:
         """Return the earliest time at which the RRset may be repaired."""
         streak = self._streaks.get(key)
-        if streak is None or streak.edits < _CONTESTED_EDITS_MIN:
+        if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return float("-inf")
-        times = streak.edits - _CONTESTED_EDITS_MIN + 1
-        return streak.last_mono + exponential_wait_s(times, _WAIT_S, _WAIT_S_MAX)
+        attempt = streak.edit_count - _CONTESTED_EDITS_MIN + 1
+        return streak.last_mono + exponential_wait_s(attempt, _WAIT_S, _WAIT_S_MAX)

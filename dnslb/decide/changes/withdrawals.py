@@ -22,7 +22,7 @@ from dnslb.decide.changes.held_changes import held_for_withdrawal_limit, withdra
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.zone_plan import KeptAddresses, PlanningInputs, ZoneDraft
 from dnslb.decide.guard.withdrawal_guard import HoldEpisode, Withdrawal
-from dnslb.decide.selection.site_failures import SiteLosses
+from dnslb.decide.selection.site_failures import SiteFailures
 from dnslb.decide.state.store_client import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import share_of
@@ -32,16 +32,16 @@ UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
 """The selection rules under which nothing is known about a name's health."""
 
 
-def exempt_addresses(draft: ZoneDraft, d: RRsetDifference) -> frozenset[str]:
+def exempt_addresses(draft: ZoneDraft, diff: RRsetDifference) -> frozenset[str]:
     """Return the addresses exempt from the withdrawal limit by an override or an approval."""
-    approved = (addresses for key, addresses in draft.plan.approvals.values() if key == d.key)
-    exempt = d.balancer.excluded.union(*approved)
-    episode = draft.inputs.decisions.guard.episode(d.key)
-    if episode and (held := _held_addresses(d, episode, exempt)):
-        id_ = withdrawal_id(draft.zone.name, d.key, held, episode)
-        if draft.use_approval(id_, d.key, held):
-            return exempt | held
-    return exempt
+    approvals = (addresses for key, addresses in draft.plan.approvals.values() if key == diff.key)
+    exemptions = diff.balancer.excluded.union(*approvals)
+    episode = draft.inputs.decisions.guard.episode(diff.key)
+    if episode and (held_addresses := _held_addresses(diff, episode, exemptions)):
+        id_ = withdrawal_id(draft.zone.name, diff.key, held_addresses, episode)
+        if draft.use_approval(id_, diff.key, held_addresses):
+            return exemptions | held_addresses
+    return exemptions
 
 
 def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
@@ -49,12 +49,12 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     lb = d.balancer.lb
     # Both address families count, because one may replace the other.
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
-    published = sum(len(rrset.values) for rrset in rrsets if rrset)
+    published_count = sum(len(rrset.values) for rrset in rrsets if rrset)
     share = lb.policy.max_withdraw
     # No source has dropped an address that another tool added.
-    foreign = d.unconfigured.difference(*d.owned.possible_values) if d.owned else frozenset()
-    has_shrunk = len(d.balancer.desired.addresses) < (published - len(foreign)) / 2
-    if lb.sources and d.unconfigured - foreign and has_shrunk:
+    foreign_values = d.unconfigured.difference(*d.owned.possible_values) if d.owned else frozenset()
+    has_shrunk = len(d.balancer.desired.addresses) < (published_count - len(foreign_values)) / 2
+    if lb.sources and d.unconfigured - foreign_values and has_shrunk:
         # A discovery source that drops more than half of its addresses may be faulty, and the
         # servers may all be healthy.
         share = min(share, 0.5)
@@ -62,53 +62,53 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     # holding the switch would leave all clients on the failed one. A limit of 0% still requires
     # approval for both, and what is already held stays held.
     is_automatic = share > 0 and draft.inputs.settings.guard.max_withdraw_total > 0
-    exempt = draft.exempt[d.key]
-    failing, tolerated = _failing_after_new_path(draft, d, share)
-    if (uncounted := d.balancer.relieved | tolerated) and is_automatic:
+    exemptions = draft.exempt[d.key]
+    path_failures, tolerated_failures = _failing_after_new_path(draft, d, share)
+    if (uncounted := d.balancer.relieved | tolerated_failures) and is_automatic:
         episode = draft.inputs.decisions.guard.episode(d.key)
-        exempt |= uncounted.difference(episode.addresses if episode else ())
+        exemptions |= uncounted.difference(episode.addresses if episode else ())
     return Withdrawal(
         lb=lb.name,
         key=d.key,
         addresses=d.withdrawn,
-        exempt=exempt,
-        unhealthy=d.balancer.unhealthy,
+        exempt=exemptions,
+        unhealthy=d.balancer.unhealthy_addresses,
         keeps_healthy=bool(d.balancer.healthy),
         share=share,
         unlimited=_unlimited_addresses(d) if is_automatic else frozenset(),
         needs_failback=lb.policy.failback == "manual",
-        published=published,
-        after_new_path=d.withdrawn & failing if is_automatic else frozenset(),
+        published_count=published_count,
+        after_new_path=d.withdrawn & path_failures if is_automatic else frozenset(),
     )
 
 
-def _unlimited_addresses(d: RRsetDifference) -> frozenset[str]:
+def _unlimited_addresses(diff: RRsetDifference) -> frozenset[str]:
     """Return a CNAME's old target, or the fallback addresses that a healthy endpoint replaces."""
-    lb = d.balancer.lb
+    lb = diff.balancer.lb
     if lb.policy.is_cname:
-        return d.withdrawn
-    if not (lb.policy.fallback and d.balancer.healthy):
+        return diff.withdrawn
+    if not (lb.policy.fallback and diff.balancer.healthy):
         return frozenset()
-    return d.withdrawn.intersection(lb.policy.fallback).difference(lb.addresses)
+    return diff.withdrawn.intersection(lb.policy.fallback).difference(lb.addresses)
 
 
 def _failing_after_new_path(
-    draft: ZoneDraft, d: RRsetDifference, share: float
+    draft: ZoneDraft, diff: RRsetDifference, share: float
 ) -> tuple[frozenset[str], frozenset[str]]:
     """Return a name's addresses that fail since their path changed, and those within ``share``.
 
     No window counts them, so the share applies to all that are out of DNS for this reason.
     """
-    lb = d.balancer.lb
+    lb = diff.balancer.lb
     changed = draft.inputs.decisions.remembered.with_changed_path(lb.name) if lb.table else ()
     if not changed:
         return frozenset(), frozenset()
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     published = {value for rrset in rrsets if rrset for value in rrset.values}
-    failing = d.balancer.unhealthy.intersection(changed)
-    ranked = sorted(failing, key=lambda address: (address in published, address))
-    budget = len(ranked) if lb.policy.is_cname else share_of(share, len(published | failing))
-    return failing, frozenset(ranked[:budget])
+    failures = diff.balancer.unhealthy_addresses.intersection(changed)
+    ranking = sorted(failures, key=lambda address: (address in published, address))
+    budget = len(ranking) if lb.policy.is_cname else share_of(share, len(published | failures))
+    return failures, frozenset(ranking[:budget])
 
 
 def is_guard_result_known(draft: ZoneDraft) -> bool:
@@ -131,28 +131,28 @@ def _are_decided(withdrawals: Iterable[Withdrawal], inputs: PlanningInputs) -> b
 
 def apply_guard(
     drafts: Collection[ZoneDraft],
-    others: Iterable[Withdrawal],
+    other_withdrawals: Iterable[Withdrawal],
     zones: Mapping[str, ZoneState],
     inputs: PlanningInputs,
 ) -> Generator[None, None, KeptAddresses]:
     """Apply the withdrawal limit to the drafts, and return the addresses that exceed it.
 
-    ``others`` has the withdrawals of zones whose plans will be drafted again later. ``zones`` has
+    ``other_withdrawals`` has the withdrawals of zones whose plans will be drafted again later. ``zones`` has
     all zones, because the global limit is a fraction of all published addresses.
     """
-    kept: dict[RRsetKey, frozenset[str]] = {}
+    kept_addresses: dict[RRsetKey, frozenset[str]] = {}
     if _skips_guard(inputs):
-        return kept
-    withdrawals = [*others, *(w for draft in drafts for w in draft.withdrawals)]
+        return kept_addresses
+    withdrawals = [*other_withdrawals, *(w for draft in drafts for w in draft.withdrawals)]
     guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
-    published: Counter[str] = Counter()
+    published_counts: Counter[str] = Counter()
     if not _are_decided(withdrawals, inputs):
         if inputs.settings.site_sizes:
             withdrawals = yield from _exempt_failed_site(withdrawals, inputs)
         if guard.needs_counts(withdrawals, settings, now):
-            yield from _count_published(zones.values(), inputs.decisions, published)
-    yield from guard.apply_limits(withdrawals, published, settings, now, kept)
-    return kept
+            yield from _count_published(zones.values(), inputs.decisions, published_counts)
+    yield from guard.apply_limits(withdrawals, published_counts, settings, now, kept_addresses)
+    return kept_addresses
 
 
 def _exempt_failed_site(
@@ -160,17 +160,17 @@ def _exempt_failed_site(
 ) -> Generator[None, None, list[Withdrawal]]:
     """Exempt the addresses of a single failed site from the withdrawal limit."""
     guard, settings = inputs.decisions.guard, inputs.settings
-    losses = SiteLosses(settings, guard.failed_in_window(settings.guard, inputs.now))
+    losses = SiteFailures(settings, guard.failed_in_window(settings.guard, inputs.now))
     for w in withdrawals:
         losses.add((w.lb, address) for address in w.addresses - w.exempt - w.after_new_path)
         yield
-    failed = losses.failed_site()
-    if failed is None:
+    failed_site = losses.failed_site()
+    if failed_site is None:
         return withdrawals
     return [
         w._replace(
             unlimited=w.unlimited
-            | {a for a in w.addresses if settings.site_of((w.lb, a)) == failed}
+            | {a for a in w.addresses if settings.site_of((w.lb, a)) == failed_site}
         )
         if w.share > 0
         else w
@@ -179,26 +179,26 @@ def _exempt_failed_site(
 
 
 def _count_published(
-    zones: Iterable[ZoneState], decisions: WriteAheadState, published: Counter[str]
+    zones: Iterable[ZoneState], decisions: WriteAheadState, counts: Counter[str]
 ) -> Iterator[None]:
-    """Fill ``published`` with the number of addresses in DNS for each name.
+    """Fill ``counts`` with the number of addresses in DNS for each name.
 
     If a zone has not been read yet, or a name is hidden by another zone, the addresses that dnslb
     last wrote are counted instead. This keeps the withdrawal limit independent of the order in
     which zones are read.
     """
-    unread: set[str] = set()
-    hidden: set[str] = set()
+    unread_zones: set[str] = set()
+    hidden_names: set[str] = set()
     for zone in zones:
         if not zone.revision:
-            unread.add(zone.name)
-        hidden |= zone.hidden | zone.moved_from.keys()
+            unread_zones.add(zone.name)
+        hidden_names |= zone.hidden | zone.moved_from.keys()
         for key, rrset in zone.rrsets.items():
-            published[key.name] += len(rrset.values)
+            counts[key.name] += len(rrset.values)
         yield
-    for key, owned in decisions.owned.items() if unread or hidden else ():
-        if owned.zone in unread or key.name in hidden:
-            published[key.name] += len(owned.values)
+    for key, owned_rrset in decisions.owned.items() if unread_zones or hidden_names else ():
+        if owned_rrset.zone in unread_zones or key.name in hidden_names:
+            counts[key.name] += len(owned_rrset.values)
             yield
 
 
@@ -211,25 +211,25 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
     zone, inputs = draft.zone, draft.inputs
     if inputs.settings.dry_run or not inputs.decisions.guard.episodes:
         return
-    by_key = {d.key: d for different in draft.different for d in different}
+    by_key = {d.key: d for diffs in draft.diff_groups for d in diffs}
     for balancer, key in draft.rrset_keys():
-        episode, existing = inputs.decisions.guard.episode(key), zone.rrsets.get(key)
-        if episode is None or existing is None:
+        episode, rrset = inputs.decisions.guard.episode(key), zone.rrsets.get(key)
+        if episode is None or rrset is None:
             continue
-        d = by_key.get(key) or RRsetDifference(
-            balancer, key, existing, existing.values, existing.ttl, "ours", None
+        diff = by_key.get(key) or RRsetDifference(
+            balancer, key, rrset, rrset.values, rrset.ttl, "ours", None
         )
-        if addresses := _held_addresses(d, episode, draft.exempt.get(key, balancer.excluded)):
-            held = held_for_withdrawal_limit(
-                zone.name, d, addresses, episode, inputs.now, draft.describe
+        if addresses := _held_addresses(diff, episode, draft.exempt.get(key, balancer.excluded)):
+            held_change = held_for_withdrawal_limit(
+                zone.name, diff, addresses, episode, inputs.now, draft.describe
             )
-            if not inputs.is_approved(held.id):
-                draft.plan.held.append(held)
+            if not inputs.is_approved(held_change.id):
+                draft.plan.held_changes.append(held_change)
                 draft.plan.unsynced_names.add(key.name)
 
 
 def _held_addresses(
-    d: RRsetDifference, episode: HoldEpisode, exempt: AbstractSet[str]
+    diff: RRsetDifference, episode: HoldEpisode, exempt: AbstractSet[str]
 ) -> frozenset[str]:
     """Return the addresses that a held withdrawal covers.
 
@@ -237,7 +237,7 @@ def _held_addresses(
     unknown. The latter are included because an approval refers to a hash of this set, which must
     not change just because an agent stops reporting.
     """
-    waiting = episode.addresses.intersection(d.before) - exempt
-    if d.balancer.desired.rule in UNKNOWN_HEALTH_RULES:
-        return frozenset(waiting)
-    return frozenset(waiting & (d.withdrawn | d.balancer.unknown))
+    addresses = episode.addresses.intersection(diff.before) - exempt
+    if diff.balancer.desired.rule in UNKNOWN_HEALTH_RULES:
+        return frozenset(addresses)
+    return frozenset(addresses & (diff.withdrawn | diff.balancer.unknown))

@@ -37,7 +37,7 @@ class ZonePlan:
     """The changes that wait for the end of a stall or a pause, each with the reason."""
     is_stalled: bool = False
     """Whether any change in ``waiting`` waits because of a stall."""
-    held: list[HeldChange] = field(default_factory=list)
+    held_changes: list[HeldChange] = field(default_factory=list)
     """The changes that need an operator's approval."""
     problems: list[Problem] = field(default_factory=list)
     """What the operator must be alerted to, mostly names that are left unchanged."""
@@ -81,10 +81,10 @@ class ZoneDraft:
     balancers: list[Balancer]
     """The load balancers to compare with DNS, sorted by name."""
     inputs: PlanningInputs
-    rewrites: RepairBackoff
+    backoff: RepairBackoff
     describe: Describe
     plan: ZonePlan = field(default_factory=ZonePlan)
-    different: list[Differences] = field(default_factory=list)
+    diff_groups: list[Differences] = field(default_factory=list)
     """For each name, the differences that passed the rules before the guard."""
     exempt: dict[RRsetKey, frozenset[str]] = field(default_factory=dict)
     """For each of those RRsets, the addresses that are exempt from the withdrawal limit."""
@@ -113,42 +113,40 @@ class ZoneDraft:
     def add_waiting(self, change: Change, reason: Reason) -> None:
         self.plan.waiting.append((change, self.describe(reason)))
 
-    def reason_to_delete(self, d: RRsetDifference, different: Differences) -> Deletion | None:
-        """Return why an RRset may be deleted, or None. ``different`` covers the whole name."""
-        desired = d.balancer.desired
-        other = RRsetKey(d.key.name, "A" if d.key.rtype == "AAAA" else "AAAA")
-        if changed := next((one for one in different if one.key == other), None):
-            has_other_family = bool(changed.wanted or changed.kept)
+    def reason_to_delete(self, diff: RRsetDifference, diffs: Differences) -> Deletion | None:
+        """Return why an RRset may be deleted, or None. ``diffs`` covers the whole name."""
+        desired = diff.balancer.desired
+        other_key = RRsetKey(diff.key.name, "A" if diff.key.rtype == "AAAA" else "AAAA")
+        if other_diff := next((entry for entry in diffs if entry.key == other_key), None):
+            has_other_family = bool(other_diff.wanted or other_diff.kept_values)
         else:
-            values = rrset.values if (rrset := self.zone.rrsets.get(other)) else ()
+            values = rrset.values if (rrset := self.zone.rrsets.get(other_key)) else ()
             has_other_family = not set(values).isdisjoint(desired.addresses)
         if has_other_family:
-            return Deletion("other-family", d.key.name)
+            return Deletion("other-family", diff.key.name)
         return Deletion("when-all-down") if desired.rule == "none" else None
 
-    def to_change(self, d: RRsetDifference, different: Differences) -> Change | None:
+    def to_change(self, d: RRsetDifference, diffs: Differences) -> Change | None:
         """Return the change that writes ``d.after``, or None if the RRset stays as it is."""
-        values, after, empties_because = d.after, None, None
+        values, new_rrset, empties_because = d.after, None, None
         if values:
-            after = RRset(d.key, d.ttl, values)
-        elif deletion := self.reason_to_delete(d, different):
+            new_rrset = RRset(d.key, d.ttl, values)
+        elif deletion := self.reason_to_delete(d, diffs):
             empties_because = self.describe(deletion)
         else:
             return None
-        if after == d.existing:
+        if new_rrset == d.existing:
             return None
-        if after is not None and d.asked_ttl is not None:
+        if new_rrset is not None and d.requested_ttl is not None:
             # Request the configured TTL again, since the provider may accept it by now.
-            after = RRset(d.key, d.asked_ttl, values)
-        changed = frozenset(values).symmetric_difference(d.before)
-        update = Update(
-            d, [v for v in values if v in changed], [v for v in d.before if v in changed]
-        )
-        return Change(d.key, d.existing, after, self.describe(update), d.cause, empties_because)
+            new_rrset = RRset(d.key, d.requested_ttl, values)
+        delta = frozenset(values).symmetric_difference(d.before)
+        update = Update(d, [v for v in values if v in delta], [v for v in d.before if v in delta])
+        return Change(d.key, d.existing, new_rrset, self.describe(update), d.cause, empties_because)
 
-    def to_changes(self, different: Differences) -> Iterator[Change]:
+    def to_changes(self, diffs: Differences) -> Iterator[Change]:
         """Yield the changes of one name, with the provider's attributes that new records need."""
         remembered = self.inputs.decisions.remembered
-        for d in different:
-            if change := self.to_change(d, different):
-                yield remembered.complete(change, self.zone, d.balancer.lb.policy.proxied)
+        for diff in diffs:
+            if change := self.to_change(diff, diffs):
+                yield remembered.complete(change, self.zone, diff.balancer.lb.policy.proxied)

@@ -69,16 +69,16 @@ def accept_in_order(
         return validate_command(command, context, now)
     identity = (command.id, command.kind, command.subjects, command.lb)
     if command.id and any((r.id, r.kind, r.subjects, r.lb) == identity for r in operator.history):
-        sentence = f"{_words(command)} was applied"
+        sentence = f"{_format(command)} was applied"
         return AcceptedCommand((), sentence, *affected_by(command, context))
     accepted = validate_command(command, context, now)
     effects = [*_effects(command, accepted, operator)]
-    settled = _settled_later(command, stamp, effects, context, lease_id(token))
-    if settled and len(settled) == len(effects):
-        sentence = f"{_words(command)} is already in effect; its reason and expiry are unchanged"
+    superseded = _settled_later(command, stamp, effects, context, lease_id(token))
+    if superseded and len(superseded) == len(effects):
+        sentence = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
         return replace(accepted, changes=(), sentence=sentence)
-    if settled and command.kind in _OVERRIDE_KINDS:
-        kept = SetOverrides(tuple(operator.overrides[one.lb, one.subject] for one in settled))
+    if superseded and command.kind in _OVERRIDE_KINDS:
+        kept = SetOverrides(tuple(operator.overrides[item.lb, item.subject] for item in superseded))
         accepted = replace(accepted, changes=(*accepted.changes, kept))
     record = CommandRecord(operator.revision + 1, stamp, *identity, command.by, accepted.held_ids)
     return replace(accepted, record=record)
@@ -98,27 +98,27 @@ def _settled_later(
         may_change = is_unordered and command.kind not in _RESTORING_KINDS
         if not may_change and any(effect.is_change for effect in effects):
             raise CommandRefused(
-                f"{_words(command)} may be superseded by a command that is no longer recorded. "
+                f"{_format(command)} may be superseded by a command that is no longer recorded. "
                 "Check dnslbctl overrides, and run it again if it is still needed"
             )
         if not is_unordered:
             return effects
-    later = [one for one in reversed(history) if _is_later(one, stamp, lease)]
-    unordered = [one for one in reversed(history) if _is_unordered(one, stamp, lease)]
-    settled = []
+    later = [record for record in reversed(history) if _is_later(record, stamp, lease)]
+    unordered = [record for record in reversed(history) if _is_unordered(record, stamp, lease)]
+    superseded_effects = []
     for effect in effects:
-        superseding = next((one for one in later if _covers(one, command, effect, context)), None)
-        if superseding is None:
+        newer_record = next((r for r in later if _covers(r, command, effect, context)), None)
+        if newer_record is None:
             if effect.is_change and command.kind in _RESTORING_KINDS:
                 _refuse_if_unordered(command, effect, unordered, context)
             continue
         if effect.is_change:
             raise CommandRefused(
-                f"{_words(command)} is superseded by a later command ({_words(superseding)}, by "
-                f"{superseding.by}), so nothing was changed; run it again if it is still needed"
+                f"{_format(command)} is superseded by a later command ({_format(newer_record)}, by "
+                f"{newer_record.by}), so nothing was changed; run it again if it is still needed"
             )
-        settled.append(effect)
-    return settled
+        superseded_effects.append(effect)
+    return superseded_effects
 
 
 def _is_later(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
@@ -134,13 +134,13 @@ def _is_unordered(record: CommandRecord, stamp: Stamp, lease: str) -> bool:
 
 
 def _refuse_if_unordered(
-    command: Command, effect: _Effect, unordered: list[CommandRecord], context: CommandContext
+    command: Command, effect: _Effect, records: list[CommandRecord], context: CommandContext
 ) -> None:
-    for other in unordered:
-        if _covers(other, command, effect, context):
+    for entry in records:
+        if _covers(entry, command, effect, context):
             raise CommandRefused(
-                f"{_words(command)} was delayed across a leader change, and could undo a command "
-                f"that may be newer ({_words(other)}, by {other.by}), so nothing was changed; run "
+                f"{_format(command)} was delayed across a leader change, and could undo a command "
+                f"that may be newer ({_format(entry)}, by {entry.by}), so nothing was changed; run "
                 "it again if it is still needed"
             )
 
@@ -148,14 +148,14 @@ def _refuse_if_unordered(
 def _effects(
     command: Command, accepted: AcceptedCommand, state: OperatorState
 ) -> Iterator[_Effect]:
-    decided = state.approvals if command.kind == "approve" else state.dropped
-    yield from (_Effect(one, one not in decided) for one in accepted.held_ids)
+    decisions = state.approvals if command.kind == "approve" else state.dropped
+    yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted.held_ids)
     for change in accepted.changes:
         match change:
             case SetOverrides(overrides):
                 for new in overrides:
-                    old = state.overrides.get(new.key)
-                    yield _Effect(new.endpoint, old is None or old.kind != new.kind, new.lb)
+                    prev = state.overrides.get(new.key)
+                    yield _Effect(new.endpoint, prev is None or prev.kind != new.kind, new.lb)
             case ClearOverrides(keys):
                 yield from (_Effect(subject, True, lb) for lb, subject in keys)
             case SetPause(pause):
@@ -169,21 +169,21 @@ def _effects(
 
 
 def _covers(
-    later: CommandRecord, command: Command, effect: _Effect, context: CommandContext
+    record: CommandRecord, command: Command, effect: _Effect, context: CommandContext
 ) -> bool:
-    """Return whether ``later`` decided the entry that ``command`` would set or remove."""
+    """Return whether ``record`` decided the entry that ``command`` would set or remove."""
     if command.kind in ("approve", "drop"):
-        return effect.subject in later.held_ids
+        return effect.subject in record.held_ids
     if command.kind in _OVERRIDE_KINDS:
-        return later.kind in _OVERRIDE_KINDS and selects_override(
-            later.subjects[0], later.lb, (effect.lb, effect.subject), context
+        return record.kind in _OVERRIDE_KINDS and selects_override(
+            record.subjects[0], record.lb, (effect.lb, effect.subject), context
         )
-    if later.kind not in (("release",) if command.kind == "release" else ("pause", "resume")):
+    if record.kind not in (("release",) if command.kind == "release" else ("pause", "resume")):
         return False
-    if not later.subjects:
-        return later.kind == "resume" or effect.subject == ANY_SCOPE
-    return to_qualified_name(later.subjects[0]) in (effect.subject, plain_name(effect.subject))
+    if not record.subjects:
+        return record.kind == "resume" or effect.subject == ANY_SCOPE
+    return to_qualified_name(record.subjects[0]) in (effect.subject, plain_name(effect.subject))
 
 
-def _words(command: Command | CommandRecord) -> str:
+def _format(command: Command | CommandRecord) -> str:
     return " ".join((command.kind, *command.subjects))

@@ -70,7 +70,7 @@ class CommandContext:
     balancers: Mapping[str, Balancer]
     zones: frozenset[str]
     operator: OperatorState
-    held: Mapping[str, HeldChange]
+    held_changes: Mapping[str, HeldChange]
     owned: Mapping[RRsetKey, OwnedRRset]
     active_config_with: Callable[[Iterable[str]], ConfigDigests]
     """A function that returns what the active configuration would be if the operator approved this
@@ -78,18 +78,18 @@ class CommandContext:
     """
     missing_names: Collection[str]
     """The names and tables of the active configuration that this instance's configuration lacks."""
-    released: Iterable[str]
+    released_names: Iterable[str]
     """The names that were released earlier."""
     settings: Settings
 
-    def resolve_names(self, typed: str, names: Iterable[str]) -> list[str]:
-        """Return those of ``names`` that the operator's input ``typed`` refers to.
+    def resolve_names(self, typed_name: str, names: Iterable[str]) -> list[str]:
+        """Return those of ``names`` that the operator's input ``typed_name`` refers to.
 
         A name without a provider suffix matches that name at every provider.
         """
-        plain = plain_name(typed)
-        same_name = (name for name in names if plain_name(name) == plain)
-        return sorted(name for name in same_name if typed in self._spellings(name))
+        bare_name = plain_name(typed_name)
+        same_name = (name for name in names if plain_name(name) == bare_name)
+        return sorted(name for name in same_name if typed_name in self._spellings(name))
 
     def _spellings(self, name: str) -> tuple[str, ...]:
         return name_spellings(name, self.settings.provider_of(name).name)
@@ -99,8 +99,8 @@ def validate_command(command: Command, context: CommandContext, now: Now) -> Acc
     """Validate a command and return its effects, or raise `CommandRefused` with the reason."""
     try:
         return _dispatch_command(command, context, now)
-    except InvalidValue as e:
-        raise CommandRefused(str(e)) from e
+    except InvalidValue as error:
+        raise CommandRefused(str(error)) from error
 
 
 def _dispatch_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
@@ -143,23 +143,23 @@ def _require_reason(command: Command) -> str:
 
 def _expiry_suffix(command: Command) -> str:
     """Return the suffix `` until TIME``, or "" if the command has no expiry."""
-    wall = command.expires_wall
-    return "" if wall is None else f" until {explanations.format_time(wall)}"
+    expires_wall = command.expires_wall
+    return "" if expires_wall is None else f" until {explanations.format_time(expires_wall)}"
 
 
 def _resolve_load_balancers(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_qualified_name(subject)
-    if not (found := context.resolve_names(name, context.balancers)):
+    if not (matches := context.resolve_names(name, context.balancers)):
         _refuse_partial_name(name, context.balancers)
         raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
-    return found
+    return matches
 
 
-def _refuse_partial_name(name: str, known: Iterable[str]) -> None:
-    """Refuse the command if ``name`` is only the first labels of one of the ``known`` names."""
-    if full := min((lb for lb in known if lb.startswith(f"{name}.")), default=None):
-        raise CommandRefused(f"this command requires the full name; did you mean {full}?")
+def _refuse_partial_name(name: str, known_names: Iterable[str]) -> None:
+    """Refuse the command if ``name`` is only the first labels of one of the ``known_names`` names."""
+    if full_name := min((lb for lb in known_names if lb.startswith(f"{name}.")), default=None):
+        raise CommandRefused(f"this command requires the full name; did you mean {full_name}?")
 
 
 def _resolve_endpoints(
@@ -169,25 +169,25 @@ def _resolve_endpoints(
 
     The configured endpoints come first, and then those among ``former``.
     """
-    wanted = _require_one_argument(command, "exactly one endpoint")
-    selector = normalize_selector(wanted)
+    argument = _require_one_argument(command, "exactly one endpoint")
+    selector = normalize_selector(argument)
     lbs = context.balancers
     if command.lb is not None:
         lbs = {name: lbs[name] for name in _resolve_load_balancers(command.lb, context)}
-    found = [
+    pairs = [
         (balancer, endpoint)
         for _, balancer in sorted(lbs.items())
         for endpoint in balancer.lb.endpoints
         if endpoint.matches_selector(selector)
     ]
-    found += [(b, one) for b, one in former if b.lb.name in lbs and one.matches_selector(selector)]
-    if not found:
-        where, step = f" in {command.lb}" if command.lb else "", "see dnslbctl endpoints"
-        names = (key.name for key, one in context.owned.items() if selector in one.newest)
+    pairs += [(b, e) for b, e in former if b.lb.name in lbs and e.matches_selector(selector)]
+    if not pairs:
+        scope_note, step = f" in {command.lb}" if command.lb else "", "see dnslbctl endpoints"
+        names = (key.name for key, rrset in context.owned.items() if selector in rrset.newest)
         if released := min((name for name in names if name not in context.balancers), default=""):
             step = f"it is still in DNS for {explanations.describe_released(released)}"
-        raise CommandRefused(f"no endpoint{where} matches {wanted}; {step}")
-    return found
+        raise CommandRefused(f"no endpoint{scope_note} matches {argument}; {step}")
+    return pairs
 
 
 def _override(
@@ -195,25 +195,25 @@ def _override(
 ) -> AcceptedCommand:
     _require_reason(command)
     if (site := site_in(_require_one_argument(command, "exactly one endpoint"))) is not None:
-        found = _resolve_endpoints(command, context)
-        return _override_site(command, kind, site, found, context, now)
-    former = [] if kind == "force-up" else _former_endpoints(context)
-    found = _resolve_endpoints(command, context, former)
-    if len(context.operator.overrides) + len(found) > _OVERRIDES_MAX:
+        targets = _resolve_endpoints(command, context)
+        return _override_site(command, kind, site, targets, context, now)
+    former_targets = [] if kind == "force-up" else _former_endpoints(context)
+    targets = _resolve_endpoints(command, context, former_targets)
+    if len(context.operator.overrides) + len(targets) > _OVERRIDES_MAX:
         raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if kind == "drain":
-        listed = [(b, endpoint) for b, endpoint in found if endpoint.address in b.dampers]
+        listed = [(b, endpoint) for b, endpoint in targets if endpoint.address in b.dampers]
         _check_drains(listed, command.insist, context)
-    keys = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in found)
-    overrides = _with_checks(_build_overrides(command, kind, keys, context, now), command, found)
-    overrides = _mark_inheritable(overrides, command, found)
+    keys = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in targets)
+    overrides = _with_checks(_build_overrides(command, kind, keys, context, now), command, targets)
+    overrides = _mark_inheritable(overrides, command, targets)
     # A force-up also replaces what its addresses carry over from checks that they no longer have.
     replaced = {
-        one.key: one
-        for balancer, endpoint in found
-        for one in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
-        if kind == "force-up" and one.key not in keys
-        if one.has_lost_check or one.endpoint == one.target
+        override.key: override
+        for balancer, endpoint in targets
+        for override in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
+        if kind == "force-up" and override.key not in keys
+        if override.has_lost_check or override.endpoint == override.target
     }
     labels = _label_endpoints(keys, context)
     sentence = (
@@ -222,7 +222,7 @@ def _override(
         f"{_replacement_suffix(overrides, context, next(iter(replaced.values()), None))}"
     )
     changes = (SetOverrides(overrides), *([ClearOverrides(tuple(replaced))] if replaced else ()))
-    return AcceptedCommand(changes, sentence, *_affected_names_and_addresses(found))
+    return AcceptedCommand(changes, sentence, *_affected_names_and_addresses(targets))
 
 
 def _former_endpoints(context: CommandContext) -> list[Target]:
@@ -230,15 +230,19 @@ def _former_endpoints(context: CommandContext) -> list[Target]:
 
     They have a drain or force-down, which a repeated command renews, or their address is in DNS.
     """
-    found = [(b, one) for b in context.balancers.values() for one in b.lb.removed]
-    for (name, subject), one in sorted(context.operator.overrides.items()):
-        if one.kind == "force-up" or one.site or (balancer := context.balancers.get(name)) is None:
+    targets = [(b, endpoint) for b in context.balancers.values() for endpoint in b.lb.removed]
+    for (name, subject), override in sorted(context.operator.overrides.items()):
+        if (
+            override.kind == "force-up"
+            or override.site
+            or (balancer := context.balancers.get(name)) is None
+        ):
             continue
-        if one.check and balancer.lb.policy.is_cname:
-            found.append((balancer, Endpoint.from_id(one.check)))
-        elif one.match != "check":
-            found.append((balancer, Endpoint.from_id(encode_subject(subject))))
-    return found
+        if override.check and balancer.lb.policy.is_cname:
+            targets.append((balancer, Endpoint.from_id(override.check)))
+        elif override.match != "check":
+            targets.append((balancer, Endpoint.from_id(encode_subject(subject))))
+    return targets
 
 
 def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -> list[str]:
@@ -253,21 +257,21 @@ def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -
 
 
 def _replacement_suffix(
-    overrides: Iterable[Override], context: CommandContext, replaced: Override | None = None
+    overrides: Iterable[Override], context: CommandContext, old_override: Override | None = None
 ) -> str:
     """Return a note if an override replaces one of another kind, or adds or removes an expiry.
 
-    ``replaced`` is an override that the command removes from another key.
+    ``old_override`` is an override that the command removes from another key.
     """
     for new in overrides:
-        old = replaced or context.operator.overrides.get(new.key)
-        if old is None:
+        prev = old_override or context.operator.overrides.get(new.key)
+        if prev is None:
             continue
-        if old.kind != new.kind or (old.expires_wall is None) != (new.expires_wall is None):
+        if prev.kind != new.kind or (prev.expires_wall is None) != (new.expires_wall is None):
             expiry = "had no expiry"
-            if old.expires_wall is not None:
-                expiry = f"would have expired at {explanations.format_time(old.expires_wall)}"
-            return f"; this replaces the {old.kind} by {old.by}, which {expiry}"
+            if prev.expires_wall is not None:
+                expiry = f"would have expired at {explanations.format_time(prev.expires_wall)}"
+            return f"; this replaces the {prev.kind} by {prev.by}, which {expiry}"
     return ""
 
 
@@ -283,89 +287,89 @@ def _build_overrides(
     Each override lists the providers that serve its DNS name now, so that a provider added later
     can inherit the override.
     """
-    reason, until = _require_reason(command), command.expires_wall
-    found = providers_by_name(context.settings, (lb for lb, _ in keys))
-    providers = {name: tuple(sorted(present)) for name, present in found.items()}
-    shared = Override("", "", kind, reason, command.by, now.wall, until, match="check")
+    reason, expires_wall = _require_reason(command), command.expires_wall
+    by_name = providers_by_name(context.settings, (lb for lb, _ in keys))
+    providers = {name: tuple(sorted(names)) for name, names in by_name.items()}
+    template = Override("", "", kind, reason, command.by, now.wall, expires_wall, match="check")
     return tuple(
-        replace(shared, lb=lb, endpoint=subject, decided_for=providers[plain_name(lb)])
+        replace(template, lb=lb, endpoint=subject, decided_for=providers[plain_name(lb)])
         for lb, subject in keys
     )
 
 
 def _with_checks(
-    overrides: tuple[Override, ...], command: Command, found: list[Target]
+    overrides: tuple[Override, ...], command: Command, targets: list[Target]
 ) -> tuple[Override, ...]:
     """Record the selected check where the key lacks it, for a `clear` after it is gone."""
     selector = normalize_selector(command.subjects[0])
-    checks = {(b.lb.name, one.address): one.id for b, one in found if one.address != selector}
-    return tuple(replace(one, check=checks.get(one.key, "")) for one in overrides)
+    checks = {(b.lb.name, item.address): item.id for b, item in targets if item.address != selector}
+    return tuple(replace(override, check=checks.get(override.key, "")) for override in overrides)
 
 
 def _mark_inheritable(
-    overrides: tuple[Override, ...], command: Command, found: list[Target]
+    overrides: tuple[Override, ...], command: Command, targets: list[Target]
 ) -> tuple[Override, ...]:
     """Mark the overrides for later names to inherit, if the command is for a whole address."""
     address = normalize_selector(command.subjects[0])
-    covered = sorted({b.lb.name for b, endpoint in found if endpoint.address == address})
-    if command.lb is not None or not covered:
+    covered_lbs = sorted({b.lb.name for b, endpoint in targets if endpoint.address == address})
+    if command.lb is not None or not covered_lbs:
         return overrides
-    first, *others = (replace(one, address=address) for one in overrides)
-    return (replace(first, covered=tuple(covered)), *others)
+    first_override, *others = (replace(override, address=address) for override in overrides)
+    return (replace(first_override, covered=tuple(covered_lbs)), *others)
 
 
 def _override_site(
     command: Command,
     kind: OverrideKind,
     site: str,
-    found: list[Target],
+    targets: list[Target],
     context: CommandContext,
     now: Now,
 ) -> AcceptedCommand:
     """Create one override for all endpoints of a site, including those configured later."""
-    leaving = _by_balancer(found)
-    lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in leaving]
+    by_balancer = _by_balancer(targets)
+    lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in by_balancer]
     if kind == "drain" and not command.insist:
-        few = [
+        below_minimum = [
             balancer.lb.name
-            for balancer, addresses in leaving
+            for balancer, addresses in by_balancer
             if balancer.healthy & addresses
             and 0 < len(balancer.healthy - addresses) < balancer.lb.min_published_count
         ]
-        if few:
+        if below_minimum:
             raise CommandRefused(
-                f"{join_limited(few)} would have fewer healthy addresses than "
+                f"{join_limited(below_minimum)} would have fewer healthy addresses than "
                 "min-published; use --yes to drain the site anyway"
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
     overrides = _build_overrides(command, kind, keys, context, now)
-    size = f"{plural(len(found), 'endpoint')} in {plural(len(leaving), 'load balancer')}"
-    where = f" in {join_limited(lbs)}" if lbs else ""
+    size = f"{plural(len(targets), 'endpoint')} in {plural(len(by_balancer), 'load balancer')}"
+    scope_note = f" in {join_limited(lbs)}" if lbs else ""
     sentence = (
-        f"site {site}{where} ({size}) is "
+        f"site {site}{scope_note} ({size}) is "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
         f"{_replacement_suffix(overrides, context)}"
     )
-    stay = [b.lb.name for b, addresses in leaving if b.healthy and b.healthy <= addresses]
+    stay = [b.lb.name for b, addresses in by_balancer if b.healthy and b.healthy <= addresses]
     if kind == "drain" and stay:
         sentence += f"; its addresses stay in DNS for {join_limited(stay)} as a last resort"
     return AcceptedCommand(
-        (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(found)
+        (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(targets)
     )
 
 
-def _by_balancer(found: list[Target]) -> list[tuple[Balancer, set[str]]]:
+def _by_balancer(targets: list[Target]) -> list[tuple[Balancer, set[str]]]:
     """Group the addresses of the given endpoints by load balancer."""
     addresses: dict[str, tuple[Balancer, set[str]]] = {}
-    for balancer, endpoint in found:
+    for balancer, endpoint in targets:
         addresses.setdefault(balancer.lb.name, (balancer, set()))[1].add(endpoint.address)
     return list(addresses.values())
 
 
-def _affected_names_and_addresses(found: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _affected_names_and_addresses(targets: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names of the affected load balancers, and the affected addresses."""
-    lbs = tuple(dict.fromkeys(b.lb.name for b, _ in found))
-    return lbs, tuple(dict.fromkeys(e.address for _, e in found))
+    lbs = tuple(dict.fromkeys(b.lb.name for b, _ in targets))
+    return lbs, tuple(dict.fromkeys(e.address for _, e in targets))
 
 
 def affected_by(
@@ -374,8 +378,8 @@ def affected_by(
     """Return the load balancers and addresses that an endpoint command names."""
     if command.kind in ("drain", "force-up", "force-down", "clear"):
         with contextlib.suppress(CommandRefused):
-            found = _resolve_endpoints(command, context, _former_endpoints(context))
-            return _affected_names_and_addresses(found)
+            targets = _resolve_endpoints(command, context, _former_endpoints(context))
+            return _affected_names_and_addresses(targets)
     return (), ()
 
 
@@ -389,55 +393,55 @@ def selects_override(
         return False
     if site_in(selector) is not None or site_in(subject) is not None:
         return selector == subject
-    return any(one.matches_selector(selector) for one in _endpoints_of(context, name, subject))
+    return any(item.matches_selector(selector) for item in _endpoints_of(context, name, subject))
 
 
-def _check_drains(found: list[Target], insist: bool, context: CommandContext) -> None:
+def _check_drains(targets: list[Target], insist: bool, context: CommandContext) -> None:
     """Refuse a drain that would leave any of its load balancers with too few healthy endpoints.
 
     The error message also mentions the load balancers in which the drain would be allowed.
     """
-    refusals, possible = [], []
-    for balancer in {b.lb.name: b for b, _ in found}.values():
+    refusals, drainable_lbs = [], []
+    for balancer in {b.lb.name: b for b, _ in targets}.values():
         try:
-            _check_drain(balancer, [e for b, e in found if b is balancer], insist)
+            _check_drain(balancer, [e for b, e in targets if b is balancer], insist)
         except CommandRefused as refusal:
             refusals.append(str(refusal))
         else:
-            possible.append(balancer.lb.name)
+            drainable_lbs.append(balancer.lb.name)
     if not refusals:
         return
-    why = refusals[0]
-    if len(possible) == 1:
-        name = context.settings.unambiguous_name(possible[0])
-        why += f". To drain only from {name}, add --lb {name}"
-    elif possible:
-        names = [*map(context.settings.unambiguous_name, possible[:3]), *possible[3:]]
-        why += f". The drain is safe for {join_limited(names, 3)}; pick one with --lb"
-    raise CommandRefused(why)
+    message = refusals[0]
+    if len(drainable_lbs) == 1:
+        name = context.settings.unambiguous_name(drainable_lbs[0])
+        message += f". To drain only from {name}, add --lb {name}"
+    elif drainable_lbs:
+        names = [*map(context.settings.unambiguous_name, drainable_lbs[:3]), *drainable_lbs[3:]]
+        message += f". The drain is safe for {join_limited(names, 3)}; pick one with --lb"
+    raise CommandRefused(message)
 
 
 def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) -> None:
     """Refuse a drain that would leave a load balancer with too few healthy endpoints."""
     lb, healthy_now = balancer.lb, balancer.healthy
-    leaving = {e.address for e in endpoints}
-    healthy_leaving = healthy_now & leaving
-    rest = classify_remainder(
-        healthy_now, leaving, balancer.desired.addresses, lb.min_published_count
+    drained_addresses = {e.address for e in endpoints}
+    healthy_leaving = healthy_now & drained_addresses
+    remainder = classify_remainder(
+        healthy_now, drained_addresses, balancer.desired.addresses, lb.min_published_count
     )
-    if rest == "nothing" and not healthy_leaving:
+    if remainder == "nothing" and not healthy_leaving:
         raise CommandRefused(
             f"this drain would leave {lb.name} with no published address; --yes cannot "
             "override this"
         )
-    if rest == "nothing":
+    if remainder == "nothing":
         raise CommandRefused(
             f"draining {join_limited(sorted(healthy_leaving))} would leave {lb.name} with no "
             "healthy endpoint; --yes cannot override this"
         )
-    if rest == "few" and not insist:
+    if remainder == "few" and not insist:
         raise CommandRefused(
-            f"after this drain, {lb.name} would keep {len(healthy_now - leaving)} of "
+            f"after this drain, {lb.name} would keep {len(healthy_now - drained_addresses)} of "
             f"{len(healthy_now)} healthy addresses, below min-published "
             f"({lb.policy.min_published_text}); use --yes to drain anyway"
         )
@@ -445,34 +449,34 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
 
 def _clear(command: Command, context: CommandContext) -> AcceptedCommand:
     """Clear overrides, including those of endpoints that are no longer configured."""
-    wanted = _require_one_argument(command, "exactly one endpoint")
-    selector = normalize_selector(wanted)
-    if (site := site_in(wanted)) is not None:
+    argument = _require_one_argument(command, "exactly one endpoint")
+    selector = normalize_selector(argument)
+    if (site := site_in(argument)) is not None:
         return _clear_site(site, command, context)
-    found = []
+    matches = []
     for name, id_ in sorted(_override_keys(command.lb, context)):
         if site_in(id_) is not None:
             continue
         endpoints = _endpoints_of(context, name, id_)
         if any(endpoint.matches_selector(selector) for endpoint in endpoints):
-            found.append((name, id_, endpoints[0]))
-    if not (found := found or _carried_over(command, context)):
+            matches.append((name, id_, endpoints[0]))
+    if not (matches := matches or _carried_over(command, context)):
         return _already_clear(command, context)
-    keys = tuple(dict.fromkeys((name, id_) for name, id_, _ in found))
+    keys = tuple(dict.fromkeys((name, id_) for name, id_, _ in matches))
     labels = join_limited(_label_endpoints(keys, context))
     sentence = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels}"
-    lbs = tuple(dict.fromkeys(name for name, _, _ in found))
-    addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in found))
+    lbs = tuple(dict.fromkeys(name for name, _, _ in matches))
+    addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in matches))
     return AcceptedCommand((ClearOverrides(keys),), sentence, lbs, addresses)
 
 
 def _carried_over(command: Command, context: CommandContext) -> list[tuple[str, str, Endpoint]]:
     """Return the overrides of a whole address that the command selects through a newer check."""
     return [
-        (one.lb, one.endpoint, endpoint)
+        (override.lb, override.endpoint, endpoint)
         for balancer, endpoint in _resolve_endpoints(command, context)
-        for one in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
-        if one.address and one.has_lost_check
+        for override in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
+        if override.address and override.has_lost_check
     ]
 
 
@@ -491,29 +495,29 @@ def _already_clear(command: Command, context: CommandContext) -> AcceptedCommand
     Raises `CommandRefused` if there is no such endpoint, or if a cordon, or the override of its
     site or of an earlier check, still applies to it.
     """
-    found, is_site = _resolve_endpoints(command, context), site_in(command.subjects[0]) is not None
-    names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in found)
+    pairs, is_site = _resolve_endpoints(command, context), site_in(command.subjects[0]) is not None
+    names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in pairs)
     labels = command.subjects[0] if is_site else join_limited([*names])
-    where = f" in {to_qualified_name(command.lb)}" if command.lb else ""
-    for balancer, endpoint in found:
+    scope_note = f" in {to_qualified_name(command.lb)}" if command.lb else ""
+    for balancer, endpoint in pairs:
         override = find_override(context.operator, balancer.lb.name, endpoint)
         if override is not None and override.site is not None:
             raise CommandRefused(
-                f"cannot clear {labels}{where} alone, because its override is site-wide: "
+                f"cannot clear {labels}{scope_note} alone, because its override is site-wide: "
                 f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
                 f"whole site, run {explanations.clear_command(override, context.settings)}"
             )
         if override is not None and override.has_lost_check and not is_site:
             step = explanations.clear_command(override, context.settings)
             raise CommandRefused(
-                f"{labels}{where} is {explanations.describe_override(override)}, but under an "
+                f"{labels}{scope_note} is {explanations.describe_override(override)}, but under an "
                 f"earlier check; to end that, run {step}"
             )
         cordon = balancer.overrides.active.get(endpoint.address)
         if not is_site and isinstance(cordon, Cordon):
             raise CommandRefused(uncordon_advice(cordon))
-    sentence = f"no override to clear for {labels}{where}"
-    return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))
+    sentence = f"no override to clear for {labels}{scope_note}"
+    return AcceptedCommand((), sentence, *_affected_names_and_addresses(pairs))
 
 
 def _clear_site(site: str, command: Command, context: CommandContext) -> AcceptedCommand:
@@ -523,15 +527,15 @@ def _clear_site(site: str, command: Command, context: CommandContext) -> Accepte
     if not keys:
         return _already_clear(command, context)
     names = {name for name, _ in keys}
-    found = [
+    pairs = [
         (balancer, endpoint)
         for name, balancer in sorted(context.balancers.items())
         for endpoint in balancer.lb.endpoints
         if endpoint.site == site and not names.isdisjoint((ANY_SCOPE, name))
     ]
-    where = "" if ANY_SCOPE in names else f" in {join_limited(sorted(names))}"
-    sentence = f"override cleared for site {site}{where}"
-    return AcceptedCommand((ClearOverrides(keys),), sentence, *_affected_names_and_addresses(found))
+    scope_note = "" if ANY_SCOPE in names else f" in {join_limited(sorted(names))}"
+    sentence = f"override cleared for site {site}{scope_note}"
+    return AcceptedCommand((ClearOverrides(keys),), sentence, *_affected_names_and_addresses(pairs))
 
 
 def _endpoints_of(context: CommandContext, lb: str, id_: str) -> list[Endpoint]:
@@ -541,10 +545,10 @@ def _endpoints_of(context: CommandContext, lb: str, id_: str) -> list[Endpoint]:
     """
     balancer = context.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
-    found = [one for one in endpoints if id_ in (one.id, one.address)]
+    matches = [endpoint for endpoint in endpoints if id_ in (endpoint.id, endpoint.address)]
     override = context.operator.overrides.get((lb, id_))
-    selected = [Endpoint.from_id(override.check)] if override and override.check else []
-    return [*(found or [Endpoint.from_id(encode_subject(id_))]), *selected]
+    override_endpoints = [Endpoint.from_id(override.check)] if override and override.check else []
+    return [*(matches or [Endpoint.from_id(encode_subject(id_))]), *override_endpoints]
 
 
 def _pause_scope(command: Command, context: CommandContext) -> str:
@@ -559,19 +563,19 @@ def _pause_scope(command: Command, context: CommandContext) -> str:
 
 
 def _sync(command: Command, context: CommandContext) -> AcceptedCommand:
-    found = (_resolve_names_and_zones(subject, context) for subject in command.subjects)
-    names = sorted({name for some in found for name in some})
-    what = join_limited(names)
+    name_groups = (_resolve_names_and_zones(subject, context) for subject in command.subjects)
+    names = sorted({name for group in name_groups for name in group})
+    description = join_limited(names)
     if not names:
-        names, what = [*context.balancers, *context.zones], "all zones"
-    return AcceptedCommand((), f"requested a sync of {what}", reread=frozenset(names))
+        names, description = [*context.balancers, *context.zones], "all zones"
+    return AcceptedCommand((), f"requested a sync of {description}", reread=frozenset(names))
 
 
 def _learn(command: Command, context: CommandContext) -> AcceptedCommand:
     """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = _require_one_argument(command, "the name of one load balancer")
-    name, found = to_qualified_name(subject), _resolve_load_balancers(subject, context)
-    if not (detected := [one for one in found if context.balancers[one].lb.visits.servers]):
+    name, lbs = to_qualified_name(subject), _resolve_load_balancers(subject, context)
+    if not (auto_lbs := [lb for lb in lbs if context.balancers[lb].lb.visits.servers]):
         raise CommandRefused(
             f"{name} has no auto-detected check to reset; its health checks are set in "
             "the configuration"
@@ -579,29 +583,29 @@ def _learn(command: Command, context: CommandContext) -> AcceptedCommand:
     sentence = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
     )
-    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(detected)),), sentence)
+    return AcceptedCommand((RecordAutoChecks(dict.fromkeys(auto_lbs)),), sentence)
 
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_qualified_name(subject)
-    if not (found := context.resolve_names(name, {*context.balancers, *context.zones})):
+    if not (matches := context.resolve_names(name, {*context.balancers, *context.zones})):
         _refuse_partial_name(name, context.balancers)
         raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
-    return found
+    return matches
 
 
 def _pause(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     reason, scope = _require_reason(command), _pause_scope(command, context)
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
-    where = f" for {scope}" if scope else ""
-    sentence = f"DNS updates{where} paused{_expiry_suffix(command)}"
-    if (earlier := context.operator.pauses.get(scope)) is not None:
+    suffix = f" for {scope}" if scope else ""
+    sentence = f"DNS updates{suffix} paused{_expiry_suffix(command)}"
+    if (prev := context.operator.pauses.get(scope)) is not None:
         sentence = (
-            f'DNS updates{where} were already paused by {earlier.by} (reason "{earlier.reason}"); '
+            f'DNS updates{suffix} were already paused by {prev.by} (reason "{prev.reason}"); '
             "replaced that pause"
         )
-        if earlier.expires_wall != command.expires_wall:
+        if prev.expires_wall != command.expires_wall:
             sentence += f" with one that lasts{_expiry_suffix(command) or ' until resumed'}"
     return AcceptedCommand((SetPause(pause),), sentence)
 
@@ -614,18 +618,18 @@ def _resume(command: Command, context: CommandContext) -> AcceptedCommand:
         scopes = (scope,) if scope in pauses else tuple(s for s in pauses if plain_name(s) == scope)
         if not scopes:
             names = _resolve_names_and_zones(scope, context)
-            if (wider := _covering_pause(names, pauses, context)) is not None:
-                raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider)}")
+            if (wider_pause := _covering_pause(names, pauses, context)) is not None:
+                raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider_pause)}")
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
         return AcceptedCommand((), "DNS updates are not paused, so there is nothing to resume")
-    what = join_limited([s or "everything" for s in scopes])
-    where = "" if ANY_SCOPE in scopes else f" for {what}"
-    sentence = f"DNS updates{where} resumed"
-    left = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
+    scope_list = join_limited([s or "everything" for s in scopes])
+    scope_note = "" if ANY_SCOPE in scopes else f" for {scope_list}"
+    sentence = f"DNS updates{scope_note} resumed"
+    remaining_pauses = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
     names = context.resolve_names(scopes[0], {*context.balancers, *context.zones})
-    if (wider := _covering_pause(names, left, context)) is not None:
-        sentence = f"{what} is still paused {_describe_wider_pause(wider)}"
+    if (wider_pause := _covering_pause(names, remaining_pauses, context)) is not None:
+        sentence = f"{scope_list} is still paused {_describe_wider_pause(wider_pause)}"
     return AcceptedCommand((ClearPauses(scopes),), sentence)
 
 
@@ -650,12 +654,12 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
     """Return the held changes that the command names; refuse it if any does not exist."""
     if not command.subjects:
         raise CommandRefused("expected the id of a held change; see dnslbctl changes")
-    found = []
+    matches = []
     for id_ in dict.fromkeys(command.subjects):
-        if id_ in context.held:
-            found.append(context.held[id_])
+        if id_ in context.held_changes:
+            matches.append(context.held_changes[id_])
         elif failbacks := _held_failbacks(id_, context):
-            found += failbacks
+            matches += failbacks
         elif not _HELD_ID.fullmatch(id_):
             raise CommandRefused(_explain_not_an_id(id_, command, context))
         else:
@@ -663,74 +667,74 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
                 f"no held change has the id {id_}; it may have been applied or replaced already, "
                 "so run dnslbctl changes for the current ids"
             )
-    return found
+    return matches
 
 
 def _explain_not_an_id(subject: str, command: Command, context: CommandContext) -> str:
     """Return the error for an argument that selects nothing, suggesting its name's held change."""
     prefix = f"{subject.lower().rstrip('.')}."
-    for held in context.held.values():
-        if f"{plain_name(held.lb)}.".startswith(prefix):
+    for held_change in context.held_changes.values():
+        if f"{plain_name(held_change.lb)}.".startswith(prefix):
             return (
-                f"{subject} is not a change id; for the held change of {held.lb}, run "
-                f"dnslbctl {command.kind} {held.id}"
+                f"{subject} is not a change id; for the held change of {held_change.lb}, run "
+                f"dnslbctl {command.kind} {held_change.id}"
             )
     return f"no held change or pending failback matches {subject!r}; see dnslbctl changes"
 
 
 def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
     """Return the held failbacks of the load balancer, site or endpoint that ``subject`` names."""
-    waiting = [held for held in context.held.values() if held.kind == "return"]
+    failbacks = [hold for hold in context.held_changes.values() if hold.kind == "return"]
     with contextlib.suppress(InvalidValue):
         if names := context.resolve_names(to_qualified_name(subject), context.balancers):
-            return [held for held in waiting if held.lb in names]
+            return [hold for hold in failbacks if hold.lb in names]
     selector = normalize_selector(subject)
     return [
-        held
-        for held in waiting
-        if (balancer := context.balancers.get(held.lb)) is not None
+        hold
+        for hold in failbacks
+        if (balancer := context.balancers.get(hold.lb)) is not None
         and any(
-            e.address in held.addresses and e.matches_selector(selector)
+            e.address in hold.addresses and e.matches_selector(selector)
             for e in balancer.lb.endpoints
         )
     ]
 
 
 def _approve(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
-    found = _resolve_held_changes(command, context)
-    ours = [h.lb for h in found if h.kind == "configuration"]
-    others = [h for h in found if h.kind != "configuration"]
+    held_changes = _resolve_held_changes(command, context)
+    config_lbs = [h.lb for h in held_changes if h.kind == "configuration"]
+    other_changes = [h for h in held_changes if h.kind != "configuration"]
     changes: list[StateChange] = []
-    if others:
-        changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in others)))
-    if ours:
-        changes.append(ActivateConfig(context.active_config_with(ours)))
-    keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in ours)
+    if other_changes:
+        changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in other_changes)))
+    if config_lbs:
+        changes.append(ActivateConfig(context.active_config_with(config_lbs)))
+    keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
     names = [f"the configuration of {key}" for key in keys]
-    names += [_describe_held_change(h, is_approved=True) for h in others]
+    names += [_describe_held_change(h, is_approved=True) for h in other_changes]
     return AcceptedCommand(
         tuple(changes),
         f"approved {join_limited(names)}",
-        tuple(dict.fromkeys(h.lb for h in found)),
-        tuple(dict.fromkeys(a for h in found for a in sorted(h.addresses))),
-        held_ids=tuple(h.id for h in found),
+        tuple(dict.fromkeys(h.lb for h in held_changes)),
+        tuple(dict.fromkeys(a for h in held_changes for a in sorted(h.addresses))),
+        held_ids=tuple(h.id for h in held_changes),
     )
 
 
-def _describe_held_change(held: HeldChange, *, is_approved: bool = False) -> str:
-    change = held.change
-    if held.kind == "return":
-        return f"the failback of {', '.join(held.addresses)} to {held.lb}"
+def _describe_held_change(held_change: HeldChange, *, is_approved: bool = False) -> str:
+    change = held_change.change
+    if held_change.kind == "return":
+        return f"the failback of {', '.join(held_change.addresses)} to {held_change.lb}"
     if is_approved and change.before and not change.after:
         return f"the deletion of {change.key} ({join_limited(change.before)})"
-    return f"change {held.id} to {change.key}"
+    return f"change {held_change.id} to {change.key}"
 
 
 def _drop(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
-    found = _resolve_held_changes(command, context)
-    drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
-    names = join_limited([_describe_held_change(h) for h in found])
-    sentence, ids = f"rejected {names}; DNS is unchanged", tuple(h.id for h in found)
+    held_changes = _resolve_held_changes(command, context)
+    drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
+    names = join_limited([_describe_held_change(h) for h in held_changes])
+    sentence, ids = f"rejected {names}; DNS is unchanged", tuple(h.id for h in held_changes)
     return AcceptedCommand((RejectHeldChanges(drops),), sentence, held_ids=ids)
 
 
@@ -739,24 +743,24 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
     name = to_qualified_name(subject.replace('"', ""))  # A shell removes a table's quotes too.
     if (table := name.replace("discover.", 'discover."', 1) + '"') in context.missing_names:
         return _release_table(table, command, context)
-    owned = {key.name for key in context.owned}
-    known = owned.union(context.missing_names)
-    if name not in known:
+    owned_names = {key.name for key in context.owned}
+    known_names = owned_names.union(context.missing_names)
+    if name not in known_names:
         # Releasing a name can delete its records, so refuse a name that matches several providers.
-        name, *others = context.resolve_names(name, known) or [name]
-        if others:
-            names = join_limited([name, *others])
+        name, *other_names = context.resolve_names(name, known_names) or [name]
+        if other_names:
+            names = join_limited([name, *other_names])
             raise CommandRefused(
                 f"{plain_name(name)} exists at several providers; specify one of {names}"
             )
     if name in context.balancers:
         if origins := context.balancers[name].lb.declared_by:
-            declaring = join_limited([describe_origin(*one) for one in origins], 3)
-            raise CommandRefused(f"{name} is still declared by {declaring}; remove it there first")
+            declarers = join_limited([describe_origin(*origin) for origin in origins], 3)
+            raise CommandRefused(f"{name} is still declared by {declarers}; remove it there first")
         raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
-    if name not in known:
-        if not context.resolve_names(name, context.released):
-            _refuse_partial_name(name, known.union(context.balancers))
+    if name not in known_names:
+        if not context.resolve_names(name, context.released_names):
+            _refuse_partial_name(name, known_names.union(context.balancers))
             raise CommandRefused(
                 f"dnslb manages no records at {name}, so there is nothing to release"
             )
@@ -764,7 +768,7 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
     changes: tuple[StateChange, ...] = ()
     if name in context.missing_names:  # The operator confirms that the removal is intended.
         changes = (ActivateConfig(context.active_config_with([name])),)
-    if name not in owned:
+    if name not in owned_names:
         return AcceptedCommand(changes, f"{name} released; dnslb manages no records there", (name,))
     if command.delete:
         request = RequestDeletion(name, Approval(name, command.by, now.wall))
@@ -773,7 +777,7 @@ def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCom
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     if name in context.operator.deletions:
         changes += (RemoveSettledEntries(names=(name,)),)
-    return AcceptedCommand(changes, sentence, forget=(name,))
+    return AcceptedCommand(changes, sentence, names_to_forget=(name,))
 
 
 def _release_table(table: str, command: Command, context: CommandContext) -> AcceptedCommand:
@@ -786,8 +790,8 @@ def _release_table(table: str, command: Command, context: CommandContext) -> Acc
 
 def build_response(result: CommandResult) -> RespondToCommand:
     """Build the response to a command that succeeded, failed or has an unknown outcome."""
-    ticket, _, accepted, error, uncertain = result
-    if error is not None and uncertain:
+    ticket, _, accepted, error, is_uncertain = result
+    if error is not None and is_uncertain:
         return RespondToCommand(ticket, False, error, uncertain=True)
     if error is not None:
         return RespondToCommand(ticket, False, f"command failed, nothing was changed: {error}")

@@ -65,43 +65,43 @@ class OutageTracker:
 
     def was_withdrawn_for_failure(self, member: Member) -> bool:
         """Return whether an address was withdrawn for failing and has not recovered."""
-        failed = self._failed_addresses.get(member[0])
-        return failed is not None and member[1] in failed.addresses
+        failures = self._failed_addresses.get(member[0])
+        return failures is not None and member[1] in failures.addresses
 
     def record_withdrawal(self, member: Member, mono: float) -> None:
         """Record when an address was withdrawn as unhealthy; that time is kept until it
         recovers.
         """
         lb, address = member
-        failed = self._failed_addresses.setdefault(lb, FailedAddresses())
-        if address not in failed.addresses:
-            failed.addresses[address] = mono
+        failures = self._failed_addresses.setdefault(lb, FailedAddresses())
+        if address not in failures.addresses:
+            failures.addresses[address] = mono
             self._oldest_mono = min(self._oldest_mono, mono)
             self.version += 1
 
-    def record_recovered(self, lb: str, healthy: Collection[str]) -> None:
+    def record_recovered(self, lb: str, healthy_addresses: Collection[str]) -> None:
         """Forget the withdrawals of the addresses that are healthy again."""
-        if (failed := self._failed_addresses.get(lb)) is None:
+        if (failures := self._failed_addresses.get(lb)) is None:
             return
-        for address in failed.addresses.keys() & healthy:
-            del failed.addresses[address]
+        for address in failures.addresses.keys() & healthy_addresses:
+            del failures.addresses[address]
             self.version += 1
-        self._drop_empty(lb, failed)
+        self._drop_empty(lb, failures)
 
     def begin_total_outage(self, lb: str, mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
-        failed = self._failed_addresses.setdefault(lb, FailedAddresses())
-        if failed.down_since is None:
-            failed.down_since = mono
+        failures = self._failed_addresses.setdefault(lb, FailedAddresses())
+        if failures.down_since is None:
+            failures.down_since = mono
             self.version += 1
-        return failed.down_since
+        return failures.down_since
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
-        if (failed := self._failed_addresses.get(lb)) is not None and failed.down_since is not None:
-            failed.down_since = None
+        if (entry := self._failed_addresses.get(lb)) is not None and entry.down_since is not None:
+            entry.down_since = None
             self.version += 1
-            self._drop_empty(lb, failed)
+            self._drop_empty(lb, entry)
 
     def forget(self, member: Member) -> None:
         """Forget an address's withdrawal, so that a total outage does not publish it again."""
@@ -113,27 +113,27 @@ class OutageTracker:
 
     def require_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Require manual failback for these addresses, which are being withdrawn for failing."""
-        if new := set(addresses).difference(self.awaiting_failback(lb)):
-            self._awaiting_failback.setdefault(lb, set()).update(new)
+        if new_addresses := set(addresses).difference(self.awaiting_failback(lb)):
+            self._awaiting_failback.setdefault(lb, set()).update(new_addresses)
             self.version += 1
 
     def allow_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Stop requiring manual failback for these addresses."""
-        if (awaiting := self._awaiting_failback.get(lb)) and not awaiting.isdisjoint(addresses):
+        if (pending := self._awaiting_failback.get(lb)) and not pending.isdisjoint(addresses):
             self.version += 1
-            if left := awaiting.difference(addresses):
-                self._awaiting_failback[lb] = left
+            if remainder := pending.difference(addresses):
+                self._awaiting_failback[lb] = remainder
             else:
                 del self._awaiting_failback[lb]
 
     def retain_only(self, lbs: Collection[str]) -> None:
         """Forget all load balancers except those in ``lbs``."""
-        for known in (self._failed_addresses, self._awaiting_failback):
-            for lb in known.keys() - lbs:
-                del known[lb]
+        for by_lb in (self._failed_addresses, self._awaiting_failback):
+            for lb in by_lb.keys() - lbs:
+                del by_lb[lb]
 
-    def _drop_empty(self, lb: str, failed: FailedAddresses) -> None:
-        if failed.down_since is None and not failed.addresses:
+    def _drop_empty(self, lb: str, failures: FailedAddresses) -> None:
+        if failures.down_since is None and not failures.addresses:
             del self._failed_addresses[lb]
 
     def to_stored(self, now: Now) -> dict[Member, float]:
@@ -145,18 +145,18 @@ class OutageTracker:
         mono = now.mono
         if self._oldest_mono < mono - REPUBLISH_S_MAX:
             self._drop_older(mono - REPUBLISH_S_MAX)
-        memory: dict[Member, float] = {}
+        ages: dict[Member, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
-        for lb, failed in self._failed_addresses.items():
-            if failed.down_since is not None:
-                memory[lb, _WHOLE_BALANCER_KEY] = max(0.0, mono - failed.down_since)
-            for address, at in failed.addresses.items():
-                memory[lb, address] = mono - at if at < mono else 0.0
-        return memory
+        for lb, failures in self._failed_addresses.items():
+            if failures.down_since is not None:
+                ages[lb, _WHOLE_BALANCER_KEY] = max(0.0, mono - failures.down_since)
+            for address, failed_mono in failures.addresses.items():
+                ages[lb, address] = mono - failed_mono if failed_mono < mono else 0.0
+        return ages
 
     @property
     def all_awaiting_failback(self) -> frozenset[Member]:
-        return frozenset((lb, a) for lb, some in self._awaiting_failback.items() for a in some)
+        return frozenset((lb, a) for lb, hosts in self._awaiting_failback.items() for a in hosts)
 
     def restore_awaiting_failback(self, members: Collection[Member]) -> None:
         self._awaiting_failback = {}
@@ -165,22 +165,22 @@ class OutageTracker:
 
     def _drop_older(self, since_mono: float) -> None:
         self._oldest_mono = math.inf
-        for lb, failed in list(self._failed_addresses.items()):
-            if failed.down_since is None:
-                failed.addresses = {a: at for a, at in failed.addresses.items() if at >= since_mono}
-                self._drop_empty(lb, failed)
-            self._oldest_mono = min([self._oldest_mono, *failed.addresses.values()])
+        for lb, entry in list(self._failed_addresses.items()):
+            if entry.down_since is None:
+                entry.addresses = {a: at for a, at in entry.addresses.items() if at >= since_mono}
+                self._drop_empty(lb, entry)
+            self._oldest_mono = min([self._oldest_mono, *entry.addresses.values()])
 
-    def restore(self, memory: Mapping[Member, float], older_s: float, now: Now) -> None:
-        """Replace all tracked withdrawals and total outages with those in ``memory``.
+    def restore(self, ages: Mapping[Member, float], snapshot_age_s: float, now: Now) -> None:
+        """Replace all tracked withdrawals and total outages with those in ``ages``.
 
-        ``memory`` is a result of `to_stored` that was computed ``older_s`` seconds ago.
+        ``ages`` is a result of `to_stored` that was computed ``snapshot_age_s`` seconds ago.
         """
         self._failed_addresses, self._oldest_mono = {}, -math.inf
-        for (lb, address), age_s in memory.items():
-            failed = self._failed_addresses.setdefault(lb, FailedAddresses())
-            at = now.mono - age_s - older_s
+        for (lb, address), age_s in ages.items():
+            failures = self._failed_addresses.setdefault(lb, FailedAddresses())
+            failed_mono = now.mono - age_s - snapshot_age_s
             if address == _WHOLE_BALANCER_KEY:
-                failed.down_since = at
+                failures.down_since = failed_mono
             else:
-                failed.addresses[address] = at
+                failures.addresses[address] = failed_mono

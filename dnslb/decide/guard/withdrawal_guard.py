@@ -58,7 +58,7 @@ class Withdrawal(NamedTuple):
     """Whether ``failback`` is manual, so that these unhealthy addresses need approval to be
     published again.
     """
-    published: int = 0
+    published_count: int = 0
     """How many addresses the load balancer has in DNS."""
     after_new_path: frozenset[str] = frozenset()
     """The addresses that have failed ever since a team changed their path.
@@ -69,11 +69,11 @@ class Withdrawal(NamedTuple):
 
 def _merge_across_providers(counts: Mapping[str, int]) -> Counter[str]:
     """Merge counts by DNS name, so that a failure counts once even with several providers."""
-    found = Counter[str]()
+    merged_counts = Counter[str]()
     for lb, count in counts.items():
         name = plain_name(lb)
-        found[name] = max(found[name], count)
-    return found
+        merged_counts[name] = max(merged_counts[name], count)
+    return merged_counts
 
 
 @dataclass(slots=True)
@@ -81,7 +81,7 @@ class _LimitWindow:
     """The withdrawals counted in the current time window, and the totals that limit them."""
 
     opened_mono: float
-    base: dict[str, int]
+    base_counts: dict[str, int]
     """The number of published addresses of each load balancer when the window opened."""
     withdrawn: set[Member] = field(default_factory=set)
     """The addresses withdrawn in this time window, which count against the withdrawal limits."""
@@ -101,10 +101,10 @@ class _LimitWindow:
     """The withdrawn addresses that are in DNS again."""
 
     def __post_init__(self) -> None:
-        self.sizes = _merge_across_providers(self.base)
+        self.sizes = _merge_across_providers(self.base_counts)
         self.total = self.sizes.total()
 
-    def include_published(self, lb: str, published: int) -> None:
+    def include_published(self, lb: str, published_count: int) -> None:
         """Add a load balancer's newly published addresses to the total from which the limit is
         computed.
 
@@ -112,15 +112,15 @@ class _LimitWindow:
         limit the withdrawal of those published later.
         """
         name = plain_name(lb)
-        more = published - self.sizes[name]
-        if more > 0:
+        growth = published_count - self.sizes[name]
+        if growth > 0:
             # In a time window that was loaded from the store, the addresses of all names without
             # withdrawals are counted together under `_OTHER_BALANCERS_KEY`. That count may include
             # this name, so move its addresses from there instead of counting them twice.
-            known = min(more, self.sizes[_OTHER_BALANCERS_KEY])
-            self.sizes[_OTHER_BALANCERS_KEY] -= known
-            self.sizes[name] += more
-            self.total += more - known
+            already_counted = min(growth, self.sizes[_OTHER_BALANCERS_KEY])
+            self.sizes[_OTHER_BALANCERS_KEY] -= already_counted
+            self.sizes[name] += growth
+            self.total += growth - already_counted
 
     def stored_totals(self) -> dict[str, int]:
         """Return each load balancer's address count at the start of this time window, for the state
@@ -129,9 +129,9 @@ class _LimitWindow:
         To save space, the counts of all load balancers without a withdrawal are summed into one
         entry.
         """
-        base = {lb: self.base[lb] for lb in self.by_balancer if lb in self.base}
-        others = self.total - _merge_across_providers(base).total()
-        return base if others <= 0 else {**base, _OTHER_BALANCERS_KEY: others}
+        counts = {lb: self.base_counts[lb] for lb in self.by_balancer if lb in self.base_counts}
+        other_count = self.total - _merge_across_providers(counts).total()
+        return counts if other_count <= 0 else {**counts, _OTHER_BALANCERS_KEY: other_count}
 
     def count_withdrawal(self, member: Member) -> bool:
         """Count a withdrawal against the limits; return False if it was already counted."""
@@ -217,43 +217,43 @@ class WithdrawalGuard:
     def apply_limits(
         self,
         withdrawals: Iterable[Withdrawal],
-        published: Mapping[str, int],
+        counts: Mapping[str, int],
         settings: GuardSettings,
         now: Now,
-        held: dict[RRsetKey, frozenset[str]],
+        held_by_key: dict[RRsetKey, frozenset[str]],
     ) -> Iterator[None]:
         """Count the withdrawals that fit within the current time window's limits, and add the rest
-        to ``held``.
+        to ``held_by_key``.
 
-        ``published`` has each load balancer's number of addresses in DNS, from which the limits of
+        ``counts`` has each load balancer's number of addresses in DNS, from which the limits of
         a new window are computed. This is a generator because handling thousands of withdrawals at
         once would block the event loop.
         """
         if self._window and not self._open_window(settings, now):
             self._window = None
             self._version += 1
-        ranked = sorted(withdrawals, key=lambda w: (not w.keeps_healthy, w.key))
+        ranking = sorted(withdrawals, key=lambda w: (not w.keeps_healthy, w.key))
         yield
         if window := self._window:
-            for lb, count in (*((w.lb, w.published) for w in ranked), *published.items()):
+            for lb, count in (*((w.lb, w.published_count) for w in ranking), *counts.items()):
                 window.include_published(lb, count)
                 yield
-        for withdrawal in ranked if self.outages else ():
-            self._count_repeated_withdrawals(withdrawal, published, now)
+        for withdrawal in ranking if self.outages else ():
+            self._count_repeated_withdrawals(withdrawal, counts, now)
             yield
-        for withdrawal in ranked:
-            kept = self._apply_limits_to_rrset(withdrawal, published, settings, now)
-            if kept:
-                held[withdrawal.key] = kept
+        for withdrawal in ranking:
+            held_addresses = self._apply_limits_to_rrset(withdrawal, counts, settings, now)
+            if held_addresses:
+                held_by_key[withdrawal.key] = held_addresses
             yield
 
-    def is_already_decided(self, w: Withdrawal, settings: GuardSettings, now: Now) -> bool:
-        """Return whether each address in ``w`` is exempt, already held, or already counted in this
+    def is_already_decided(self, request: Withdrawal, settings: GuardSettings, now: Now) -> bool:
+        """Return whether each address in ``request`` is exempt, already held, or already counted in this
         window.
 
         If so, `apply_limits` has nothing new to decide about this withdrawal.
         """
-        if not (members := {(w.lb, address) for address in self._subject_to_limit(w)}):
+        if not (members := {(request.lb, address) for address in self._subject_to_limit(request)}):
             return True
         if (window := self._open_window(settings, now)) is None:
             return False
@@ -264,10 +264,10 @@ class WithdrawalGuard:
         window = self._window
         return window if window and now.mono - window.opened_mono < settings.window_s else None
 
-    def _subject_to_limit(self, w: Withdrawal) -> frozenset[str]:
-        """Return the addresses of ``w`` that are neither exempt nor already held."""
-        episode = self._episodes.get(w.key)
-        return w.addresses.difference(w.exempt, episode.addresses if episode else ())
+    def _subject_to_limit(self, request: Withdrawal) -> frozenset[str]:
+        """Return the addresses of ``request`` that are neither exempt nor already held."""
+        episode = self._episodes.get(request.key)
+        return request.addresses.difference(request.exempt, episode.addresses if episode else ())
 
     def note_published(self, lb: str, addresses: Iterable[str]) -> None:
         """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
@@ -280,8 +280,8 @@ class WithdrawalGuard:
     def failed_in_window(self, settings: GuardSettings, now: Now) -> set[Member]:
         """Return the addresses withdrawn for failing in this window that have not recovered."""
         window = self._open_window(settings, now)
-        withdrawn = window.withdrawn if window else ()
-        return set(filter(self.outages.was_withdrawn_for_failure, withdrawn))
+        members = window.withdrawn if window else ()
+        return set(filter(self.outages.was_withdrawn_for_failure, members))
 
     def needs_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
@@ -289,64 +289,64 @@ class WithdrawalGuard:
         """Return whether `apply_limits` needs its ``published`` counts, which are expensive to
         compute. It does for a name that the window has not counted, and before it holds anything.
         """
-        new = [w.lb for w in withdrawals for _ in self._subject_to_limit(w)]
-        if not new or (window := self._open_window(settings, now)) is None:
-            return bool(new)
+        lbs = [w.lb for w in withdrawals for _ in self._subject_to_limit(w)]
+        if not lbs or (window := self._open_window(settings, now)) is None:
+            return bool(lbs)
         budget = share_of(settings.max_withdraw_total, window.total) - window.withdrawn_total
-        return len(new) > budget or not window.base.keys() >= set(new)
+        return len(lbs) > budget or not window.base_counts.keys() >= set(lbs)
 
     def _count_repeated_withdrawals(
-        self, w: Withdrawal, published: Mapping[str, int], now: Now
+        self, withdrawal: Withdrawal, published_counts: Mapping[str, int], now: Now
     ) -> None:
         """Count addresses that are withdrawn a second time, after being republished during a total
         outage.
 
         Such withdrawals count against the limit, but never need approval.
         """
-        for address in self._subject_to_limit(w):
-            if self.outages.was_withdrawn_for_failure((w.lb, address)):
-                self._window = self._window or _LimitWindow(now.mono, dict(published))
-                self._version += self._window.count_withdrawal((w.lb, address))
+        for address in self._subject_to_limit(withdrawal):
+            if self.outages.was_withdrawn_for_failure((withdrawal.lb, address)):
+                self._window = self._window or _LimitWindow(now.mono, dict(published_counts))
+                self._version += self._window.count_withdrawal((withdrawal.lb, address))
 
     def _apply_limits_to_rrset(
-        self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings, now: Now
+        self, w: Withdrawal, published_counts: Mapping[str, int], settings: GuardSettings, now: Now
     ) -> frozenset[str]:
         """Apply the limits to one RRset's withdrawal, and return the addresses that are held."""
         episode = self._episodes.get(w.key)
-        kept = set(w.after_new_path - w.exempt)
-        for address in sorted(w.after_new_path - kept):
+        held_addresses = set(w.after_new_path - w.exempt)
+        for address in sorted(w.after_new_path - held_addresses):
             self.outages.record_withdrawal((w.lb, address), now.mono)
-        for address in sorted(w.addresses - w.exempt - kept):
+        for address in sorted(w.addresses - w.exempt - held_addresses):
             member = (w.lb, address)
             is_held = episode is not None and address in episode.addresses
             is_limited = address not in w.unlimited
             if is_held or not self._try_count_withdrawal(
-                member, w.share, published, settings, now, is_limited=is_limited
+                member, w.share, published_counts, settings, now, is_limited=is_limited
             ):
-                kept.add(address)
+                held_addresses.add(address)
             elif address in w.unhealthy:
                 self.outages.record_withdrawal(member, now.mono)
         if w.needs_failback:
-            self.outages.require_failback(w.lb, (w.addresses & w.unhealthy) - kept)
-        if kept:
+            self.outages.require_failback(w.lb, (w.addresses & w.unhealthy) - held_addresses)
+        if held_addresses:
             if episode is None:
                 self._count += 1
                 episode = self._episodes[w.key] = HoldEpisode(
-                    self._count, now.mono, set(), self._reached_limit(w, published, settings)
+                    self._count, now.mono, set(), self._reached_limit(w, published_counts, settings)
                 )
-            if not episode.addresses.issuperset(kept):
-                episode.addresses |= kept
+            if not episode.addresses.issuperset(held_addresses):
+                episode.addresses |= held_addresses
                 self._version += 1
-        return frozenset(kept)
+        return frozenset(held_addresses)
 
     def _reached_limit(
-        self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings
+        self, w: Withdrawal, counts: Mapping[str, int], settings: GuardSettings
     ) -> Limit:
         """Return the limit that has just prevented a withdrawal."""
-        count, base = 0, published.get(w.lb, 0)
+        count, base_count = 0, counts.get(w.lb, 0)
         if window := self._window:
-            count, base = window.by_balancer[w.lb], window.base.get(w.lb, base)
-        if w.share < 1 and (count >= share_of(w.share, base) or w.after_new_path - w.exempt):
+            count, base_count = window.by_balancer[w.lb], window.base_counts.get(w.lb, base_count)
+        if w.share < 1 and (count >= share_of(w.share, base_count) or w.after_new_path - w.exempt):
             return Limit(w.share, settings.window_s, is_global=False)
         return Limit(settings.max_withdraw_total, settings.window_s, is_global=True)
 
@@ -354,21 +354,21 @@ class WithdrawalGuard:
         self,
         member: Member,
         share: float,
-        published: Mapping[str, int],
+        published_counts: Mapping[str, int],
         settings: GuardSettings,
         now: Now,
         *,
         is_limited: bool,
     ) -> bool:
         """Count one address against the limits; return False if that would exceed them."""
-        window = self._window or _LimitWindow(now.mono, dict(published))
+        window = self._window or _LimitWindow(now.mono, dict(published_counts))
         lb = member[0]
-        base = window.base.get(lb, published.get(lb, 0))
+        base_count = window.base_counts.get(lb, published_counts.get(lb, 0))
 
         def has_budget() -> bool:
             if member in window.withdrawn or not is_limited:
                 return True
-            if share < 1 and window.by_balancer[lb] + 1 > share_of(share, base):
+            if share < 1 and window.by_balancer[lb] + 1 > share_of(share, base_count):
                 return False
             total_share = settings.max_withdraw_total
             if total_share >= 1 or window.total < settings.total_from:
@@ -377,7 +377,7 @@ class WithdrawalGuard:
 
         if not has_budget() and not (window.uncount_republished() and has_budget()):
             return False
-        window.base.setdefault(lb, base)
+        window.base_counts.setdefault(lb, base_count)
         self._version += window.count_withdrawal(member)
         self._window = window
         return True
@@ -401,7 +401,7 @@ class WithdrawalGuard:
     def to_stored(self, flaps: Mapping[Member, Flaps], now: Now) -> GuardMemory:
         """Return a snapshot of the guard's state for storing, with times converted to ages."""
         window = self._window
-        held = {
+        held_by_key = {
             key: HeldWithdrawals(
                 e.number, max(0.0, now.mono - e.since_mono), frozenset(e.addresses)
             )
@@ -415,7 +415,7 @@ class WithdrawalGuard:
                 window.stored_totals(),
                 frozenset(window.withdrawn),
             ),
-            held=held,
+            held=held_by_key,
             flaps=flaps,
             episodes=self._count,
             lost=self.outages.to_stored(now),
@@ -426,13 +426,13 @@ class WithdrawalGuard:
         """Replace the guard's state with a snapshot that was taken ``older_s`` seconds ago."""
         self._window = None
         if memory.window is not None:
-            opened = now.mono - memory.window.age_s - older_s
-            self._window = _LimitWindow(opened, dict(memory.window.base))
+            opened_mono = now.mono - memory.window.age_s - older_s
+            self._window = _LimitWindow(opened_mono, dict(memory.window.base))
             for member in memory.window.withdrawn:
                 self._window.count_withdrawal(member)
         self._episodes = {
-            key: HoldEpisode(held.episode, now.mono - held.age_s - older_s, set(held.addresses))
-            for key, held in memory.held.items()
+            key: HoldEpisode(hold.episode, now.mono - hold.age_s - older_s, set(hold.addresses))
+            for key, hold in memory.held.items()
         }
         self._count = memory.episodes
         self.outages.restore(memory.lost, older_s, now)

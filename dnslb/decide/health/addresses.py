@@ -10,7 +10,7 @@ from dnslb.decide.health.damping import FlapDamper
 from dnslb.decide.health.votes import VoteCount
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.current_time import Now
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_STATES, VerdictState
 
 NO_ADDRESSES: frozenset[str] = frozenset()
 """An empty set that all load balancers share, since each separate one would take 216 bytes."""
@@ -59,7 +59,7 @@ class MonitoredAddress(NamedTuple):
         changes = {(before[p], after[p]) for p in self.positions}
         if (DOWN, UP) in changes:
             self.damper.early_failure_mono = -math.inf
-        elif (UP, DOWN) in changes and all(old != DOWN for old, _ in changes):
+        elif (UP, DOWN) in changes and all(old_state != DOWN for old_state, _ in changes):
             self.damper.early_failure_mono = now.mono
 
     def vote(
@@ -75,7 +75,7 @@ class MonitoredAddress(NamedTuple):
             return priority, "unknown"
         if state == UP and not is_forced_up and lb.lacks_role_check(self.address, priority):
             return priority, "unknown"
-        return priority, VOTE_WORDS[state]
+        return priority, VOTE_STATES[state]
 
 
 class HealthChange(NamedTuple):
@@ -116,69 +116,69 @@ class BalancerHealth:
             self.since_wall = []
         states = dict(zip(old, self.states, strict=True))
         self.states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
-        known = {(e.address, e.priority): s for e, s in zip(old, self._reported, strict=True)}
+        old_states = {(e.address, e.priority): s for e, s in zip(old, self._reported, strict=True)}
         roles = [(e.address, e.priority) for e in lb.endpoints]
-        self._reported = bytearray(known.get(role, UNKNOWN) for role in roles)
+        self._reported = bytearray(old_states.get(role, UNKNOWN) for role in roles)
         self.dampers = {a: self.dampers.get(a) or FlapDamper() for a in lb.addresses}
         self.addresses = _group_by_address(lb, self.dampers)
 
     def update(self, votes: VoteCount, now: Now) -> list[HealthChange]:
         """Record the endpoints' health states, and return the changes that are worth logging."""
         if not self.since_wall:
-            known, self._since_before_reload = self._since_before_reload, {}
-            self.since_wall = [known.get(e, now.wall) for e in self.lb.endpoints]
-        before, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
+            old_times, self._since_before_reload = self._since_before_reload, {}
+            self.since_wall = [old_times.get(e, now.wall) for e in self.lb.endpoints]
+        old_states, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
         if DOWN in self.states or self.wrong_role:
             self._update_wrong_role(votes)
-        if self.states == before:
+        if self.states == old_states:
             return []
-        changed = {p for p, state in enumerate(self.states) if state != before[p]}
-        self.since_wall = [now.wall if p in changed else s for p, s in enumerate(self.since_wall)]
-        affected = [one for one in self.addresses if not changed.isdisjoint(one.positions)]
-        for one in affected:
-            if one.damper.healthy_mono == -math.inf:
-                one.track_early_failure(before, self.states, now)
+        changes = {p for p, state in enumerate(self.states) if state != old_states[p]}
+        self.since_wall = [now.wall if p in changes else s for p, s in enumerate(self.since_wall)]
+        addresses = [entry for entry in self.addresses if not changes.isdisjoint(entry.positions)]
+        for entry in addresses:
+            if entry.damper.healthy_mono == -math.inf:
+                entry.track_early_failure(old_states, self.states, now)
         return [
             change
-            for one in affected
-            for positions in one.roles.values() or [one.positions]
-            if (change := self._report(one, positions))
+            for entry in addresses
+            for positions in entry.roles.values() or [entry.positions]
+            if (change := self._report(entry, positions))
         ]
 
     def _update_wrong_role(self, votes: VoteCount) -> None:
-        wrong = set(self.wrong_role).intersection(self.dampers)
+        mismatches = set(self.wrong_role).intersection(self.dampers)
         for endpoint, index in zip(self.lb.endpoints, self.indexes, strict=True):
             if endpoint.monitor.role and votes.states[index] == UP:
-                wrong.discard(endpoint.address)
+                mismatches.discard(endpoint.address)
             elif endpoint.monitor.role and votes.states[index] == DOWN:
                 reason = votes.details.why_down(index)
                 if reason is not None and reason.kind == "wrong-role":
-                    wrong.add(endpoint.address)
-        self.wrong_role = frozenset(wrong) or NO_ADDRESSES
+                    mismatches.add(endpoint.address)
+        self.wrong_role = frozenset(mismatches) or NO_ADDRESSES
 
-    def _report(self, one: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
+    def _report(self, address: MonitoredAddress, positions: Sequence[int]) -> HealthChange | None:
         """Return a change if the endpoints of one address and priority have a new state."""
-        worst = worst_position(self.states, positions)
-        state = self.states[worst]
-        is_unseen = state == DOWN and one.address in self.lb.visits.unseen
-        if state == self._reported[worst] or is_unseen:
+        worst_index = worst_position(self.states, positions)
+        state = self.states[worst_index]
+        is_unseen = state == DOWN and address.address in self.lb.visits.unseen
+        if state == self._reported[worst_index] or is_unseen:
             return None
         for position in positions:
             self._reported[position] = state
-        return HealthChange(worst, all(self.states[p] == state for p in one.positions))
+        return HealthChange(worst_index, all(self.states[p] == state for p in address.positions))
 
     def down_since(self) -> dict[str, float]:
         """Return the wall-clock time at which each down address first had a down endpoint.
 
         Addresses that have never passed their auto-detected check count as unknown, not as down.
         """
-        down = {one.address for one in self.addresses if one.best_role(self.states)[1] == DOWN}
-        down -= self.lb.visits.unseen
-        found: dict[str, float] = {}
+        addrs = {item.address for item in self.addresses if item.best_role(self.states)[1] == DOWN}
+        addrs -= self.lb.visits.unseen
+        since_by_address: dict[str, float] = {}
         for e, state, since in zip(self.lb.endpoints, self.states, self.since_wall, strict=True):
-            if state == DOWN and e.address in down:
-                found[e.address] = min(since, found.get(e.address, since))
-        return found
+            if state == DOWN and e.address in addrs:
+                since_by_address[e.address] = min(since, since_by_address.get(e.address, since))
+        return since_by_address
 
     def working_after(self, mono: float) -> set[str]:
         """Return the addresses that were seen to work after ``mono``, at their only priority."""
@@ -187,10 +187,10 @@ class BalancerHealth:
     def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> set[str]:
         """Return those of ``addresses`` that have had no health state, and have no check result."""
         return {
-            one.address
-            for one in self.addresses
-            if one.address in addresses and one.damper.settled is None
-            if not any(votes.has_result(self.indexes[p]) for p in one.positions)
+            entry.address
+            for entry in self.addresses
+            if entry.address in addresses and entry.damper.settled is None
+            if not any(votes.has_result(self.indexes[p]) for p in entry.positions)
         }
 
     def unresolved_targets(self, votes: VoteCount, published: Collection[str]) -> set[str]:
@@ -199,16 +199,16 @@ class BalancerHealth:
         While a target's health is unknown, as after a restart, it is assumed to resolve only if it
         is already in DNS or has resolved earlier.
         """
-        unresolved = set()
-        for one in self.addresses:
-            resolves = _target_resolves(votes, [self.indexes[p] for p in one.positions])
+        targets = set()
+        for entry in self.addresses:
+            resolves = _target_resolves(votes, [self.indexes[p] for p in entry.positions])
             if resolves is None:
-                resolves = one.address in published or one.address in self._resolved
-            elif resolves != (one.address in self._resolved):
-                self._resolved = (self._resolved ^ {one.address}).intersection(self.dampers)
+                resolves = entry.address in published or entry.address in self._resolved
+            elif resolves != (entry.address in self._resolved):
+                self._resolved = (self._resolved ^ {entry.address}).intersection(self.dampers)
             if not resolves:
-                unresolved.add(one.address)
-        return unresolved
+                targets.add(entry.address)
+        return targets
 
 
 def _target_resolves(votes: VoteCount, indexes: Sequence[int]) -> bool | None:
@@ -225,9 +225,9 @@ def _group_by_address(
     by_address: dict[str, list[int]] = {}
     for position, endpoint in enumerate(lb.endpoints):
         by_address.setdefault(endpoint.address, []).append(position)
-    detected, addresses = frozenset(lb.visits.checks), []
+    auto_checks, addresses = frozenset(lb.visits.checks), []
     for address, positions in by_address.items():
-        shown = {None if detected and lb.endpoints[p] in detected else p for p in positions}
+        shown = {None if auto_checks and lb.endpoints[p] in auto_checks else p for p in positions}
         roles: dict[int, tuple[int, ...]] = {}
         for priority, position in sorted([(lb.endpoints[p].priority, p) for p in positions]):
             roles[priority] = (*roles.get(priority, ()), position)

@@ -97,9 +97,9 @@ class FlapDamper:
         is_recovering = self.settled == "unhealthy" and not self.is_overridden
         if policy.returns_at_once and is_recovering and not flaps:
             return WAITS_S[self.recent_failure_count(mono)]
-        base = float(policy.up_after_s)
-        doubled = base * 2.0 ** min(flaps, 30)
-        return max(base, min(doubled, UP_AFTER_S_MAX))
+        base_s = float(policy.up_after_s)
+        backoff_s = base_s * 2.0 ** min(flaps, 30)
+        return max(base_s, min(backoff_s, UP_AFTER_S_MAX))
 
     def set_state(self, state: VerdictState, now: Now, *, is_overridden: bool = False) -> None:
         """Set the health state that the majority of agents voted for.
@@ -134,7 +134,7 @@ class FlapDamper:
         if self.state == "down" and self.settled != "unhealthy":
             self.since_mono = min(now.mono, self.since_mono + seconds)
 
-    def settle(self, policy: Policy, published: bool, now: Now) -> float | None:
+    def settle(self, policy: Policy, is_published: bool, now: Now) -> float | None:
         """Let the voted health state take effect once it has lasted for `up-after` or `down-after`.
 
         Returns the time at which to call again, or None if no transition is pending. An address
@@ -142,17 +142,17 @@ class FlapDamper:
         """
         if self.state == "up":
             if self.settled != "healthy":
-                due = self.since_mono + self.up_after_s(policy, now.mono)
-                if now.mono < due and not published:
-                    return due
+                due_mono = self.since_mono + self.up_after_s(policy, now.mono)
+                if now.mono < due_mono and not is_published:
+                    return due_mono
                 if self.settled == "unhealthy" and not (self.is_planned or self.is_overridden):
                     self.recovered_mono = now.mono
                 self.settled = "healthy"
             self.healthy_mono = now.mono
         elif self.state == "down" and self.settled != "unhealthy":
-            due = self.since_mono + policy.down_after_s
-            if now.mono < due:
-                return due
+            due_mono = self.since_mono + policy.down_after_s
+            if now.mono < due_mono:
+                return due_mono
             if self.settled == "healthy":
                 self._record_loss_of_health(policy, now.mono)
             self.settled = "unhealthy"
@@ -218,13 +218,13 @@ class FlapDamper:
         Where the stored and the current flap or failure counts differ, the higher one is kept.
         """
         changed_mono = mono - flaps.changed_age_s - older_s
-        known = self.recent_failure_count(mono - older_s)
-        if (missed := min(flaps.count or flaps.failures, _FAILURES_MAX) - known) > 0:
-            failures_mono = sorted((*self.failures_mono, *[changed_mono] * missed))
+        known_count = self.recent_failure_count(mono - older_s)
+        if (missed_count := min(flaps.count or flaps.failures, _FAILURES_MAX) - known_count) > 0:
+            failures_mono = sorted((*self.failures_mono, *[changed_mono] * missed_count))
             self.failures_mono = tuple(failures_mono[-_FAILURES_MAX:])
-        stored = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
-        if stored.flap_count(mono) >= self.flap_count(mono):
-            self.flaps, self.flaps_changed_mono = stored.flaps, changed_mono
+        stored_damper = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
+        if stored_damper.flap_count(mono) >= self.flap_count(mono):
+            self.flaps, self.flaps_changed_mono = stored_damper.flaps, changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.recovered_mono or math.inf):
                 # The leader saw the address fail again before this instance did, and the stored
                 # count already includes that flap. Forget the last recovery, so that this instance

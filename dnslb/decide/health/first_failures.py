@@ -23,14 +23,14 @@ class FirstFailures:
         """
 
     def add_report(self, report: Report, seen_mono: float) -> None:
-        before, self._report = self._report, report
+        old_report, self._report = self._report, report
         known = self._since_mono
-        if before is not None and before.monitors is report.monitors:
-            if before.votes == report.votes and before.reasons == report.reasons:
+        if old_report is not None and old_report.monitors is report.monitors:
+            if old_report.votes == report.votes and old_report.reasons == report.reasons:
                 return
-        elif before is not None and known:
-            monitors, index_of = before.monitors.monitors, report.monitors.index_of
-            known = {index_of.get(monitors[index], -1): at for index, at in known.items()}
+        elif old_report is not None and known:
+            monitors, index_of = old_report.monitors.monitors, report.monitors.index_of
+            known = {index_of.get(monitors[index], -1): mono for index, mono in known.items()}
         votes = report.votes
         self._since_mono = {
             index: known.get(index, seen_mono)
@@ -51,8 +51,8 @@ def first_failure(agents: Iterable[FirstFailures], monitor: Monitor, quorum: int
     An agent is ignored if its checks began to fail more than one check cycle before those of the
     majority, because it then has a problem of its own.
     """
-    times = sorted(at for agent in agents if (at := agent.since_mono(monitor)) is not None)
+    times = sorted(mono for agent in agents if (mono := agent.since_mono(monitor)) is not None)
     if len(times) < quorum:
         return None
-    earliest = times[quorum - 1] - monitor.interval_s - monitor.timeout_s
-    return next(at for at in times if at >= earliest)
+    earliest_mono = times[quorum - 1] - monitor.interval_s - monitor.timeout_s
+    return next(mono for mono in times if mono >= earliest_mono)

@@ -31,64 +31,64 @@ def with_removed_endpoints(
     """
     lbs = []
     for lb in settings.loadbalancers:
-        removed = removed_endpoints(lb, before.by_name.get(lb.name, lb), owned(lb.name) or ())
-        lbs.append(replace(lb, removed=removed) if removed else lb)
+        endpoints = removed_endpoints(lb, before.by_name.get(lb.name, lb), owned(lb.name) or ())
+        lbs.append(replace(lb, removed=endpoints) if endpoints else lb)
     return replace(settings, loadbalancers=tuple(lbs)) if any(o.removed for o in lbs) else settings
 
 
 def removed_endpoints(
-    lb: LoadBalancer, before: LoadBalancer, owned: Collection[str]
+    lb: LoadBalancer, old_lb: LoadBalancer, owned_values: Collection[str]
 ) -> tuple[Endpoint, ...]:
-    """Return the checks for the addresses in ``owned`` that ``lb`` no longer lists.
+    """Return the checks for the addresses in ``owned_values`` that ``lb`` no longer lists.
 
-    An address keeps the checks that it had in ``before``. If it had none, as after a restart, it
+    An address keeps the checks that it had in ``old_lb``. If it had none, as after a restart, it
     borrows those of another endpoint.
     """
-    gone = set(owned).difference(lb.addresses, lb.policy.fallback)
-    if not gone:
+    removed_addresses = set(owned_values).difference(lb.addresses, lb.policy.fallback)
+    if not removed_addresses:
         return ()
-    known: dict[str, list[Endpoint]] = {}
-    for one in (*before.endpoints, *before.removed):
-        if one.address in gone and one.address not in before.visits.unseen:
-            known.setdefault(one.address, []).append(one)
-    model = _model_endpoints(lb)
+    by_address: dict[str, list[Endpoint]] = {}
+    for endpoint in (*old_lb.endpoints, *old_lb.removed):
+        if endpoint.address in removed_addresses and endpoint.address not in old_lb.visits.unseen:
+            by_address.setdefault(endpoint.address, []).append(endpoint)
+    templates = _model_endpoints(lb)
     return tuple(
-        one
-        for address in sorted(gone)
+        endpoint
+        for address in sorted(removed_addresses)
         if rtype_of(address) in lb.rtypes
-        for one in known.get(address) or _borrow_checks(model, address)
+        for endpoint in by_address.get(address) or _borrow_checks(templates, address)
     )
 
 
 def _model_endpoints(lb: LoadBalancer) -> list[Endpoint]:
     """Return the endpoints of one address of the best priority whose checks could suit another."""
-    templates = (one for source in lb.missing for one in source.patterns)
-    best = min((one.priority for one in (*lb.endpoints, *templates)), default=0)
-    usable = [
-        one
-        for one in lb.endpoints
-        if one.priority == best
-        and one.monitor.host == one.address
-        and one.address not in lb.visits.unseen
+    templates = (pattern for source in lb.missing for pattern in source.patterns)
+    best_priority = min((entry.priority for entry in (*lb.endpoints, *templates)), default=0)
+    candidates = [
+        endpoint
+        for endpoint in lb.endpoints
+        if endpoint.priority == best_priority
+        and endpoint.monitor.host == endpoint.address
+        and endpoint.address not in lb.visits.unseen
     ]
-    return [one for one in usable if one.address == usable[0].address]
+    return [endpoint for endpoint in candidates if endpoint.address == candidates[0].address]
 
 
-def _borrow_checks(model: list[Endpoint], address: str) -> Iterator[Endpoint]:
-    for one in model:
-        cname = one.monitor.cname and replace(one.monitor.cname, target=address)
-        yield Endpoint(replace(one.monitor, host=address, cname=cname), address, one.priority)
+def _borrow_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
+    for entry in templates:
+        cname = entry.monitor.cname and replace(entry.monitor.cname, target=address)
+        yield Endpoint(replace(entry.monitor, host=address, cname=cname), address, entry.priority)
 
 
 class RemovedAddresses:
     """The health of one load balancer's removed addresses."""
 
-    __slots__ = ("_down_since_mono", "_sources_then", "_unwanted", "due_mono", "failed", "healthy")
+    __slots__ = ("_down_since_mono", "_last_sources", "_unwanted", "due_mono", "failed", "healthy")
 
     def __init__(self) -> None:
         # For each address whose removal this process saw, the discovery sources that were
         # configured while it was still listed.
-        self._sources_then: dict[str, Collection[str]] = {}
+        self._last_sources: dict[str, Collection[str]] = {}
         # The addresses that were unhealthy, drained or forced down at their removal, or overridden
         # since.
         self._unwanted: set[str] = set()
@@ -101,9 +101,9 @@ class RemovedAddresses:
 
     def note_removal(self, old: LoadBalancer, new: LoadBalancer, unwanted: Collection[str]) -> None:
         """Record the addresses that ``old`` lists and ``new`` does not."""
-        gone = set(old.addresses).difference(new.addresses)
-        self._sources_then |= dict.fromkeys(gone, old.places)
-        self._unwanted = (self._unwanted - gone) | gone.intersection(unwanted)
+        removals = set(old.addresses).difference(new.addresses)
+        self._last_sources |= dict.fromkeys(removals, old.places)
+        self._unwanted = (self._unwanted - removals) | removals.intersection(unwanted)
 
     def note_overridden(self, addresses: Collection[str]) -> None:
         """Record removed addresses that are drained or forced down, so that they do not wait."""
@@ -113,22 +113,22 @@ class RemovedAddresses:
         self, lb: LoadBalancer, removed: Collection[str], votes: VoteCount, now_mono: float
     ) -> None:
         """Update the health of ``removed``, and forget all other addresses."""
-        self._sources_then = {a: self._sources_then[a] for a in removed if a in self._sources_then}
+        self._last_sources = {a: self._last_sources[a] for a in removed if a in self._last_sources}
         self._unwanted.intersection_update(removed)
         states = _states_by_address(lb, votes)
         self.healthy = [a for a in removed if states.get(a) == UP and a not in self._unwanted]
         self._down_since_mono = {
             a: self._down_since_mono.get(a, now_mono) for a in removed if states.get(a) == DOWN
         }
-        failed, self.due_mono = set(self._unwanted), math.inf
+        failed_addresses, self.due_mono = set(self._unwanted), math.inf
         for address, since_mono in self._down_since_mono.items():
-            least_s = 0.0 if address in self._sources_then else _BORROWED_DOWN_AFTER_S
-            due_mono = since_mono + max(lb.policy.down_after_s, least_s)
+            delay_s_min = 0.0 if address in self._last_sources else _BORROWED_DOWN_AFTER_S
+            due_mono = since_mono + max(lb.policy.down_after_s, delay_s_min)
             if now_mono >= due_mono:
-                failed.add(address)
+                failed_addresses.add(address)
             else:
                 self.due_mono = min(self.due_mono, due_mono)
-        self.failed = failed
+        self.failed = failed_addresses
 
     def dropped(
         self, lb: LoadBalancer, owned: Collection[str], empty_sources: Collection[str]
@@ -139,9 +139,9 @@ class RemovedAddresses:
         removed addresses in ``owned`` whose removal this process did not see, the stored
         ``empty_sources`` are those sources.
         """
-        missing = {source.place for source in lb.missing}
-        sources = dict.fromkeys(owned if empty_sources else (), empty_sources) | self._sources_then
-        return frozenset(a for a, origins in sources.items() if missing.issubset(origins))
+        missing_sources = {source.place for source in lb.missing}
+        sources = dict.fromkeys(owned if empty_sources else (), empty_sources) | self._last_sources
+        return frozenset(a for a, origins in sources.items() if missing_sources.issubset(origins))
 
 
 def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:
@@ -149,9 +149,9 @@ def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:
 
     An address is up if all checks of one priority pass, and down if a check of each one fails.
     """
-    seen: dict[str, dict[int, set[int]]] = {}
-    for one in lb.removed:
-        state = votes.states[votes.details.monitors.index_of[one.monitor]]
-        seen.setdefault(one.address, {}).setdefault(one.priority, set()).add(state)
-    up = {a: UP for a, tiers in seen.items() if {UP} in tiers.values()}
-    return up | {a: DOWN for a, tiers in seen.items() if all(DOWN in t for t in tiers.values())}
+    states: dict[str, dict[int, set[int]]] = {}
+    for endpoint in lb.removed:
+        state = votes.states[votes.details.monitors.index_of[endpoint.monitor]]
+        states.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set()).add(state)
+    up = {a: UP for a, tiers in states.items() if {UP} in tiers.values()}
+    return up | {a: DOWN for a, tiers in states.items() if all(DOWN in t for t in tiers.values())}

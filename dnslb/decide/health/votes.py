@@ -20,7 +20,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_STATES, Report, Verdict
 
 SKEW_S_MAX = 10.0
 """An agent whose clock differs from ours by more than this has no vote."""
@@ -61,16 +61,16 @@ def _seen_mono(report: Report, skew_s: float | None) -> float:
     return report.arrived_mono - max(0.0, age_s)
 
 
-def _is_newer_stored_report(report: Report, kept: Report | None) -> bool:
+def _is_newer_stored_report(report: Report, prev: Report | None) -> bool:
     """Return whether ``report`` was read from a store and is at least as new as the report
-    ``kept``.
+    ``prev``.
 
     This compares the sender's timestamps. They are rounded to whole seconds, so after conversion to
     our clock the newer report could appear to be the older one.
     """
-    if not report.stored or kept is None or report.sent_wall is None or kept.sent_wall is None:
+    if not report.stored or prev is None or report.sent_wall is None or prev.sent_wall is None:
         return False
-    return report.sent_wall >= kept.sent_wall and report.arrived_mono >= kept.arrived_mono
+    return report.sent_wall >= prev.sent_wall and report.arrived_mono >= prev.arrived_mono
 
 
 @dataclass(slots=True)
@@ -84,7 +84,7 @@ class AgentState:
     complete_mono: float = float("-inf")
     """When the agent last reported a full round of checks."""
     skews: deque[float] = field(default_factory=lambda: deque(maxlen=_SKEW_SAMPLES))
-    fresh: bool = False
+    is_fresh: bool = False
     """Whether the agent's votes count."""
     suspect: bool = False
     reports_all_down: bool = False
@@ -144,10 +144,10 @@ class VoteDetails(NamedTuple):
 
         The result is None if the agent votes up, and otherwise the failure reason that it reported.
         """
-        found = [(v[index], _reason(report, self.monitors, index)) for v, report in self.fresh]
+        results = [(v[index], _reason(report, self.monitors, index)) for v, report in self.fresh]
         return [
             None if vote == UP else reason
-            for vote, reason in found
+            for vote, reason in results
             # A large report may omit reasons, and without one the server's response is not known.
             if vote == UP or (reason is not None and (vote == DOWN or reason.kind == "not-checked"))
         ]
@@ -232,20 +232,20 @@ class AgentTracker:
         self._note_changed_reasons(agent.report, report)
         agent.failures.add_report(report, seen_mono)
         had_votes = self._anchors and agent.report is not None and not agent.is_isolated
-        before = self.votes_of(agent) if had_votes else None
+        old_votes = self.votes_of(agent) if had_votes else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
         agent.votes_list = None
         agent.until_mono = fresh_until(report, agent.skew_s, self._age_s_max)
         self._update_anchor_state(agent)
         if self._anchors:
-            self._mark_unconfirmed_failures(agent, before, report.arrived_mono)
+            self._mark_unconfirmed_failures(agent, old_votes, report.arrived_mono)
         if report.complete and report.arrived_mono < agent.until_mono and not agent.is_isolated:
             agent.complete_mono = report.arrived_mono
         return True
 
-    def _note_changed_reasons(self, before: Report | None, report: Report) -> None:
+    def _note_changed_reasons(self, old_report: Report | None, report: Report) -> None:
         """Record the monitors that are still down or unknown, but for a different reason."""
-        if before is None or before.monitors is not report.monitors:
+        if old_report is None or old_report.monitors is not report.monitors:
             # The vote counts reveal every change here, except that a check is inconclusive.
             self._reason_changed.update(
                 report.monitors.monitors[index]
@@ -253,13 +253,13 @@ class AgentTracker:
                 if reason.kind == "not-checked"
             )
             return
-        if before.reasons == report.reasons:
+        if old_report.reasons == report.reasons:
             return
         for index, reason in report.reasons.items():
-            earlier = before.reasons.get(index)
-            if earlier == reason or not report.votes[index] == before.votes[index] != UP:
+            old_reason = old_report.reasons.get(index)
+            if old_reason == reason or not report.votes[index] == old_report.votes[index] != UP:
                 continue
-            if earlier is None or _without_ports(earlier) != _without_ports(reason):
+            if old_reason is None or _without_ports(old_reason) != _without_ports(reason):
                 self._reason_changed.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
@@ -267,14 +267,14 @@ class AgentTracker:
 
         Returns None unless most agents report that the monitor's check is failing.
         """
-        fresh = (agent.failures for agent in self.by_name.values() if agent.fresh)
-        return first_failure(fresh, monitor, len(self.by_name) // 2 + 1)
+        trackers = (agent.failures for agent in self.by_name.values() if agent.is_fresh)
+        return first_failure(trackers, monitor, len(self.by_name) // 2 + 1)
 
     def pop_changed_reasons(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
         indexes = [self._monitors.index_of.get(monitor) for monitor in self._reason_changed]
         self._reason_changed.clear()
-        return sorted(found for found in indexes if found is not None)
+        return sorted(index for index in indexes if index is not None)
 
     def refresh(self, now: Now, on_change: Callable[[str, AgentState, Now], None]) -> list[bytes]:
         """Return the votes that count now.
@@ -284,24 +284,24 @@ class AgentTracker:
         self._refreshed_mono = now.mono
         votes: list[bytes] = []
         for name, agent in self.by_name.items():
-            for at in [at for at in agent.unconfirmed if at <= now.mono]:
-                del agent.unconfirmed[at]
-            fresh = (
+            for deadline in [deadline for deadline in agent.unconfirmed if deadline <= now.mono]:
+                del agent.unconfirmed[deadline]
+            is_fresh = (
                 agent.report is not None and now.mono < agent.until_mono and not agent.is_isolated
             )
-            if fresh != agent.fresh:
-                agent.fresh = fresh
+            if is_fresh != agent.is_fresh:
+                agent.is_fresh = is_fresh
                 on_change(name, agent, now)
-            if fresh:
+            if is_fresh:
                 votes.append(self.votes_of(agent))
         self._mark_suspects()
         return self._votes_without_unconfirmed(now) if self._has_unconfirmed() else votes
 
     def _has_unconfirmed(self) -> bool:
-        return any(agent.fresh and agent.unconfirmed for agent in self.by_name.values())
+        return any(agent.is_fresh and agent.unconfirmed for agent in self.by_name.values())
 
     def _mark_unconfirmed_failures(
-        self, agent: AgentState, before: bytes | None, now_mono: float
+        self, agent: AgentState, old_votes: bytes | None, now_mono: float
     ) -> None:
         """Mark an agent's new "down" votes as unconfirmed until the agent has rechecked its
         anchors.
@@ -310,17 +310,17 @@ class AgentTracker:
         When the network is back, its anchor checks may pass before its endpoint checks do. Either
         would produce false "down" votes.
 
-        ``before`` has the agent's previous votes, or is None if the agent could not reach any
+        ``old_votes`` has the agent's previous votes, or is None if the agent could not reach any
         anchor.
         """
         until_mono = now_mono + self._anchors_checked_s
-        down = _to_bitmask(self.votes_of(agent), _IS_DOWN)
-        if before is None:
+        down_mask = _to_bitmask(self.votes_of(agent), _IS_DOWN)
+        if old_votes is None:
             agent.recovering_until_mono, agent.unconfirmed = until_mono, {}
-        waiting = {at: votes & down for at, votes in agent.unconfirmed.items()}
-        new = down & ~_to_bitmask(before or b"", _IS_DOWN)
-        waiting[until_mono] = waiting.get(until_mono, 0) | new
-        agent.unconfirmed = {at: votes for at, votes in waiting.items() if votes}
+        masks = {deadline: votes & down_mask for deadline, votes in agent.unconfirmed.items()}
+        new_mask = down_mask & ~_to_bitmask(old_votes or b"", _IS_DOWN)
+        masks[until_mono] = masks.get(until_mono, 0) | new_mask
+        agent.unconfirmed = {deadline: votes for deadline, votes in masks.items() if votes}
 
     def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
         """Return the votes of all agents with a current report, with doubtful "down" votes set to
@@ -330,15 +330,15 @@ class AgentTracker:
         doubtful if another agent reports the endpoint up, or if the agent's own anchor checks are
         failing or have only just recovered.
         """
-        fresh = [agent for agent in self.by_name.values() if agent.fresh]
-        ups = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh), 0)
+        fresh_agents = [agent for agent in self.by_name.values() if agent.is_fresh]
+        up_mask = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh_agents), 0)
         votes = []
-        for agent in fresh:
-            unconfirmed = reduce(or_, agent.unconfirmed.values(), 0)
+        for agent in fresh_agents:
+            unconfirmed_mask = reduce(or_, agent.unconfirmed.values(), 0)
             if not (agent.are_anchors_failing or now.mono < agent.recovering_until_mono):
-                unconfirmed &= ups
-            number = int.from_bytes(agent.votes) ^ unconfirmed * (DOWN ^ UNKNOWN)
-            votes.append(number.to_bytes(len(agent.votes)))
+                unconfirmed_mask &= up_mask
+            packed_votes = int.from_bytes(agent.votes) ^ unconfirmed_mask * (DOWN ^ UNKNOWN)
+            votes.append(packed_votes.to_bytes(len(agent.votes)))
         return votes
 
     def _update_anchor_state(self, agent: AgentState) -> None:
@@ -349,9 +349,9 @@ class AgentTracker:
         """
         if self._anchors:
             votes = self.votes_of(agent)
-            seen = {votes[index] for index in self._anchors}
-            if seen != {UNKNOWN}:
-                agent.is_isolated = UP not in seen
+            anchor_votes = {votes[index] for index in self._anchors}
+            if anchor_votes != {UNKNOWN}:
+                agent.is_isolated = UP not in anchor_votes
             report = agent.report
             agent.are_anchors_failing = report is not None and all(
                 votes[index] != UP or _reason(report, self._monitors, index)
@@ -373,17 +373,17 @@ class AgentTracker:
         - It votes no endpoint up, while another agent does.
         - For most endpoints that it votes on, it alone votes down and another agent votes up.
         """
-        votes = {name: agent.votes for name, agent in self.by_name.items() if agent.fresh}
+        votes = {name: agent.votes for name, agent in self.by_name.items() if agent.is_fresh}
         if votes == self._last_compared_votes:
             return
         self._last_compared_votes = votes
-        fresh = [agent for agent in self.by_name.values() if agent.fresh]
-        reporting_up = [agent for agent in fresh if UP in agent.votes]
-        ups, downs = ([_to_bitmask(v, t) for v in votes.values()] for t in (_IS_UP, _IS_DOWN))
-        for i, agent in enumerate(fresh):
+        fresh_agents = [agent for agent in self.by_name.values() if agent.is_fresh]
+        reporting_up = [agent for agent in fresh_agents if UP in agent.votes]
+        up_masks, downs = ([_to_bitmask(v, t) for v in votes.values()] for t in (_IS_UP, _IS_DOWN))
+        for i, agent in enumerate(fresh_agents):
             down = agent.votes.count(DOWN)
             agent.reports_all_down = bool(reporting_up and agent not in reporting_up and down > 1)
-            dissent = downs[i] & _union_of_others(ups, i) & ~_union_of_others(downs, i)
+            dissent = downs[i] & _union_of_others(up_masks, i) & ~_union_of_others(downs, i)
             voted = down + agent.votes.count(UP)
             agent.suspect = agent.reports_all_down or (down > 1 and dissent.bit_count() * 2 > voted)
 
@@ -406,26 +406,26 @@ class AgentTracker:
         That happens when an agent's report expires, or when its new "down" votes start to count
         because it has had time to recheck its anchors.
         """
-        fresh = [agent for agent in self.by_name.values() if agent.fresh]
-        confirmations = [at for agent in fresh for at in agent.unconfirmed]
+        fresh = [agent for agent in self.by_name.values() if agent.is_fresh]
+        confirmations = [deadline for agent in fresh for deadline in agent.unconfirmed]
         confirmations += [agent.recovering_until_mono for agent in fresh if agent.unconfirmed]
-        pending = [at for at in confirmations if at > self._refreshed_mono]
-        return min([*(agent.until_mono for agent in fresh), *pending], default=None)
+        deadlines = [deadline for deadline in confirmations if deadline > self._refreshed_mono]
+        return min([*(agent.until_mono for agent in fresh), *deadlines], default=None)
 
     def count(self, votes: Iterable[bytes]) -> VoteCount:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
-        counted = count_votes(votes, len(self._monitors), len(self.by_name))
-        return replace(counted, details=self.details())
+        tally = count_votes(votes, len(self._monitors), len(self.by_name))
+        return replace(tally, details=self.details())
 
-    def count_as_cast(self, counted: VoteCount) -> VoteCount:
-        """Return the tally ``counted``, but with the "down" votes that wait for the anchors."""
+    def count_as_cast(self, tally: VoteCount) -> VoteCount:
+        """Return the tally ``tally``, but with the "down" votes that wait for the anchors."""
         if not self._has_unconfirmed():
-            return counted
-        return self.count(agent.votes for agent in self.by_name.values() if agent.fresh)
+            return tally
+        return self.count(agent.votes for agent in self.by_name.values() if agent.is_fresh)
 
     def details(self) -> VoteDetails:
         """Return an immutable snapshot of the fresh agents' votes and reports."""
-        fresh = [(a.votes, a.report) for a in self.by_name.values() if a.fresh and a.report]
+        fresh = [(a.votes, a.report) for a in self.by_name.values() if a.is_fresh and a.report]
         return VoteDetails(self._monitors, tuple(fresh))
 
 
@@ -444,9 +444,9 @@ def _to_bitmask(votes: bytes, table: bytes) -> int:
     return int.from_bytes(votes.translate(table))
 
 
-def _union_of_others(masks: Sequence[int], own: int) -> int:
-    """Return the union of all bitmasks except the one at index ``own``."""
-    return reduce(or_, (*masks[:own], *masks[own + 1 :]), 0)
+def _union_of_others(masks: Sequence[int], own_index: int) -> int:
+    """Return the union of all bitmasks except the one at index ``own_index``."""
+    return reduce(or_, (*masks[:own_index], *masks[own_index + 1 :]), 0)
 
 
 def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
@@ -455,7 +455,7 @@ def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
         return report.votes
     report_index = report.monitors.index_of
     indexes = (report_index.get(monitor) for monitor in monitors.monitors)
-    return bytes(UNKNOWN if found is None else report.votes[found] for found in indexes)
+    return bytes(UNKNOWN if index is None else report.votes[index] for index in indexes)
 
 
 _IS_UP = bytes(vote == UP for vote in range(256))
@@ -480,26 +480,26 @@ class VoteCount:
         """Return whether any agent reports a result for this monitor, even an inconclusive one."""
         return bool(self.ups[index] or self.downs[index] or self.details.why_inconclusive(index))
 
-    def changed_since(self, older: VoteCount) -> Iterable[int]:
-        """Return the indexes of the monitors whose vote counts differ from those in ``older``.
+    def changed_since(self, old_count: VoteCount) -> Iterable[int]:
+        """Return the indexes of the monitors whose vote counts differ from those in ``old_count``.
 
         If the number of agents has changed, all indexes are returned.
         """
         size = len(self.states)
-        if older.agents != self.agents:
+        if old_count.agents != self.agents:
             return range(size)
-        if older.ups == self.ups and older.downs == self.downs:
+        if old_count.ups == self.ups and old_count.downs == self.downs:
             return ()
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
-        differs = 0
-        for new, old in ((self.ups, older.ups), (self.downs, older.downs)):
-            differs |= int.from_bytes(new) ^ int.from_bytes(old[:size].ljust(size, b"\0"))
-        return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(size))]
+        diff_mask = 0
+        for new, old in ((self.ups, old_count.ups), (self.downs, old_count.downs)):
+            diff_mask |= int.from_bytes(new) ^ int.from_bytes(old[:size].ljust(size, b"\0"))
+        return [match.start() for match in _NOT_ZERO.finditer(diff_mask.to_bytes(size))]
 
 
 @cache
 def _verdict(state: int, ups: int, downs: int, agents: int) -> Verdict:
-    return Verdict(VOTE_WORDS[state], ups, downs, agents - ups - downs)
+    return Verdict(VOTE_STATES[state], ups, downs, agents - ups - downs)
 
 
 @cache
@@ -516,9 +516,9 @@ def count_votes(votes: Iterable[bytes], size: int, agents: int) -> VoteCount:
     100 agents (`settings.AGENTS_MAX`).
     """
     ups = downs = 0
-    for one in votes:
-        ups += int.from_bytes(one.translate(_IS_UP), "little")
-        downs += int.from_bytes(one.translate(_IS_DOWN), "little")
+    for agent_votes in votes:
+        ups += int.from_bytes(agent_votes.translate(_IS_UP), "little")
+        downs += int.from_bytes(agent_votes.translate(_IS_DOWN), "little")
     up_lanes, down_lanes = ups.to_bytes(size, "little"), downs.to_bytes(size, "little")
     up_states = int.from_bytes(up_lanes.translate(_majority_table(UP, agents)), "little")
     down_states = int.from_bytes(down_lanes.translate(_majority_table(DOWN, agents)), "little")

@@ -20,7 +20,7 @@ from dnslb.decide.selection.history import Failback, OutageRecovery, Replacement
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
 from dnslb.decide.selection.overrides import OverrideHistory, overridden_removed
 from dnslb.decide.selection.result import DesiredAddresses
-from dnslb.decide.zones.registry import Unserved
+from dnslb.decide.zones.registry import UnservedReason
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.views.status import LoadBalancerState, LoadBalancerView
 from dnslb.model.votes.health import UP
@@ -35,7 +35,7 @@ class Evaluation(NamedTuple):
     inputs: SelectionInput
     states: AddressStates
     health_changes: Sequence[HealthChange]
-    overall: LoadBalancerState
+    overall_state: LoadBalancerState
     is_new: bool
     """Whether health is unknown only because new addresses await their first checks or up-after."""
     is_replacement_overdue: bool
@@ -53,9 +53,9 @@ class Balancer:
     def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
         self.lb = lb
         self.zone: str | None = None
-        self.unserved: Unserved | None = None
+        self.unserved: UnservedReason | None = None
         """Why DNS does not serve this load balancer's records; None if no problem is known."""
-        self.frozen: str | type[Exception] | None = lb.fault or None
+        self.freeze_cause: str | type[Exception] | None = lb.fault or None
         """The configuration error or the kind of exception that froze the load balancer."""
         self.view: LoadBalancerView | None = None
         """The status that the `BalancerListener` built from the last evaluation."""
@@ -75,7 +75,7 @@ class Balancer:
         """
 
         # The results of the last evaluation.
-        self.decided = False
+        self.is_evaluated = False
         """Whether `evaluate` has run at least once."""
         self.desired = DesiredAddresses()
         self.healthy = self.unknown = NO_ADDRESSES
@@ -98,12 +98,12 @@ class Balancer:
         return self.health.dampers
 
     @property
-    def unhealthy(self) -> frozenset[str]:
+    def unhealthy_addresses(self) -> frozenset[str]:
         """The addresses that are unhealthy by the agents' votes, and not because of an override."""
         return frozenset(self.dampers) - self.healthy - self.unknown - self.excluded
 
     @property
-    def passing(self) -> frozenset[str]:
+    def passing_addresses(self) -> frozenset[str]:
         """The healthy addresses that pass all of their current checks."""
         states = zip(self.lb.endpoints, self.health.states, strict=True)
         return self.healthy.difference(one.address for one, state in states if state != UP)
@@ -126,18 +126,18 @@ class Balancer:
     def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
         """Apply a reloaded configuration, and return whether anything changed."""
         has_moved, self.health.indexes = indexes != self.health.indexes, indexes
-        if self.frozen is None and (lb is self.lb or lb == self.lb):
+        if self.freeze_cause is None and (lb is self.lb or lb == self.lb):
             return has_moved
-        if self.decided:
-            self._replacements.note_removed(self.lb, lb, self.unhealthy | self.excluded)
+        if self.is_evaluated:
+            self._replacements.note_removed(self.lb, lb, self.unhealthy_addresses | self.excluded)
         self._replacements.note_added(self.lb, lb, self.desired.awaited)
         self.health.reconfigure(lb)
-        self.lb, self.frozen = lb, lb.fault or None
+        self.lb, self.freeze_cause = lb, lb.fault or None
         return True
 
     def freeze(self, cause: str | type[Exception], published: tuple[str, ...] | None) -> None:
         """Freeze the load balancer after an error, keeping what is published until a reload."""
-        self.frozen, self.due_mono = cause, None
+        self.freeze_cause, self.due_mono = cause, None
         self.desired = DesiredAddresses(published or (), "frozen")
 
     def evaluate(self, context: EvaluationContext) -> Evaluation:
@@ -145,8 +145,8 @@ class Balancer:
         changes = self.health.update(context.votes, context.now)
         states = resolve_states(self.health, context)
         self._index_by_state(states.candidates)
-        if removed := overridden_removed(self.health, context):
-            self.excluded |= removed
+        if removed_addresses := overridden_removed(self.health, context):
+            self.excluded |= removed_addresses
         self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
         self.overrides.update(self.health, states.overrides, context.published or ())
 
@@ -158,19 +158,19 @@ class Balancer:
         self.first = None if context.owned else self.first or FirstPublication(context.now.mono)
         if self.first is not None:
             self.first.record(inputs, desired, self.health)
-        forced = {a for a, one in self.overrides.active.items() if one.kind == "force-up"}
+        forced = {a for a, override in self.overrides.active.items() if override.kind == "force-up"}
         if forced.isdisjoint(desired.addresses):
-            pending = self._without_first_result(states.candidates)
-            desired = wait_for_primary(inputs, desired, pending, self.first, context)
-        self.desired, self.decided = desired, True
+            pending_priorities = self._without_first_result(states.candidates)
+            desired = wait_for_primary(inputs, desired, pending_priorities, self.first, context)
+        self.desired, self.is_evaluated = desired, True
         self.relieved = self._failback.find_relieved(states.candidates, desired.addresses, forced)
 
         self.overrides.forget_standbys(self.healthy, desired.addresses)
         is_overdue = self._replacements.is_overdue(desired.awaited, context)
-        overall = self._overall_state(states.candidates)
-        is_new = overall == "unknown" and self._awaits_first_health(states, context)
+        overall_state = self._overall_state(states.candidates)
+        is_new = overall_state == "unknown" and self._awaits_first_health(states, context)
         self.due_mono = context.due_mono if context.due_mono < math.inf else None
-        return Evaluation(inputs, states, changes, overall, is_new, is_overdue)
+        return Evaluation(inputs, states, changes, overall_state, is_new, is_overdue)
 
     def _index_by_state(self, candidates: Sequence[AddressCandidate]) -> None:
         self.healthy = _addresses_of([c for c in candidates if c.state == "healthy"])
@@ -178,8 +178,8 @@ class Balancer:
         if len(self.healthy) < len(candidates):
             self.unknown = _addresses_of([c for c in candidates if c.state == "unknown"])
             self.excluded = _addresses_of(excluded := [c for c in candidates if c.is_excluded])
-            waiting = [c for c in excluded if c.last_resort == "awaiting-failback"]
-            self.awaiting_failback = _addresses_of(waiting)
+            awaiting_failback = [c for c in excluded if c.last_resort == "awaiting-failback"]
+            self.awaiting_failback = _addresses_of(awaiting_failback)
 
     def _update_history(self, context: EvaluationContext) -> AddressHistory:
         """Track replacements and total outages, and return what they mean for the selection."""
@@ -207,8 +207,8 @@ class Balancer:
         is_target_unknown = self.lb.policy.is_cname and self.unknown & set(self.desired.addresses)
         if self.unserved or is_target_unknown:
             return "unknown"
-        is_enough = 0 < self.lb.policy.enough <= len(self.healthy)
-        is_healthy = is_enough or {c.state for c in candidates} <= {"healthy", "drained"}
+        has_enough_healthy = 0 < self.lb.policy.enough <= len(self.healthy)
+        is_healthy = has_enough_healthy or {c.state for c in candidates} <= {"healthy", "drained"}
         return "healthy" if is_healthy else "degraded"
 
     def _awaits_first_health(self, states: AddressStates, context: EvaluationContext) -> bool:

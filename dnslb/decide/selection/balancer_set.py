@@ -62,11 +62,11 @@ class BalancerSet:
         self._store = store
         self._listener = listener
         self.by_name: dict[str, Balancer] = {}
-        self.flapped: dict[str, None] = {}
+        self.flapped_names: dict[str, None] = {}
         """The names of the load balancers in which an address has flapped, as an ordered set."""
         self.queue = WorkQueue(zones.has_addresses, zones.of_owner)
         """The load balancers to evaluate as soon as possible."""
-        self.due = DueTimes()
+        self.due_times = DueTimes()
         """When each load balancer must be evaluated again, even if none of its inputs change."""
         self.vote_count = VoteCount()
         self._started_mono = float("inf")
@@ -85,15 +85,15 @@ class BalancerSet:
         ``same_globals`` is true if no setting changed apart from the load balancers. In that case,
         a load balancer that is unchanged and idle is not evaluated again.
         """
-        old, self.by_name = self.by_name, {}
+        old_balancers, self.by_name = self.by_name, {}
         monitors = settings.monitors
         self._names_by_monitor = [[] for _ in monitors.monitors]
-        changed: list[str] = []
-        for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
-            balancer = old.get(lb.name)
+        changed_names: list[str] = []
+        for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
+            balancer = old_balancers.get(lb.name)
             if balancer is None:
                 balancer = Balancer(lb, indexes)
-                changed.append(lb.name)
+                changed_names.append(lb.name)
             elif (
                 balancer.reconfigure(lb, indexes)
                 or not (same_globals and balancer.is_idle)
@@ -102,25 +102,25 @@ class BalancerSet:
                 or lb.visits.servers
                 or lb.removed
             ):
-                changed.append(lb.name)
+                changed_names.append(lb.name)
             balancer.zone = self._zones.of_owner.get(lb.name)
             self.by_name[lb.name] = balancer
             for index in {*indexes, *(monitors.index_of[one.monitor] for one in lb.removed)}:
                 self._names_by_monitor[index].append(lb.name)
             yield
-        self.flapped = {name: None for name in self.flapped if name in self.by_name}
-        self.due.clear()
+        self.flapped_names = {name: None for name in self.flapped_names if name in self.by_name}
+        self.due_times.clear()
         self.queue.clear()
-        self.queue.add(changed)
+        self.queue.add(changed_names)
         self._votes = None
 
     def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
         """Return whether a removed address of these names has left DNS, or stays unchecked."""
         for name in names:
             lb, desired = self.by_name[name].lb, self.by_name[name].desired
-            staying = {*desired.addresses, *(one.address for one in lb.removed)}
-            staying.intersection_update(self._store.owned_addresses(name) or ())
-            if removed_endpoints(lb, lb, staying) != lb.removed:
+            kept_addresses = {*desired.addresses, *(endpoint.address for endpoint in lb.removed)}
+            kept_addresses.intersection_update(self._store.owned_addresses(name) or ())
+            if removed_endpoints(lb, lb, kept_addresses) != lb.removed:
                 return True
         return False
 
@@ -150,24 +150,24 @@ class BalancerSet:
         if votes == self._votes and not new_reasons:
             return
         self._votes = votes
-        before, self.vote_count = self.vote_count, self._agents.count(votes)
-        changed = {*self.vote_count.changed_since(before), *new_reasons}
+        previous_count, self.vote_count = self.vote_count, self._agents.count(votes)
+        changed = {*self.vote_count.changed_since(previous_count), *new_reasons}
         self.queue.add({name for index in changed for name in self._names_by_monitor[index]})
 
     def evaluate(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
         self._started_mono = min(self._started_mono, now.mono)
-        self.queue.add(self.due.pop_due(now.mono))
+        self.queue.add(self.due_times.pop_due(now.mono))
         names: list[str] = []
         has_healthy_changed = False
         budget = _ENDPOINTS_PER_PASS
         while self.queue and budget > 0:
-            balancer = self.by_name[self.queue.take()]
+            balancer = self.by_name[self.queue.pop()]
             names.append(balancer.lb.name)
             budget -= len(balancer.lb.endpoints) + _LOADBALANCER_WEIGHT
-            healthy = balancer.healthy
+            previously_healthy = balancer.healthy
             balancer.view = self._evaluate_one(balancer, now, reads_zones)
-            has_healthy_changed |= balancer.healthy != healthy
+            has_healthy_changed |= balancer.healthy != previously_healthy
             has_withdrawn = reads_zones and bool(balancer.view.watched)
             self._zones.note_withdrawn(balancer.lb.name, has_withdrawn=has_withdrawn)
             yield
@@ -177,26 +177,26 @@ class BalancerSet:
     def _evaluate_one(self, balancer: Balancer, now: Now, reads_zones: bool) -> LoadBalancerView:
         """Evaluate one load balancer, or freeze it if that fails, and return its new view."""
         name, decisions = balancer.lb.name, self._store.decisions
-        self.due.put(name, float("inf"))
-        owned = self._store.owned_addresses(name)
-        published = self._published_addresses(name, owned, reads_zones)
+        self.due_times.put(name, float("inf"))
+        owned_addresses = self._store.owned_addresses(name)
+        published = self._published_addresses(name, owned_addresses, reads_zones)
         balancer.unserved = self._zones.not_served_reason(name) if reads_zones else None
-        if reads_zones and published is not None and balancer.frozen is None:
-            decisions.remember_empty_sources(balancer.lb, (*published, *(owned or ())))
+        if reads_zones and published is not None and balancer.freeze_cause is None:
+            decisions.remember_empty_sources(balancer.lb, (*published, *(owned_addresses or ())))
         context = EvaluationContext(
             votes=self.vote_count,
             operator=self._store.operator,
             outages=decisions.guard.outages,
             published=published,
-            owned=owned or (),
+            owned=owned_addresses or (),
             empty_sources=decisions.remembered.empty_sources(name),
             reads_zones=reads_zones,
             now=now,
             started_mono=self._started_mono,
         )
         self._note_recently_removed(balancer, context)
-        if balancer.frozen is not None:
-            balancer.freeze(balancer.frozen, published)
+        if balancer.freeze_cause is not None:
+            balancer.freeze(balancer.freeze_cause, published)
             return self._listener.frozen_view(balancer, context)
         try:
             view = self._listener.view(balancer, balancer.evaluate(context), context)
@@ -205,28 +205,28 @@ class BalancerSet:
             self._listener.on_evaluation_failed(name, e, now)
             return self._listener.frozen_view(balancer, context)
         if reads_zones and balancer.lb.table:
-            decisions.remember_paths(balancer.lb, balancer.passing)
+            decisions.remember_paths(balancer.lb, balancer.passing_addresses)
         if balancer.due_mono is not None:
-            self.due.put(name, balancer.due_mono)
+            self.due_times.put(name, balancer.due_mono)
         if balancer.has_flap_history:
-            self.flapped[name] = None
+            self.flapped_names[name] = None
         else:
-            self.flapped.pop(name, None)
+            self.flapped_names.pop(name, None)
         return view
 
     def _note_recently_removed(self, balancer: Balancer, context: EvaluationContext) -> None:
         """Find the unlisted addresses that another tool may put back (`safety.md` 3.15)."""
-        lb, listed, now = balancer.lb, balancer.dampers, context.now
+        lb, dampers, now = balancer.lb, balancer.dampers, context.now
         down = balancer.view.withdrawn_as_down if balancer.view else ()
         times = {**balancer.removed_while_down, **dict.fromkeys(down, now.wall + _REMOVED_WATCH_S)}
-        recent = {a: until for a, until in times.items() if until > now.wall and a not in listed}
+        recent = {a: until for a, until in times.items() if until > now.wall and a not in dampers}
         balancer.removed_while_down = recent
         withdrawn = self._store.decisions.remembered.withdrawn
-        stored = (one for t in lb.rtypes for one in withdrawn.get(RRsetKey(lb.name, t), ()))
-        for address, until in (*recent.items(), *stored):
-            if until > now.wall and address not in listed and rtype_of(address) in lb.rtypes:
+        stored = (entry for t in lb.rtypes for entry in withdrawn.get(RRsetKey(lb.name, t), ()))
+        for address, until_wall in (*recent.items(), *stored):
+            if until_wall > now.wall and address not in dampers and rtype_of(address) in lb.rtypes:
                 context.recently_removed += (address,)
-                context.evaluate_at(now.mono + until - now.wall + 1)
+                context.evaluate_at(now.mono + until_wall - now.wall + 1)
 
     def _published_addresses(
         self, name: str, owned: tuple[str, ...] | None, reads_zones: bool
@@ -235,10 +235,10 @@ class BalancerSet:
 
         A follower does not read zones, so it uses ``owned``: the addresses that the leader stored.
         """
-        read = self._zones.published(name)
+        in_zone = self._zones.published_addresses(name)
         if reads_zones and self._zones.are_records_gone(name):
             return None
-        return read if read is not None and (reads_zones or owned is None) else owned
+        return in_zone if in_zone is not None and (reads_zones or owned is None) else owned
 
     def failing_for_s(self, change: ChangeView, now: Now) -> float | None:
         """Return the time since the first failed check of the addresses that a change withdraws."""
@@ -250,7 +250,7 @@ class BalancerSet:
         if not gone:
             return None
         monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
-        reported = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
+        fail_times = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
         # If no agent reported when its check first failed, use the time of the down vote.
         by_votes_s = now.wall - min(down_since[address] for address in gone)
-        return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)
+        return max(now.mono - min(fail_times, default=now.mono - by_votes_s), 0.0)

@@ -51,25 +51,25 @@ def resolve_states(health: BalancerHealth, context: EvaluationContext) -> Addres
     """Return the state of each address."""
     lb, operator, published = health.lb, context.operator, frozenset(context.published or ())
     overrides = [find_override(operator, lb.name, e) for e in lb.endpoints if operator.overrides]
-    usable = overrides
+    usable_overrides = overrides
     if lb.policy.is_cname:
         # Even an override must not publish a target that does not resolve.
-        unresolved = health.unresolved_targets(context.votes, published)
-        usable = [
-            None if o and o.kind == "force-up" and e.address in unresolved else o
-            for o, e in zip(overrides, lb.endpoints, strict=False)
+        unresolved_targets = health.unresolved_targets(context.votes, published)
+        usable_overrides = [
+            None if o and o.kind == "force-up" and endpoint.address in unresolved_targets else o
+            for o, endpoint in zip(overrides, lb.endpoints, strict=False)
         ]
     unapproved = _needing_failback_approval(health, context) - published
-    candidates = _damped_health(health, usable, unapproved, context)
+    candidates = _damped_health(health, usable_overrides, unapproved, context)
     unknown = {c.address for c in candidates if c.state == "unknown"}
     unchecked = health.unchecked_among(unknown, context.votes) if unknown else unknown
     states = AddressStates(candidates, overrides, unchecked, {})
     if lb.cordoned:
-        _cordons(lb, states)
+        _apply_cordons(lb, states)
     if unapproved:
         _standby_failback(lb, states, context.outages)
     if overrides or unapproved:
-        _last_resort(states)
+        _apply_last_resort(states)
     return states
 
 
@@ -86,11 +86,11 @@ def _damped_health(
         if override and override.kind == "force-up":
             votes[position] = UP
     candidates = []
-    for one in health.addresses:
-        address, damper, in_dns = one.address, one.damper, one.address in published
-        own = [overrides[p] for p in one.positions] if overrides else ()
+    for entry in health.addresses:
+        address, damper, in_dns = entry.address, entry.damper, entry.address in published
+        own = [overrides[p] for p in entry.positions] if overrides else ()
         kind = override.kind if own and (override := effective_override(own)) else None
-        priority, vote = one.vote(lb, votes, is_forced_up=kind == "force-up")
+        priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in cordoned)
         if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
@@ -127,26 +127,26 @@ def _needing_failback_approval(health: BalancerHealth, context: EvaluationContex
     This applies only with `failback = "manual"` (`safety.md` 4.12).
     """
     lb, operator, outages, now = health.lb, context.operator, context.outages, context.now
-    if not (waiting := outages.awaiting_failback(lb.name)):
+    if not (awaiting_failback := outages.awaiting_failback(lb.name)):
         return set()
     if lb.policy.failback != "manual":
-        outages.allow_failback(lb.name, tuple(waiting))
-    elif not lb.sources or len(waiting) > ADDRESSES_MAX:
+        outages.allow_failback(lb.name, tuple(awaiting_failback))
+    elif not lb.sources or len(awaiting_failback) > ADDRESSES_MAX:
         # An address that is no longer configured needs no approval any more. With discovery, the
         # requirement normally stays, because a source such as Consul may omit an address only while
         # it is down.
-        outages.allow_failback(lb.name, [a for a in waiting if a not in health.dampers])
-    waiting = outages.awaiting_failback(lb.name)
-    return {a for a in waiting if not is_approved(operator, failback_id(lb.name, a), now)}
+        outages.allow_failback(lb.name, [a for a in awaiting_failback if a not in health.dampers])
+    awaiting_failback = outages.awaiting_failback(lb.name)
+    return {a for a in awaiting_failback if not is_approved(operator, failback_id(lb.name, a), now)}
 
 
-def _cordons(lb: LoadBalancer, states: AddressStates) -> None:
+def _apply_cordons(lb: LoadBalancer, states: AddressStates) -> None:
     """Drain the cordoned addresses that have no override, except those that DNS needs."""
     pairs = list(zip(lb.endpoints, states.overrides or [None] * len(lb.endpoints), strict=True))
-    overridden = {endpoint.address for endpoint, override in pairs if override}
-    nodes = {address: node for address, node in lb.cordoned if address not in overridden}
-    exempt = states.exempt_cordons = cordon_exemptions(lb.policy, states.candidates, set(nodes))
-    drains = {a: Cordon.of(lb.name, a, node) for a, node in nodes.items() if a not in exempt}
+    overridden_addresses = {endpoint.address for endpoint, override in pairs if override}
+    nodes = {address: node for address, node in lb.cordoned if address not in overridden_addresses}
+    exemptions = states.exempt_cordons = cordon_exemptions(lb.policy, states.candidates, set(nodes))
+    drains = {a: Cordon.of(lb.name, a, node) for a, node in nodes.items() if a not in exemptions}
     states.overrides = [drains.get(endpoint.address, override) for endpoint, override in pairs]
     states.candidates = [
         c._replace(state="drained", last_resort=None) if c.address in drains else c
@@ -161,11 +161,11 @@ def _standby_failback(lb: LoadBalancer, states: AddressStates, outages: OutageTr
     DNS. For a CNAME, the same is true of a target with the same priority as the published one.
     """
     candidates = states.candidates
-    best = best_healthy_priority(candidates)
+    best_priority = best_healthy_priority(candidates)
     if lb.policy.is_cname and any(c.published and c.state == "healthy" for c in candidates):
-        best -= 1
-    waiting = (c for c in candidates if c.last_resort == "awaiting-failback")
-    standbys = {c.address for c in waiting if c.priority > best}
+        best_priority -= 1
+    awaiting_failback = (c for c in candidates if c.last_resort == "awaiting-failback")
+    standbys = {c.address for c in awaiting_failback if c.priority > best_priority}
     outages.allow_failback(lb.name, standbys)
     states.candidates = [
         c._replace(state="healthy", last_resort=None) if c.address in standbys else c
@@ -173,14 +173,14 @@ def _standby_failback(lb: LoadBalancer, states: AddressStates, outages: OutageTr
     ]
 
 
-def _last_resort(states: AddressStates) -> None:
+def _apply_last_resort(states: AddressStates) -> None:
     """If no address is healthy, let the addresses with a `last_resort` count as healthy.
 
     While the health of any address is unknown, this applies only to those that are in DNS.
     """
-    found = {c.state for c in states.candidates}
-    if "healthy" in found:
+    candidate_states = {c.state for c in states.candidates}
+    if "healthy" in candidate_states:
         return
-    for index, c in enumerate(states.candidates):
-        if c.last_resort and (c.published or "unknown" not in found):
-            states.candidates[index] = c._replace(state="healthy")
+    for index, candidate in enumerate(states.candidates):
+        if candidate.last_resort and (candidate.published or "unknown" not in candidate_states):
+            states.candidates[index] = candidate._replace(state="healthy")

@@ -38,20 +38,20 @@ def cordon_exemptions(
     priority that has a healthy uncordoned address can be needed, for their address family or for
     `min-published`. Keeping one of a better priority would prevent the failover.
     """
-    best = best_healthy_priority(c for c in candidates if c.address not in cordoned)
-    if best == math.inf:
+    best_priority = best_healthy_priority(c for c in candidates if c.address not in cordoned)
+    if best_priority == math.inf:
         return dict.fromkeys(_last_resort(candidates, cordoned), CordonExemption.NO_OTHER_ADDRESS)
-    active = [c for c in candidates if c.priority == best and not c.is_excluded]
-    exempt: dict[str, CordonExemption] = {}
-    for rtype, family in by_family(active).items():
+    active_candidates = [c for c in candidates if c.priority == best_priority and not c.is_excluded]
+    exemptions: dict[str, CordonExemption] = {}
+    for rtype, family in by_family(active_candidates).items():
         # A family that is entirely cordoned and already withdrawn stays out of DNS.
         if any(c.published or c.address not in cordoned for c in family):
             why = CordonExemption.NO_OTHER_IPV4 if rtype == "A" else CordonExemption.NO_OTHER_IPV6
-            exempt |= dict.fromkeys(_last_resort(family, cordoned), why)
-    for group, minimum in required_minimums(policy, active, best):
-        kept = _kept_for_minimum(group, cordoned.difference(exempt), minimum)
-        exempt |= dict.fromkeys(kept, CordonExemption.MIN_PUBLISHED)
-    return exempt
+            exemptions |= dict.fromkeys(_last_resort(family, cordoned), why)
+    for group, minimum in required_minimums(policy, active_candidates, best_priority):
+        kept_addresses = _kept_for_minimum(group, cordoned.difference(exemptions), minimum)
+        exemptions |= dict.fromkeys(kept_addresses, CordonExemption.MIN_PUBLISHED)
+    return exemptions
 
 
 def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[str]) -> list[str]:
@@ -61,13 +61,13 @@ def _last_resort(candidates: Sequence[AddressCandidate], cordoned: Collection[st
     again only when every other address is known to be down, because its node may be shut down at
     any moment.
     """
-    others = [c for c in candidates if c.address not in cordoned]
-    if any(c.state == "healthy" for c in others):
+    uncordoned = [c for c in candidates if c.address not in cordoned]
+    if any(c.state == "healthy" for c in uncordoned):
         return []
     not_down = [c for c in candidates if c.address in cordoned and c.state != "unhealthy"]
-    if staying := [c.address for c in not_down if c.published]:
-        return staying
-    if any(c.state == "unknown" or (c.last_resort and c.published) for c in others):
+    if kept_addresses := [c.address for c in not_down if c.published]:
+        return kept_addresses
+    if any(c.state == "unknown" or (c.last_resort and c.published) for c in uncordoned):
         return []
     return [c.address for c in not_down]
 
@@ -79,8 +79,8 @@ def _kept_for_minimum(
 
     Healthy addresses are kept before those of unknown health.
     """
-    serving = [c for c in group if c.is_serving]
-    lacking = minimum - sum(c.address not in draining for c in serving)
-    in_dns = [c for c in serving if c.address in draining and c.published]
+    serving_candidates = [c for c in group if c.is_serving]
+    shortfall = minimum - sum(c.address not in draining for c in serving_candidates)
+    in_dns = [c for c in serving_candidates if c.address in draining and c.published]
     in_dns.sort(key=lambda c: c.state != "healthy")
-    return [c.address for c in in_dns[: max(0, lacking)]]
+    return [c.address for c in in_dns[: max(0, shortfall)]]

@@ -55,10 +55,10 @@ def best_priority(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     that are in DNS, of every priority.
     """
     if lb.active_priority < lb.healthy_priority:
-        kept = tuple([c.address for c in lb.serving if c.published])
-        return DesiredAddresses(kept, "verdict").because(Why.BEST_PRIORITY_UNKNOWN, kept)
-    chosen = tuple([c.address for c in lb.serving if c.priority == lb.active_priority])
-    return DesiredAddresses(chosen, "verdict").because(Why.BEST_PRIORITY, chosen)
+        in_dns = tuple([c.address for c in lb.serving if c.published])
+        return DesiredAddresses(in_dns, "verdict").because(Why.BEST_PRIORITY_UNKNOWN, in_dns)
+    addresses = tuple([c.address for c in lb.serving if c.priority == lb.active_priority])
+    return DesiredAddresses(addresses, "verdict").because(Why.BEST_PRIORITY, addresses)
 
 
 def recovery_grace(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
@@ -69,8 +69,8 @@ def recovery_grace(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddr
     if not lb.history.recovering:
         return desired
     recovering = set(lb.history.recovering).difference(desired.addresses, lb.excluded())
-    active = [c.address for c in lb.candidates if c.priority == lb.active_priority]
-    if not (kept := [address for address in active if address in recovering]):
+    active_addresses = [c.address for c in lb.candidates if c.priority == lb.active_priority]
+    if not (kept := [address for address in active_addresses if address in recovering]):
         return desired
     addresses = lb.in_config_order((*desired.addresses, *kept))
     return desired._replace(addresses=addresses, rule="recovery").because(Why.RECOVERY_GRACE, kept)
@@ -91,10 +91,10 @@ def min_published(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddre
 
     kept: list[str] = []
     for group, minimum in required_minimums(lb.policy, lb.candidates, lb.active_priority):
-        others = [c for c in group if c.address not in chosen]
-        if (lacking := minimum - (len(group) - len(others))) > 0:
-            eligible = [c for c in others if c.published and not c.is_excluded]
-            kept += [c.address for c in sorted(eligible, key=rank)[:lacking]]
+        unselected = [c for c in group if c.address not in chosen]
+        if (shortfall := minimum - (len(group) - len(unselected))) > 0:
+            eligible = [c for c in unselected if c.published and not c.is_excluded]
+            kept += [c.address for c in sorted(eligible, key=rank)[:shortfall]]
     if not kept:
         return desired
     desired = desired._replace(addresses=lb.in_config_order((*chosen, *kept)), rule="min-published")
@@ -106,8 +106,8 @@ def fail_static(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
 
     Addresses that are drained or forced down are withdrawn, unless no address would be left.
     """
-    kept = _without_excluded(lb, _current_records(lb))
-    return DesiredAddresses(kept, "unknown").because(Why.FAIL_STATIC, kept)
+    kept_addresses = _without_excluded(lb, _current_records(lb))
+    return DesiredAddresses(kept_addresses, "unknown").because(Why.FAIL_STATIC, kept_addresses)
 
 
 def keep_until_replaced(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
@@ -145,20 +145,20 @@ def when_all_down(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:
     """
     match lb.policy.when_all_down:
         case "all":
-            chosen = [c for c in lb.candidates if c.state != "drained"] or lb.candidates
-            addresses = tuple(c.address for c in chosen)
+            candidates = [c for c in lb.candidates if c.state != "drained"] or lb.candidates
+            addresses = tuple(c.address for c in candidates)
             return DesiredAddresses(addresses, "all").because(Why.ALL_DOWN_POLICY)
         case "none":
             return DesiredAddresses((), "none").because(Why.ALL_DOWN_POLICY)
         case "fallback" if lb.policy.fallback:
             return DesiredAddresses(lb.policy.fallback, "fallback").because(Why.ALL_DOWN_POLICY)
-    current = _current_records(lb)
-    if all(address in lb.history.withdrawn_s for address in current):
+    current_records = _current_records(lb)
+    if all(address in lb.history.withdrawn_s for address in current_records):
         # These are in DNS only because they were republished. Keep the removed addresses too, since
         # one of them may be the only address that still works.
-        current = tuple(dict.fromkeys((*current, *lb.history.removed)))
-    kept = _without_excluded(lb, current)
-    return DesiredAddresses(kept, "keep").because(Why.ALL_DOWN_POLICY, kept)
+        current_records = tuple(dict.fromkeys((*current_records, *lb.history.removed)))
+    kept_addresses = _without_excluded(lb, current_records)
+    return DesiredAddresses(kept_addresses, "keep").because(Why.ALL_DOWN_POLICY, kept_addresses)
 
 
 def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
@@ -173,30 +173,30 @@ def republish_withdrawn(lb: SelectionInput, desired: DesiredAddresses) -> Desire
     withdrawn = [c for c in eligible if c.address in recent and not c.published]
     if desired.rule != "keep" or not withdrawn:
         return desired
-    in_dns = {c.priority for c in eligible if c.published}
-    priorities = _priorities_to_republish(lb, withdrawn, in_dns)
-    if not (added := {c.address for c in withdrawn if c.priority in priorities}):
+    published_priorities = {c.priority for c in eligible if c.published}
+    priorities = _priorities_to_republish(lb, withdrawn, published_priorities)
+    if not (to_add := {c.address for c in withdrawn if c.priority in priorities}):
         return desired
-    leaving = lb.excluded() | {c.address for c in eligible if c.priority not in priorities}
-    addresses = lb.in_config_order([*(a for a in desired.addresses if a not in leaving), *added])
-    why = Why.REPUBLISHED if in_dns <= priorities else Why.REPUBLISHED_OVER_STANDBY
-    return DesiredAddresses(addresses, "keep").because(why, added)
+    to_remove = lb.excluded() | {c.address for c in eligible if c.priority not in priorities}
+    addresses = lb.in_config_order([*(a for a in desired.addresses if a not in to_remove), *to_add])
+    reason = Why.REPUBLISHED if published_priorities <= priorities else Why.REPUBLISHED_OVER_STANDBY
+    return DesiredAddresses(addresses, "keep").because(reason, to_add)
 
 
 def _priorities_to_republish(
-    lb: SelectionInput, withdrawn: Sequence[AddressCandidate], in_dns: set[int]
+    lb: SelectionInput, withdrawn: Sequence[AddressCandidate], published_priorities: set[int]
 ) -> set[int]:
-    """Return the priorities to have in DNS during a total outage: normally those ``in_dns``.
+    """Return the priorities to have in DNS during a total outage: normally those ``published_priorities``.
 
     If a better priority was withdrawn within `up-after` + `RECOVERY_GRACE_S` before the outage, the
     failover achieved nothing, and that priority replaces the standby. If no priority is in DNS,
     the best of those ``withdrawn`` is used.
     """
-    just_before_s = lb.policy.up_after_s + RECOVERY_GRACE_S
-    latest = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= just_before_s]
-    if min(latest, default=math.inf) < min(in_dns, default=math.inf):
+    recent_window_s = lb.policy.up_after_s + RECOVERY_GRACE_S
+    latest = [c.priority for c in withdrawn if lb.history.withdrawn_s[c.address] <= recent_window_s]
+    if min(latest, default=math.inf) < min(published_priorities, default=math.inf):
         return {min(latest)}
-    return in_dns or {min(c.priority for c in withdrawn)}
+    return published_priorities or {min(c.priority for c in withdrawn)}
 
 
 def size_limit(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresses:
@@ -206,12 +206,12 @@ def size_limit(lb: SelectionInput, desired: DesiredAddresses) -> DesiredAddresse
     healthy = {c.address for c in lb.candidates if c.state == "healthy"}
     published = frozenset(lb.published or ())
     ranked = sorted(desired.addresses, key=lambda a: (a not in healthy, a not in published))
-    excess: set[str] = set()
+    excess_addresses: set[str] = set()
     for rtype in ("A", "AAAA"):
-        excess.update([a for a in ranked if rtype_of(a) == rtype][ADDRESSES_MAX:])
-    addresses = tuple(a for a in desired.addresses if a not in excess)
+        excess_addresses.update([a for a in ranked if rtype_of(a) == rtype][ADDRESSES_MAX:])
+    addresses = tuple(a for a in desired.addresses if a not in excess_addresses)
     desired = desired._replace(addresses=addresses)
-    return desired.because(Why.SIZE_LIMIT, excess) if excess else desired
+    return desired.because(Why.SIZE_LIMIT, excess_addresses) if excess_addresses else desired
 
 
 def _current_records(lb: SelectionInput) -> tuple[str, ...]:
@@ -221,8 +221,8 @@ def _current_records(lb: SelectionInput) -> tuple[str, ...]:
     """
     published = dict.fromkeys(lb.published or ())
     configured = dict.fromkeys([*(c.address for c in lb.candidates), *lb.policy.fallback])
-    current = tuple(a for a in configured if a in published)
-    return current or tuple(a for a in published if a not in lb.history.failed)
+    current_records = tuple(a for a in configured if a in published)
+    return current_records or tuple(a for a in published if a not in lb.history.failed)
 
 
 def _without_excluded(lb: SelectionInput, addresses: tuple[str, ...]) -> tuple[str, ...]:
@@ -259,13 +259,13 @@ def keep_target_until_replaced(lb: SelectionInput, desired: DesiredAddresses) ->
 
     Otherwise a standby would be published for just a moment.
     """
-    if not (removed := lb.history.removed) or preferred_target(lb).state == "unknown":
+    if not (removed_targets := lb.history.removed) or preferred_target(lb).state == "unknown":
         return desired
-    new, sources = lb.replacements(lb.active_priority - 1)
-    if not (new or sources):
+    new_targets, sources = lb.replacements(lb.active_priority - 1)
+    if not (new_targets or sources):
         return desired
-    desired = DesiredAddresses(removed, "replacement", awaited=tuple(new))
-    return desired.because(Why.AWAITING_TARGET, removed, sources)
+    desired = DesiredAddresses(removed_targets, "replacement", awaited=tuple(new_targets))
+    return desired.because(Why.AWAITING_TARGET, removed_targets, sources)
 
 
 def keep_target(lb: SelectionInput, _: DesiredAddresses) -> DesiredAddresses:

@@ -47,21 +47,21 @@ class FirstPublication:
         rising = {c.address for c in lb.candidates if c.up_after_s}
         if any(c.state == "unknown" and c.address not in rising for c in lb.candidates):
             return
-        self._remember(_desired_with_healthy(lb, rising) if rising else desired)
+        self._record_desired(_desired_with_healthy(lb, rising) if rising else desired)
         down = {c.address for c in lb.candidates if c.state == "unhealthy"}
-        if down and (failed := down & health.working_after(self._began_mono)):
-            self._remember(_desired_with_healthy(lb, rising | failed))
+        if down and (newly_failed := down & health.working_after(self._began_mono)):
+            self._record_desired(_desired_with_healthy(lb, rising | newly_failed))
 
-    def _remember(self, desired: DesiredAddresses) -> None:
+    def _record_desired(self, desired: DesiredAddresses) -> None:
         if len(self._desired_sets) < _DESIRED_SETS_MAX and not desired.mirrors_dns:
             self._desired_sets.update(_split_by_type(desired.addresses))
 
     def was_desired(self, values: Collection[str]) -> bool:
         """Return whether an RRset is unchanged since its first read, and has been desired."""
-        found = frozenset(values)
-        return found in (self._first_read or ()) and found in self._desired_sets
+        value_set = frozenset(values)
+        return value_set in (self._first_read or ()) and value_set in self._desired_sets
 
-    def end_of_wait(self, mono: float) -> float:
+    def wait_deadline_mono(self, mono: float) -> float:
         """Return when the wait for a preferred endpoint ends; it begins at the first call."""
         self._wait_until_mono = min(self._wait_until_mono, mono + PRIMARY_WAIT_S)
         return self._wait_until_mono
@@ -71,7 +71,7 @@ def wait_for_primary(
     lb: SelectionInput,
     desired: DesiredAddresses,
     pending: Mapping[str, int],
-    first: FirstPublication | None,
+    first_publication: FirstPublication | None,
     context: EvaluationContext,
 ) -> DesiredAddresses:
     """Leave DNS unchanged for up to `PRIMARY_WAIT_S`, rather than publish a standby for a moment.
@@ -79,15 +79,15 @@ def wait_for_primary(
     ``pending`` has the priority of each address and discovery source that has had no result yet.
     The wait applies if one of them is better than every healthy address, and:
 
-    - to a new name, which has a ``first``, while no configured address is in DNS;
+    - to a new name, which has a ``first_publication``, while no configured address is in DNS;
     - to any other name just after startup, while all that DNS has is unhealthy. A drained or
       forced-down address therefore leaves at once.
     """
-    awaited = [one for one, priority in pending.items() if priority < lb.healthy_priority]
+    awaited = [address for address, priority in pending.items() if priority < lb.healthy_priority]
     if desired.mirrors_dns or not awaited:
         return desired
-    if first is not None and not any(c.published for c in lb.candidates):
-        until_mono = first.end_of_wait(context.now.mono)
+    if first_publication is not None and not any(c.published for c in lb.candidates):
+        until_mono = first_publication.wait_deadline_mono(context.now.mono)
     elif {c.address for c in lb.candidates if c.state == "unhealthy"} >= set(lb.published or ()):
         until_mono = context.started_mono + PRIMARY_WAIT_S
     else:

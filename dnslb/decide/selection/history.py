@@ -69,7 +69,7 @@ class Failback:
     the guard's stored state.
     """
 
-    __slots__ = ("_failed", "_published", "_unwritten")
+    __slots__ = ("_failed", "_published", "_unwritten_failbacks")
 
     def __init__(self) -> None:
         # The configured addresses that are or have been in DNS.
@@ -77,7 +77,7 @@ class Failback:
         # Those of them that have failed, until they have recovered and their standbys have left.
         self._failed = NO_ADDRESSES
         # The addresses that were selected meanwhile and are not in DNS. A write may still add them.
-        self._unwritten = NO_ADDRESSES
+        self._unwritten_failbacks = NO_ADDRESSES
 
     def note_failures(self, health: BalancerHealth, context: EvaluationContext) -> None:
         """Remember the previously published addresses that are unhealthy."""
@@ -96,18 +96,18 @@ class Failback:
         The ``forced`` addresses count as healthy, but have not recovered.
         """
         if not self._failed:
-            self._unwritten = NO_ADDRESSES
+            self._unwritten_failbacks = NO_ADDRESSES
             return NO_ADDRESSES
         healthy, selected = [c for c in candidates if c.state == "healthy"], set(desired)
         recovered = self._failed.intersection(c.address for c in healthy).difference(forced)
-        returning = recovered & selected
-        best = min((c.priority for c in healthy if c.address in returning), default=math.inf)
-        relieved = {c.address for c in healthy if c.published and c.priority > best} - selected
-        absent = (c.address for c in healthy if not c.published)
-        self._unwritten = (self._unwritten | selected).intersection(absent)
-        has_standbys = relieved or self._unwritten - selected
-        self._failed -= recovered - returning if has_standbys else recovered
-        return frozenset(relieved) or NO_ADDRESSES
+        failing_back = recovered & selected
+        best = min((c.priority for c in healthy if c.address in failing_back), default=math.inf)
+        standbys = {c.address for c in healthy if c.published and c.priority > best} - selected
+        unpublished = (c.address for c in healthy if not c.published)
+        self._unwritten_failbacks = (self._unwritten_failbacks | selected).intersection(unpublished)
+        has_standbys = standbys or self._unwritten_failbacks - selected
+        self._failed -= recovered - failing_back if has_standbys else recovered
+        return frozenset(standbys) or NO_ADDRESSES
 
 
 class Replacements:
@@ -122,13 +122,13 @@ class Replacements:
         # None while no removed address is in DNS, to save memory.
         self._removed: RemovedAddresses | None = None
 
-    def note_added(self, old: LoadBalancer, new: LoadBalancer, awaited: Collection[str]) -> None:
+    def note_added(self, old_lb: LoadBalancer, new: LoadBalancer, awaited: Collection[str]) -> None:
         """Record the addresses that ``new`` adds; the ``awaited`` ones remain replacements."""
-        earlier = self._added if self._updated_mono < self._added_until_mono else awaited
+        previously_added = self._added if self._updated_mono < self._added_until_mono else awaited
         addresses = frozenset(new.addresses)
-        if added := addresses.difference(old.addresses):
+        if added_addresses := addresses.difference(old_lb.addresses):
             self._added_until_mono = math.inf
-        self._added = addresses.intersection(earlier) | added
+        self._added = addresses.intersection(previously_added) | added_addresses
 
     def note_removed(self, old: LoadBalancer, new: LoadBalancer, unwanted: Collection[str]) -> None:
         """Record the addresses that ``new`` removes; ``unwanted`` ones await no replacement."""
@@ -141,26 +141,26 @@ class Replacements:
         lb, dampers, published = health.lb, health.dampers, context.published or ()
         now_mono = self._updated_mono = context.now.mono
         self._added_until_mono = min(self._added_until_mono, now_mono + _REPLACEMENT_WINDOW_S)
-        unlisted = [a for a in published if a not in dampers and a not in lb.policy.fallback]
-        if not (unlisted or lb.removed):
+        unconfigured = [a for a in published if a not in dampers and a not in lb.policy.fallback]
+        if not (unconfigured or lb.removed):
             # Until the records are known, the first read may still show a removed address.
             if context.published is not None:
                 self._removed = None
             return _NO_HISTORY if dampers else AddressHistory(missing_sources=missing_sources(lb))
         removed = self._removed = self._removed or RemovedAddresses()
-        checked = {*unlisted, *(one.address for one in lb.removed)}
+        checked_addresses = {*unconfigured, *(endpoint.address for endpoint in lb.removed)}
         removed.note_overridden(overridden_removed(health, context))
-        removed.update(lb, checked, context.votes, now_mono)
+        removed.update(lb, checked_addresses, context.votes, now_mono)
         context.evaluate_at(removed.due_mono)
-        owned = [a for a in unlisted if a in context.owned]
-        dropped = removed.dropped(lb, owned, context.empty_sources)
-        awaits_sources = not dampers or set(unlisted).difference(removed.failed, dropped)
+        owned_addresses = [a for a in unconfigured if a in context.owned]
+        dropped = removed.dropped(lb, owned_addresses, context.empty_sources)
+        awaits_sources = not dampers or set(unconfigured).difference(removed.failed, dropped)
         return AddressHistory(
-            removed=tuple(a for a in owned if a not in removed.failed),
-            new={a for a in self._added if dampers[a].settled is None},
+            removed=tuple(a for a in owned_addresses if a not in removed.failed),
+            new_addresses={a for a in self._added if dampers[a].settled is None},
             missing_sources=missing_sources(lb) if awaits_sources else {},
             dropped=dropped,
-            failed=() if set(unlisted).isdisjoint(removed.healthy) else removed.failed,
+            failed=() if set(unconfigured).isdisjoint(removed.healthy) else removed.failed,
         )
 
     def is_overdue(self, awaited: Collection[str], context: EvaluationContext) -> bool:
@@ -173,4 +173,4 @@ class Replacements:
 
 def missing_sources(lb: LoadBalancer) -> dict[str, int]:
     """Return the discovery sources that have no result yet, each with its best priority."""
-    return {s.place: min(one.priority for one in s.patterns) for s in lb.missing}
+    return {s.place: min(pattern.priority for pattern in s.patterns) for s in lb.missing}

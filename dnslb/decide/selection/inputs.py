@@ -58,7 +58,7 @@ class AddressHistory(NamedTuple):
 
     Those that are down, or were drained or forced down at their removal, are not included.
     """
-    new: Collection[str] = ()
+    new_addresses: Collection[str] = ()
     """The newly configured addresses that have had no health state yet."""
     missing_sources: Mapping[str, int] = {}
     """The discovery sources that have no result yet, each with its endpoints' priority.
@@ -99,8 +99,8 @@ class SelectionInput:
 
     def in_config_order(self, addresses: Iterable[str]) -> tuple[str, ...]:
         """Sort addresses in the order of the configuration, with unconfigured ones last."""
-        order = {c.address: index for index, c in enumerate(self.candidates)}
-        return tuple(sorted(addresses, key=lambda address: order.get(address, len(order))))
+        positions = {c.address: index for index, c in enumerate(self.candidates)}
+        return tuple(sorted(addresses, key=lambda address: positions.get(address, len(positions))))
 
     def replacements(self, priority_max: float) -> tuple[dict[str, int], dict[str, int]]:
         """Return what might yet replace a removed address, at ``priority_max`` or better.
@@ -108,9 +108,9 @@ class SelectionInput:
         These are the new, unpublished addresses of unknown health, and the discovery sources that
         have no result yet. Both come with their priorities.
         """
-        new, sources = self.history.new, self.history.missing_sources
+        new_addresses, sources = self.history.new_addresses, self.history.missing_sources
         unknown = [c for c in self.candidates if c.state == "unknown" and not c.published]
-        eligible = [c for c in unknown if c.address in new and c.priority <= priority_max]
+        eligible = [c for c in unknown if c.address in new_addresses and c.priority <= priority_max]
         addresses = {c.address: c.priority for c in eligible}
         return addresses, {source: p for source, p in sources.items() if p <= priority_max}
 

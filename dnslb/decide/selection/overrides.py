@@ -33,25 +33,25 @@ def find_override(operator: OperatorState, lb: str, endpoint: Endpoint) -> Overr
     of endpoints with an auto-detected check are stored under their address.
     """
     overrides = operator.overrides
-    own = overrides.get((lb, endpoint.id)) or overrides.get((lb, endpoint.address))
-    if own is not None and own.kind == "force-up" and own.match == "nothing":
-        own = None  # It is stored under the address, and was set for another check.
+    override = overrides.get((lb, endpoint.id)) or overrides.get((lb, endpoint.address))
+    if override is not None and override.kind == "force-up" and override.match == "nothing":
+        override = None  # It is stored under the address, and was set for another check.
     for other in operator.by_address.get((lb, endpoint.address), ()):
-        if other.match != "check" and (own is None or _outranks(other, own)):
-            own = other
-    if own is not None or not endpoint.site:
-        return own
+        if other.match != "check" and (override is None or _outranks(other, override)):
+            override = other
+    if override is not None or not endpoint.site:
+        return override
     site = to_subject(endpoint.site)
     return overrides.get((lb, site)) or overrides.get((ANY_SCOPE, site))
 
 
-def _outranks(other: Override, own: Override) -> bool:
+def _outranks(orphan: Override, own: Override) -> bool:
     """Return whether a drain or force-down whose check is gone takes precedence over ``own``."""
     if own.kind == "force-up":
         # Releases up to 0.4.0 left the drain stored when a force-up of the new check followed it.
         # Such a drain is stale, and therefore "returned".
-        return other.match != "returned" or other.created_wall > own.created_wall
-    is_stricter = other.kind == "force-down" or own.has_last_resort > other.has_last_resort
+        return orphan.match != "returned" or orphan.created_wall > own.created_wall
+    is_stricter = orphan.kind == "force-down" or own.has_last_resort > orphan.has_last_resort
     return own.kind == "drain" and is_stricter
 
 
@@ -95,14 +95,14 @@ class OverrideHistory:
         """
         if not (self.active or self.ended or any(overrides)):
             return
-        earlier, self.active, self.ended = self.ended | self.active, {}, {}
-        for one in health.addresses:
-            if override := effective_override([overrides[p] for p in one.positions if overrides]):
-                self.active[one.address] = override
-            elif override := earlier.get(one.address):
-                was_forced_up, is_up = override.kind == "force-up", one.damper.state == "up"
-                if was_forced_up == (one.address in published) and was_forced_up != is_up:
-                    self.ended[one.address] = override
+        previous_overrides, self.active, self.ended = self.ended | self.active, {}, {}
+        for entry in health.addresses:
+            if override := effective_override([overrides[p] for p in entry.positions if overrides]):
+                self.active[entry.address] = override
+            elif override := previous_overrides.get(entry.address):
+                was_forced_up, is_up = override.kind == "force-up", entry.damper.state == "up"
+                if was_forced_up == (entry.address in published) and was_forced_up != is_up:
+                    self.ended[entry.address] = override
 
     def forget_standbys(self, healthy: frozenset[str], desired: Collection[str]) -> None:
         """Forget the ended overrides of healthy addresses that stay out of DNS anyway.

@@ -73,15 +73,15 @@ class DesiredAddresses(NamedTuple):
         return self.rule in ("unknown", "keep", "frozen")
 
     def because(
-        self, why: Why, subjects: Collection[str] = (), sources: Collection[str] = ()
+        self, effect: Why, subjects: Collection[str] = (), sources: Collection[str] = ()
     ) -> DesiredAddresses:
         """Return this selection with one more reason."""
-        reasons = (*self.reasons, SelectionReason(why, subjects, sources, self.addresses))
+        reasons = (*self.reasons, SelectionReason(effect, subjects, sources, self.addresses))
         return DesiredAddresses(self.addresses, self.rule, reasons, self.awaited)
 
-    def why_omitted(self, addresses: frozenset[str]) -> dict[str, Why]:
+    def omission_reasons(self, addresses: frozenset[str]) -> dict[str, Why]:
         """Map each of ``addresses`` that is not selected to the step that left it out."""
-        omitted: dict[str, Why] = {}
+        effects: dict[str, Why] = {}
         for reason in self.reasons:
-            omitted = {a: omitted.get(a, reason.why) for a in addresses.difference(reason.selected)}
-        return omitted
+            effects = {a: effects.get(a, reason.why) for a in addresses.difference(reason.selected)}
+        return effects

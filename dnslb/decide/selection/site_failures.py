@@ -10,7 +10,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import Member
 
 
-class SiteLosses:
+class SiteFailures:
     """Counts each site's withdrawals in the guard's window, including those now planned.
 
     The failure of one site is an ordinary event, so its addresses are exempt from the withdrawal
@@ -19,20 +19,20 @@ class SiteLosses:
     one more site, which is never exempt.
     """
 
-    def __init__(self, settings: Settings, lost: set[Member]) -> None:
+    def __init__(self, settings: Settings, failed_members: set[Member]) -> None:
         self._settings = settings
-        self._lost = lost
+        self._failed_members = failed_members
 
     def add(self, members: Iterable[Member]) -> None:
-        self._lost.update(members)
+        self._failed_members.update(members)
 
     def failed_site(self) -> str | None:
         """Return the site that is exempt from the withdrawal limit, or None."""
         sizes, share = self._settings.site_sizes, self._settings.guard.max_withdraw_total
-        lost = Counter(map(self._settings.site_of, self._lost))
-        worst = max(sorted(lost), key=lost.__getitem__, default="")
-        others = sizes.keys() - {worst}
-        if not (worst and others and share > 0):
+        lost = Counter(map(self._settings.site_of, self._failed_members))
+        worst_site = max(sorted(lost), key=lost.__getitem__, default="")
+        others = sizes.keys() - {worst_site}
+        if not (worst_site and others and share > 0):
             return None
         are_others_within_limit = all(lost[site] <= share_of(share, sizes[site]) for site in others)
-        return worst if are_others_within_limit else None
+        return worst_site if are_others_within_limit else None

@@ -26,18 +26,18 @@ class DiscoveredEndpoints:
         # The stored endpoints, by discovery source.
         self.active: DiscoveredTargets = {}
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
-        self._compared_with: Settings | None = None
+        self._last_compared_settings: Settings | None = None
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
 
-    def add(self, found: DiscoveredTargets) -> None:
+    def add(self, targets: DiscoveredTargets) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
-        self._unstored_targets.update(found)
+        self._unstored_targets.update(targets)
 
-    def adopt(self, found: DiscoveredTargets) -> bool:
+    def adopt(self, targets: DiscoveredTargets) -> bool:
         """Put the stored endpoints into effect, and return whether they changed."""
-        before, self.active = self.active, found
-        return found != before
+        previous_targets, self.active = self.active, targets
+        return targets != previous_targets
 
     def on_lease_lost(self) -> None:
         """Drop unstored results; the next leader runs its own discovery."""
@@ -50,8 +50,8 @@ class DiscoveredEndpoints:
         configured. A name without a table keeps its declarations for as long as it has records, so
         that a leader with an older file does not take it from its namespace.
         """
-        is_cleanup_due = settings is not self._compared_with and store.may_delete_unused
-        if not (is_cleanup_due or self._unstored_targets or store.undeclared.obsolete):
+        is_cleanup_due = settings is not self._last_compared_settings and store.may_delete_unused
+        if not (is_cleanup_due or self._unstored_targets or store.undeclared.obsolete_keys):
             return []
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
@@ -61,9 +61,9 @@ class DiscoveredEndpoints:
             if _is_configured(source, settings) and self.active.get(source, ()) != targets
         }
         if is_cleanup_due:
-            self._compared_with = settings
-            owned = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
-            unused = self.active.keys() - owned
+            self._last_compared_settings = settings
+            owned_sources = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
+            unused = self.active.keys() - owned_sources
             changes |= dict.fromkeys(sorted(s for s in unused if not _is_configured(s, settings)))
         self._unstored_targets.clear()
         changes |= store.undeclared.changes_for(changes, settings, now)
@@ -73,18 +73,18 @@ class DiscoveredEndpoints:
         self._ticket = commit.ticket
         return [commit]
 
-    def on_commit_ended(self, ticket: int, failed: Now | None = None) -> bool:
+    def on_commit_ended(self, ticket: int, failed_at: Now | None = None) -> bool:
         """Handle the end of a state commit, and return whether that commit came from `propose`.
 
-        ``failed`` is the current time if the commit failed, and otherwise None. A failed commit is
+        ``failed_at`` is the current time if the commit failed, and otherwise None. A failed commit is
         not repeated; the next discovery result is stored instead.
         """
         if self._ticket != ticket:
             return False
         self._ticket = None
-        if failed is not None:
-            self._compared_with = None
-            self._not_before_mono = failed.mono + _COMMIT_RETRY_S
+        if failed_at is not None:
+            self._last_compared_settings = None
+            self._not_before_mono = failed_at.mono + _COMMIT_RETRY_S
         return True
 
 

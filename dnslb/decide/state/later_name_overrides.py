@@ -42,19 +42,19 @@ def overrides_for_later_names(overrides: Overrides, settings: Settings) -> Itera
     once no name has the address, or a newer command was given for it.
     """
     inheritable = sorted((o for o in overrides.values() if o.covered), key=lambda o: o.created_wall)
-    newest = {one.address: one for one in inheritable}
+    newest = {override.address: override for override in inheritable}
     keys = _keys_by_address(set(newest), settings) if newest else {}
     # A load balancer with a configuration error may still have the address.
     is_complete = not any(lb.fault for lb in settings.loadbalancers)
-    for one in inheritable:
-        is_unused = is_complete and not keys[one.address]
-        if is_unused or one.kind == "force-up" or one is not newest[one.address]:
-            yield replace(one, covered=())
+    for override in inheritable:
+        is_unused = is_complete and not keys[override.address]
+        if is_unused or override.kind == "force-up" or override is not newest[override.address]:
+            yield replace(override, covered=())
             continue
-        covered = set(one.covered)
-        if later := [key for key in keys[one.address] if key[0] not in covered]:
-            yield replace(one, covered=tuple(sorted(covered.union(lb for lb, _ in later))))
-            yield from _copies(one, later, overrides, settings)
+        covered = set(override.covered)
+        if later := [key for key in keys[override.address] if key[0] not in covered]:
+            yield replace(override, covered=tuple(sorted(covered.union(lb for lb, _ in later))))
+            yield from _copies(override, later, overrides, settings)
 
 
 def _keys_by_address(addresses: set[str], settings: Settings) -> dict[str, list[tuple[str, str]]]:
@@ -72,8 +72,8 @@ def _copies(
     """Yield a copy of ``original`` for each of ``keys`` that has no override at least as new."""
     providers = providers_by_name(settings, (lb for lb, _ in keys))
     for lb, subject in keys:
-        own = overrides.get((lb, subject))
-        if own is None or own.created_wall < original.created_wall:
+        existing_override = overrides.get((lb, subject))
+        if existing_override is None or existing_override.created_wall < original.created_wall:
             yield replace(
                 original,
                 lb=lb,

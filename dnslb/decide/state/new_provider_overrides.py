@@ -32,11 +32,11 @@ def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dic
     The result has the form ``{DNS name: {provider: load balancer name}}``. A load balancer name may
     have an ``@provider`` suffix.
     """
-    found: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
+    by_dns_name: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
     for name in settings.by_name:
-        if (providers := found.get(plain_name(name))) is not None:
+        if (providers := by_dns_name.get(plain_name(name))) is not None:
             providers[settings.provider_of(name).name] = name
-    return found
+    return by_dns_name
 
 
 def inherited_overrides(
@@ -48,17 +48,17 @@ def inherited_overrides(
     Once these are stored, another call returns nothing. ``owned`` names the load balancers that
     have records owned by dnslb, whether or not they are still configured.
     """
-    configured = providers_by_name(settings, (lb for lb, _ in overrides))
+    providers = providers_by_name(settings, (lb for lb, _ in overrides))
     has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
     originals: dict[tuple[str, str], Override] = {}
     copies: dict[tuple[str, str], Override] = {}
     # Apply the overrides oldest first, so that the newest wins, as if the new provider had been
     # configured when each command was given.
-    for override in sorted(overrides.values(), key=lambda one: one.created_wall):
+    for override in sorted(overrides.values(), key=lambda override: override.created_wall):
         if override.kind == "force-up":
             continue
-        plain = plain_name(override.lb)
-        present, decided = configured[plain], set(override.decided_for)
+        dns_name = plain_name(override.lb)
+        present, decided = providers[dns_name], set(override.decided_for)
         must_record = False
         if not decided:
             # Older releases did not store which providers an override covers, so assume that it
@@ -66,7 +66,7 @@ def inherited_overrides(
             # configuration, store that assumption now, so that the provider inherits the override
             # when it is added back.
             decided = {p for p, name in present.items() if name in owned or name == override.lb}
-            must_record = bool(decided) and plain in has_absent_provider
+            must_record = bool(decided) and dns_name in has_absent_provider
         targets = {
             (name, subject): provider
             for provider, name in present.items()
@@ -74,11 +74,11 @@ def inherited_overrides(
             for subject in _same_server(override, settings.by_name[name], settings)
         }
         if targets or must_record:
-            covered = tuple(sorted({*decided, *targets.values()}))
-            originals[override.key] = replace(override, decided_for=covered)
+            covered_providers = tuple(sorted({*decided, *targets.values()}))
+            originals[override.key] = replace(override, decided_for=covered_providers)
         for name, subject in targets:
-            own = overrides.get((name, subject))
-            if own is None or own.created_wall < override.created_wall:
+            existing_override = overrides.get((name, subject))
+            if existing_override is None or existing_override.created_wall < override.created_wall:
                 copy = replace(override, lb=name, endpoint=subject, covered=())
                 copies[copy.key] = replace(copy, decided_for=tuple(sorted({*decided, *present})))
     return tuple((originals | copies).values())
@@ -92,17 +92,17 @@ def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> li
     if override.endpoint in _subjects(lb):
         return [override.endpoint]
     origin = settings.by_name.get(override.lb)
-    at_origin = {override.endpoint} if origin is None else _subjects(origin)
+    origin_subjects = {override.endpoint} if origin is None else _subjects(origin)
     labels = set()
-    if origin is not None and override.endpoint not in at_origin:
+    if origin is not None and override.endpoint not in origin_subjects:
         labels = {one.label for one in origin.endpoints if one.address == override.target}
     else:
         # A site override is not an endpoint id, so parsing it fails and nothing matches.
         with contextlib.suppress(InvalidValue):
             labels = {Endpoint.from_id(encode_subject(override.endpoint)).label}
-    same = (decode_subject(one.id) for one in lb.endpoints if one.label in labels)
+    same = (decode_subject(endpoint.id) for endpoint in lb.endpoints if endpoint.label in labels)
     by_address = [override.endpoint] if override.target in lb.addresses else []
-    return [subject for subject in same if subject not in at_origin] + by_address
+    return [subject for subject in same if subject not in origin_subjects] + by_address
 
 
 def _subjects(lb: LoadBalancer) -> set[str]:

@@ -36,7 +36,7 @@ class OverrideExpiry:
     """
 
     def __init__(self) -> None:
-        self._last: Now | None = None
+        self._last_reading: Now | None = None
         self.clock_trusted_boot = 0.0
         """The boot time from which the wall clock is trusted."""
         self._operator = OperatorState()
@@ -44,39 +44,39 @@ class OverrideExpiry:
 
     def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
-        last, self._last = self._last, now
+        last, self._last_reading = self._last_reading, now
         jump_s = 0.0 if last is None else (now.wall - last.wall) - (now.boot - last.boot)
         if last is not None and abs(jump_s) < JUMP_S_MIN:
             return 0.0
         self.clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S
         return jump_s
 
-    def adopt(self, operator: OperatorState, now: Now, *, first: bool) -> None:
+    def adopt(self, operator: OperatorState, now: Now, *, is_first_load: bool) -> None:
         """Start timing the overrides and pauses that are new in ``operator``.
 
-        ``first`` means that they predate this process, so their elapsed time is unknown.
+        ``is_first_load`` means that they predate this process, so their elapsed time is unknown.
         """
-        before, self._operator = self._operator, operator
-        if operator.overrides is before.overrides and operator.pauses is before.pauses:
+        old_operator, self._operator = self._operator, operator
+        if operator.overrides is old_operator.overrides and operator.pauses is old_operator.pauses:
             return
-        known, periods = set(_periods(before)), set(_periods(operator))
+        old_periods, periods = set(_periods(old_operator)), set(_periods(operator))
         self._expires_boot = {one: at for one, at in self._expires_boot.items() if one in periods}
-        for created_wall, expires_wall in periods - known if not first else ():
-            given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
+        for created_wall, expires_wall in periods - old_periods if not is_first_load else ():
+            lifetime_s, remaining_s = expires_wall - created_wall, expires_wall - now.wall
             # Another member may have set the creation and expiry times, and its clock may differ
             # from ours. If the remaining time is not between zero and the full duration, use the
             # full duration.
-            duration_s = left_s if 0 < left_s < given_s else given_s
+            duration_s = remaining_s if 0 < remaining_s < lifetime_s else lifetime_s
             self._expires_boot[created_wall, expires_wall] = now.boot + duration_s - _TOLERANCE_S
 
     def remaining_s(self, entry: OverrideOrPause, now: Now) -> float | None:
         """Return the seconds until an override or pause expires, or None if it never does."""
         if entry.expires_wall is None:
             return None
-        at_boot = self._expires_boot.get(
+        expires_boot = self._expires_boot.get(
             (entry.created_wall, entry.expires_wall), self.clock_trusted_boot
         )
-        return max(entry.expires_wall - now.wall, at_boot - now.boot, 0.0)
+        return max(entry.expires_wall - now.wall, expires_boot - now.boot, 0.0)
 
 
 def _periods(operator: OperatorState) -> Iterator[_Period]:

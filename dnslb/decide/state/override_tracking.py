@@ -29,12 +29,12 @@ from dnslb.model.state.decision_settings import Settings
 def rematched_overrides(overrides: Overrides, settings: Settings) -> Iterator[Override]:
     """Yield the overrides whose `Override.match` or related fields are outdated, updated."""
     untracked = (one for one in overrides.values() if one.kind == "force-up" and not one.match)
-    forced_wall = {(one.lb, one.target): one.created_wall for one in untracked}
+    forced_wall = {(override.lb, override.target): override.created_wall for override in untracked}
     for one in overrides.values():
         # An earlier release stored this override, or a later force-up of its address.
         is_old = not one.match or one.created_wall < forced_wall.get((one.lb, one.target), 0.0)
-        if (updated := _rematched(one, settings, is_old=is_old)) != one:
-            yield updated
+        if (updated_override := _rematched(one, settings, is_old=is_old)) != one:
+            yield updated_override
 
 
 def _rematched(one: Override, settings: Settings, *, is_old: bool) -> Override:

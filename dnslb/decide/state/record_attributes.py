@@ -30,48 +30,48 @@ class RecordMemory:
     """The last known proxy setting of each name, and the attributes of each record."""
 
     def __init__(self, owned: Mapping[RRsetKey, OwnedRRset]) -> None:
-        self._proxied = {key.name for key, one in owned.items() if one.proxied is True}
+        self._proxied = {key.name for key, rrset in owned.items() if rrset.proxied is True}
         self._attributes = {
-            key: one.attributes for key, one in owned.items() if one.attributes is not UNSET
+            key: rrset.attributes for key, rrset in owned.items() if rrset.attributes is not UNSET
         }
         self.old_ttls = {key: one.old_ttl for key, one in owned.items() if one.old_ttl is not UNSET}
         self.withdrawn = {
-            key: one.withdrawn for key, one in owned.items() if one.withdrawn is not UNSET
+            key: rrset.withdrawn for key, rrset in owned.items() if rrset.withdrawn is not UNSET
         }
-        self.released = tuple(sorted({a for one in owned.values() for a in one.released or ()}))
+        self.released = tuple(sorted({a for rrset in owned.values() for a in rrset.released or ()}))
         # The RRset that stores ``released``.
         self._carrier: RRsetKey | None = None
         self._empty_sources = {
-            key.name: one.empty_sources
-            for key, one in owned.items()
-            if one.empty_sources is not UNSET
+            key.name: rrset.empty_sources
+            for key, rrset in owned.items()
+            if rrset.empty_sources is not UNSET
         }
         self._passed_paths = {
-            key.name: one.passed_paths for key, one in owned.items() if one.passed_paths
+            key.name: rrset.passed_paths for key, rrset in owned.items() if rrset.passed_paths
         }
 
     def with_changed_path(self, name: str) -> set[str]:
         """Return a name's addresses that have not been healthy since a team changed their path."""
-        return {address for address, passed in self._passed_paths.get(name, ()) if not passed}
+        return {address for address, digest in self._passed_paths.get(name, ()) if not digest}
 
     def note_paths(self, lb: LoadBalancer, passing: Container[str]) -> list[RRsetKey]:
         """Update `OwnedRRset.passed_paths` for ``lb``, and return the affected keys."""
-        known = self._passed_paths.get(lb.name, ())
-        of_table = {one.monitor.path for source in lb.sources for one in source.patterns}
+        stored_paths = self._passed_paths.get(lb.name, ())
+        table_paths = {pattern.monitor.path for source in lb.sources for pattern in source.patterns}
         paths: dict[str, list[str]] = {}
-        for one in lb.endpoints:
-            if one.monitor.path not in of_table:
-                paths.setdefault(one.address, []).append(one.monitor.path)
-        before, passed = dict(known), {}
-        for address in lb.addresses if known or paths else ():
+        for endpoint in lb.endpoints:
+            if endpoint.monitor.path not in table_paths:
+                paths.setdefault(endpoint.address, []).append(endpoint.monitor.path)
+        old_digests, new_digests = dict(stored_paths), {}
+        for address in lb.addresses if stored_paths or paths else ():
             digest = digest_of(paths[address], 4).hex() if address in paths else None
-            if address not in passing and digest != before.get(address):
-                passed[address] = ""
+            if address not in passing and digest != old_digests.get(address):
+                new_digests[address] = ""
             elif digest:
-                passed[address] = digest
-        if passed == before:
+                new_digests[address] = digest
+        if new_digests == old_digests:
             return []
-        self._passed_paths[lb.name] = tuple(sorted(passed.items()))
+        self._passed_paths[lb.name] = tuple(sorted(new_digests.items()))
         return _keys_at(lb.name)
 
     def empty_sources(self, name: str) -> tuple[str, ...]:
@@ -83,10 +83,10 @@ class RecordMemory:
 
         No source is added while an unlisted address is published, because it may be replacing it.
         """
-        known, empty = self.empty_sources(lb.name), {source.place for source in lb.missing}
+        old_sources, empty = self.empty_sources(lb.name), {source.place for source in lb.missing}
         if empty and not {*lb.addresses, *lb.policy.fallback}.issuperset(published):
-            empty.intersection_update(known)
-        if empty == set(known):
+            empty.intersection_update(old_sources)
+        if empty == set(old_sources):
             return []
         if empty:
             self._empty_sources[lb.name] = tuple(sorted(empty))
@@ -100,41 +100,41 @@ class RecordMemory:
         Those that have run out are forgotten.
         """
         withdrawn = {a: until for a, until in self.withdrawn.pop(change.key, ()) if until > wall}
-        old = self.old_ttls.pop(change.key, OldTtl())
-        if (before := change.before) is not None:
-            expiry = max(wall + max(before.ttl, old.served_ttl), old.until_wall)
+        old_ttl = self.old_ttls.pop(change.key, OldTtl())
+        if (old_rrset := change.before) is not None:
+            expiry = max(wall + max(old_rrset.ttl, old_ttl.served_ttl), old_ttl.until_wall)
             # Round up to a minute, so that planning a change again rarely needs another commit.
-            until = 60.0 * math.ceil((expiry + _PROPAGATION_S_MAX) / 60)
-            gone = set(before.values).difference(change.after.values if change.after else ())
-            withdrawn |= {address: max(until, withdrawn.get(address, 0.0)) for address in gone}
+            until_wall = 60.0 * math.ceil((expiry + _PROPAGATION_S_MAX) / 60)
+            gone = set(old_rrset.values).difference(change.after.values if change.after else ())
+            withdrawn |= {address: max(until_wall, withdrawn.get(address, 0.0)) for address in gone}
         if withdrawn:
             self.withdrawn[change.key] = tuple(sorted(withdrawn.items()))
         if change.before and change.after and change.before.ttl > change.after.ttl:
-            old = replace(old, served_ttl=max(old.served_ttl, change.before.ttl))
-        if old.served_ttl or old.until_wall > wall:
-            self.old_ttls[change.key] = old
+            old_ttl = replace(old_ttl, served_ttl=max(old_ttl.served_ttl, change.before.ttl))
+        if old_ttl.served_ttl or old_ttl.until_wall > wall:
+            self.old_ttls[change.key] = old_ttl
 
     def share_withdrawn(self, key: RRsetKey, owned: Container[RRsetKey]) -> list[RRsetKey]:
         """Copy an RRset's withdrawn addresses to the others at its name, and return their keys."""
         if key not in self.withdrawn:
             return []
-        others = [other for other in _keys_at(key.name) if other != key and other in owned]
-        for other in others:
+        others = [sibling for sibling in _keys_at(key.name) if sibling != key and sibling in owned]
+        for sibling in others:
             # Sorting puts the latest time of an address last, where it wins.
-            merged = dict(sorted((*self.withdrawn.get(other, ()), *self.withdrawn[key])))
-            self.withdrawn[other] = tuple(merged.items())
+            merged_expiries = dict(sorted((*self.withdrawn.get(sibling, ()), *self.withdrawn[key])))
+            self.withdrawn[sibling] = tuple(merged_expiries.items())
         return others
 
     def note_released(self, key: RRsetKey, ttl: int) -> None:
         """Keep the withdrawn addresses of an RRset at a name that dnslb gives up."""
         withdrawn = self.withdrawn.get(key, ())
-        self.released += tuple(ReleasedAddress(key.name, a, ttl, until) for a, until in withdrawn)
+        self.released += tuple(ReleasedAddress(key.name, a, ttl, expiry) for a, expiry in withdrawn)
 
-    def place_released(self, owned: Iterable[RRsetKey], wall: float) -> list[RRsetKey]:
+    def assign_released_carrier(self, owned: Iterable[RRsetKey], wall: float) -> list[RRsetKey]:
         """Choose the RRset that stores the unexpired ``released``, and return the affected keys."""
-        self.released = tuple(one for one in self.released if one.until_wall > wall)
-        before, self._carrier = self._carrier, next(iter(owned), None) if self.released else None
-        return [key for key in (before, self._carrier) if key is not None]
+        self.released = tuple(address for address in self.released if address.until_wall > wall)
+        old_key, self._carrier = self._carrier, next(iter(owned), None) if self.released else None
+        return [key for key in (old_key, self._carrier) if key is not None]
 
     def complete(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.
@@ -174,21 +174,21 @@ class RecordMemory:
         """Return ``owned`` with everything that is remembered about it added, for storing."""
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
-        empty = self._empty_sources.get(key.name, UNSET)
-        absent = (one for one in self.withdrawn.get(key, ()) if one[0] not in owned.newest)
+        empty_sources = self._empty_sources.get(key.name, UNSET)
+        absent = (entry for entry in self.withdrawn.get(key, ()) if entry[0] not in owned.newest)
         withdrawn = tuple(absent) or UNSET
         released = self.released if key == self._carrier else UNSET
-        stored = (owned.proxied, owned.attributes, owned.old_ttl, owned.empty_sources)
+        stored_fields = (owned.proxied, owned.attributes, owned.old_ttl, owned.empty_sources)
         paths = self._passed_paths.get(key.name) or UNSET
-        wanted = (proxied, attributes, old_ttl, empty, withdrawn, released, paths)
-        if (*stored, owned.withdrawn, owned.released, owned.passed_paths) == wanted:
+        new_fields = (proxied, attributes, old_ttl, empty_sources, withdrawn, released, paths)
+        if (*stored_fields, owned.withdrawn, owned.released, owned.passed_paths) == new_fields:
             return owned
         return replace(
             owned,
             proxied=proxied,
             attributes=attributes,
             old_ttl=old_ttl,
-            empty_sources=empty,
+            empty_sources=empty_sources,
             withdrawn=withdrawn,
             released=released,
             passed_paths=paths,
@@ -202,51 +202,51 @@ class RecordMemory:
 
     def note_proxied(
         self,
-        present: Iterable[RRset],
-        proxied: AbstractSet[str],
+        rrsets: Iterable[RRset],
+        proxied_names: AbstractSet[str],
         owned: Mapping[RRsetKey, OwnedRRset],
     ) -> list[RRsetKey]:
-        """Remember which names of the ``present`` RRsets are proxied; return the keys of those that
+        """Remember which names of the ``rrsets`` RRsets are proxied; return the keys of those that
         changed.
 
         A name that dnslb manages stops counting as proxied only if its unproxied records include a
         value that dnslb wrote. If someone replaced all of dnslb's records with unproxied ones,
         dnslb must restore its own as proxied, or it would expose the origin servers.
         """
-        if not (proxied or self._proxied):
+        if not (proxied_names or self._proxied):
             return []
-        changed = set()
-        for rrset in present:
+        changed_names = set()
+        for rrset in rrsets:
             name = rrset.key.name
-            if (name in proxied) != (name in self._proxied) and (
-                name in proxied or _shows_our_value(rrset, owned)
+            if (name in proxied_names) != (name in self._proxied) and (
+                name in proxied_names or _has_owned_value(rrset, owned)
             ):
-                changed.add(name)
-        self._proxied ^= changed
-        return [key for name in sorted(changed) for key in _keys_at(name)]
+                changed_names.add(name)
+        self._proxied ^= changed_names
+        return [key for name in sorted(changed_names) for key in _keys_at(name)]
 
     def note_attributes(self, seen: Mapping[RRsetKey, RecordAttributes]) -> list[RRsetKey]:
         """Record the attributes that a provider has reported, and return the affected keys."""
-        changed = []
-        for key, present in sorted(seen.items()):
+        changed_keys = []
+        for key, current_attributes in sorted(seen.items()):
             known = self.attributes(key)
-            if not set(present) <= set(known):
-                values = dict(present)
-                withdrawn = [one for one in known if one[0] not in values][-WITHDRAWN_MAX:]
-                self._attributes[key] = (*withdrawn, *present)
-                changed.append(key)
-        return changed
+            if not set(current_attributes) <= set(known):
+                values = dict(current_attributes)
+                withdrawn = [entry for entry in known if entry[0] not in values][-WITHDRAWN_MAX:]
+                self._attributes[key] = (*withdrawn, *current_attributes)
+                changed_keys.append(key)
+        return changed_keys
 
 
 def _keys_at(name: str) -> list[RRsetKey]:
     return [RRsetKey(name, rtype) for rtype in MANAGED_RTYPES]
 
 
-def _shows_our_value(rrset: RRset, owned: Mapping[RRsetKey, OwnedRRset]) -> bool:
+def _has_owned_value(rrset: RRset, owned: Mapping[RRsetKey, OwnedRRset]) -> bool:
     """Return whether ``rrset`` contains a value that dnslb wrote.
 
     Also returns True if dnslb owns no records at that name.
     """
     rrsets = [owned[key] for key in _keys_at(rrset.key.name) if key in owned]
-    known = {value for one in rrsets for values in one.possible_values for value in values}
+    known = {value for entry in rrsets for values in entry.possible_values for value in values}
     return not rrsets or not known.isdisjoint(rrset.values)

@@ -92,8 +92,8 @@ class WriteAheadState:
         self.guard = WithdrawalGuard()
         self._owned: dict[RRsetKey, OwnedRRset] = {}
         # The changes to ``_owned`` that have not been proposed to the store yet.
-        self._changed: dict[RRsetKey, OwnedRRset | None] = {}
-        self._configured = self._settings = Settings()
+        self._owned_changes: dict[RRsetKey, OwnedRRset | None] = {}
+        self._configured_settings = self._settings = Settings()
         # Where each zone's owned records were written (provider, server, account and owner id). The
         # key `PLACE_OF_ALL` has the default.
         self._zone_locations: dict[str, str] = {}
@@ -110,8 +110,8 @@ class WriteAheadState:
         # The highest value of ``version`` whose decisions are durably stored.
         self.committed = 0
         # Incremented each time all decisions are replaced by the stored state.
-        self.loads = 0
-        self.emptied: set[str] = set()
+        self.load_count = 0
+        self.emptied_names: set[str] = set()
         """The names from which an owned RRset was removed during this process's lifetime."""
         self.remembered = RecordMemory({})
 
@@ -142,15 +142,15 @@ class WriteAheadState:
             self._settings = self._settings.with_provider_naming(
                 checkpoint.naming, checkpoint.places
             )
-        self.loads += 1
-        self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
+        self.load_count += 1
+        self.emptied_names.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
         self.remembered = RecordMemory(self._owned)
         self._zone_locations = dict(checkpoint.places)
         self._zone_holders = dict(checkpoint.naming)
         self._ownership_in_doubt = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
-        self._changed.clear()
+        self._owned_changes.clear()
         self._zone_locations_changed.clear()
         self._zone_holders_changed.clear()
         self._guard_version = self.guard.version
@@ -163,18 +163,18 @@ class WriteAheadState:
         Records that were written under different values stop counting as owned, until
         `resolve_ownership` decides whether they still belong to dnslb.
         """
-        if settings is self._configured:
+        if settings is self._configured_settings:
             return
-        self._configured = settings
-        before, self._settings = (
+        self._configured_settings = settings
+        old_settings, self._settings = (
             self._settings,
             settings.with_provider_naming(self._zone_holders, self._zone_locations),
         )
-        if settings.providers == before.providers:
+        if settings.providers == old_settings.providers:
             return
         for entries in self._ownership_in_doubt.values():
-            for key, owned in entries.items():
-                self._owned.setdefault(key, owned)
+            for key, owned_rrset in entries.items():
+                self._owned.setdefault(key, owned_rrset)
             self.names_revision += 1
         self._ownership_in_doubt = {}
         self._set_aside_relocated(is_leader)
@@ -202,51 +202,51 @@ class WriteAheadState:
         naming = self._settings.naming
         if not default or not (self._owned or self._zone_locations or self._zone_holders or naming):
             return
-        is_all_usual = self._zone_locations == {PLACE_OF_ALL: default} and not self._zone_holders
-        if is_all_usual and not self._settings.are_zones_shared_out:
+        is_all_default = self._zone_locations == {PLACE_OF_ALL: default} and not self._zone_holders
+        if is_all_default and not self._settings.are_zones_partitioned:
             return
-        before = self._zone_locations.get(PLACE_OF_ALL, "")
+        previous_default = self._zone_locations.get(PLACE_OF_ALL, "")
         locations = {PLACE_OF_ALL: default}
-        ended = {} if naming else self._zone_holders
+        old_holders = {} if naming else self._zone_holders
         for key, owned in list(self._owned.items()):
-            current = self._location_of(owned.zone)
+            current_location = self._location_of(owned.zone)
             # Older releases did not store where a record was written, so assume the current server
             # and account.
-            location = self._zone_locations.get(owned.zone, before) or current
-            holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
-            if location != current and holder is not None and holder.is_final:
+            location = self._zone_locations.get(owned.zone, previous_default) or current_location
+            holder = of_closest_zone(plain_name(owned.zone), old_holders) if old_holders else None
+            if location != current_location and holder is not None and holder.is_final:
                 # Stop owning this record. The zone had several named providers, and now has a
                 # single one. The ownership marker had our owner id at each of them, so it cannot
                 # show whether the remaining provider is the one that this record was written to.
-                self._changed[key] = None
+                self._owned_changes[key] = None
                 del self._owned[key]
                 self.names_revision += 1
                 continue
             if location not in ("", default):
                 locations[owned.zone] = location
-            if location != current:
+            if location != current_location:
                 self._ownership_in_doubt.setdefault(owned.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
         self._record_locations(locations, dict(naming))
 
     def _record_locations(self, locations: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
-        changed = dict.fromkeys(self._zone_locations.keys() - locations.keys(), "")
-        changed |= {zone: p for zone, p in locations.items() if self._zone_locations.get(zone) != p}
+        changes = dict.fromkeys(self._zone_locations.keys() - locations.keys(), "")
+        changes |= {zone: p for zone, p in locations.items() if self._zone_locations.get(zone) != p}
         holders: dict[str, ZoneHolder | None] = dict.fromkeys(
             self._zone_holders.keys() - naming.keys()
         )
         holders |= {
             zone: one for zone, one in naming.items() if self._zone_holders.get(zone) != one
         }
-        if changed or holders:
+        if changes or holders:
             self._zone_locations, self._zone_holders = locations, naming
-            self._zone_locations_changed |= changed
+            self._zone_locations_changed |= changes
             self._zone_holders_changed |= holders
             self.version += 1
 
     def _record_current_location(self, zone: str) -> None:
-        current = self._location_of(zone)
-        location = "" if current == self._default_location else current
+        current_location = self._location_of(zone)
+        location = "" if current_location == self._default_location else current_location
         if self._zone_locations.get(zone, "") == location:
             return
         if location:
@@ -263,10 +263,10 @@ class WriteAheadState:
         Locations can be missing because members on an older release drop these fields.
         """
         if stored.places != self._zone_locations:
-            missing = {
+            missing_locations = {
                 zone: p for zone, p in self._zone_locations.items() if stored.places.get(zone) != p
             }
-            self._zone_locations_changed = {**missing, **self._zone_locations_changed}
+            self._zone_locations_changed = {**missing_locations, **self._zone_locations_changed}
         holders = {z: one for z, one in self._zone_holders.items() if stored.naming.get(z) != one}
         self._zone_holders_changed = {**holders, **self._zone_holders_changed}
 
@@ -281,19 +281,19 @@ class WriteAheadState:
         """Return the zone's RRsets that were owned at its previous server, account or owner id."""
         return self._ownership_in_doubt.get(zone, {})
 
-    def resolve_ownership(self, zone: str, ours: AbstractSet[RRsetKey]) -> None:
+    def resolve_ownership(self, zone: str, owned_keys: AbstractSet[RRsetKey]) -> None:
         """Settle ownership after a zone's server, account or owner id has changed.
 
-        Of the RRsets that were owned before, those in ``ours`` are owned again, and the others are
+        Of the RRsets that were owned before, those in ``owned_keys`` are owned again, and the others are
         forgotten.
         """
-        for key, owned in self._ownership_in_doubt.pop(zone, {}).items():
+        for key, owned_rrset in self._ownership_in_doubt.pop(zone, {}).items():
             if key in self._owned:
                 continue  # The RRset has meanwhile been recorded as owned in another zone.
-            if key in ours:
-                self._owned[key] = owned
+            if key in owned_keys:
+                self._owned[key] = owned_rrset
             else:
-                self._changed[key] = None
+                self._owned_changes[key] = None
         self.names_revision += 1
         self._record_current_location(zone)
 
@@ -311,11 +311,11 @@ class WriteAheadState:
             ttl = self._owned.pop(key).ttl
             if key.name not in self._settings.by_name:
                 self.remembered.note_released(key, ttl)
-            self.emptied.add(key.name)
+            self.emptied_names.add(key.name)
             self.remembered.forget(key)
         else:
             self._owned[key] = owned
-        self._changed[key] = owned
+        self._owned_changes[key] = owned
         if (default := self._default_location) and not (self._zone_locations or self._zone_holders):
             self._record_locations({PLACE_OF_ALL: default}, {})
         if (
@@ -332,35 +332,35 @@ class WriteAheadState:
         The RRset stays owned if an old TTL or attributes of its withdrawn records are remembered,
         so that they are stored. Otherwise the name's other RRsets store its withdrawn addresses.
         """
-        known = self._owned.get(key)
-        if known and (self.remembered.attributes(key) or key in self.remembered.old_ttls):
-            self.set_owned(key, OwnedRRset(known.zone, known.ttl, ()))
+        owned_rrset = self._owned.get(key)
+        if owned_rrset and (self.remembered.attributes(key) or key in self.remembered.old_ttls):
+            self.set_owned(key, OwnedRRset(owned_rrset.zone, owned_rrset.ttl, ()))
         else:
-            self._annotate_again(self.remembered.share_withdrawn(key, self._owned))
+            self._reannotate(self.remembered.share_withdrawn(key, self._owned))
             self.set_owned(key, None)
 
     def remember(
         self,
-        present: Iterable[RRset],
-        proxied: AbstractSet[str],
+        rrsets: Iterable[RRset],
+        proxied_names: AbstractSet[str],
         attributes: Mapping[RRsetKey, RecordAttributes],
     ) -> None:
-        """Record which of the ``present`` RRsets are proxied, and the attributes of records."""
-        changed = self.remembered.note_proxied(present, proxied, self._owned)
-        self._annotate_again((*changed, *self.remembered.note_attributes(attributes)))
+        """Record which of the ``rrsets`` RRsets are proxied, and the attributes of records."""
+        changed_keys = self.remembered.note_proxied(rrsets, proxied_names, self._owned)
+        self._reannotate((*changed_keys, *self.remembered.note_attributes(attributes)))
 
     def remember_empty_sources(self, lb: LoadBalancer, published: Iterable[str]) -> None:
         """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
-        self._annotate_again(self.remembered.note_empty_sources(lb, published))
+        self._reannotate(self.remembered.note_empty_sources(lb, published))
 
     def remember_paths(self, lb: LoadBalancer, passing: Container[str]) -> None:
         """Record the paths with which the ``passing`` addresses of ``lb`` are checked."""
-        self._annotate_again(self.remembered.note_paths(lb, passing))
+        self._reannotate(self.remembered.note_paths(lb, passing))
 
-    def _annotate_again(self, keys: Iterable[RRsetKey]) -> None:
+    def _reannotate(self, keys: Iterable[RRsetKey]) -> None:
         for key in keys:
-            if (owned := self._owned.get(key)) is not None:
-                self.set_owned(key, owned)
+            if (owned_rrset := self._owned.get(key)) is not None:
+                self.set_owned(key, owned_rrset)
 
     def note_guard_changes(self) -> None:
         """Increment ``version`` if the withdrawal guard's state has changed, so that the change
@@ -375,25 +375,25 @@ class WriteAheadState:
     def to_record(self, flaps: Mapping[Member, Flaps], now: Now) -> RecordDecisions:
         """Return one state store update with all decisions made since the previous call.
 
-        If storing the update fails, pass it to `retry`.
+        If storing the update fails, pass it to `requeue_changes`.
         """
-        self._annotate_again(self.remembered.place_released(self._owned, now.wall))
+        self._reannotate(self.remembered.assign_released_carrier(self._owned, now.wall))
         guard = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
-            dict(self._changed),
+            dict(self._owned_changes),
             guard,
             dict(self._zone_locations_changed),
             dict(self._zone_holders_changed),
         )
-        self._changed.clear()
+        self._owned_changes.clear()
         self._zone_locations_changed.clear()
         self._zone_holders_changed.clear()
         return record
 
-    def retry(self, record: RecordDecisions) -> None:
+    def requeue_changes(self, record: RecordDecisions) -> None:
         """Queue the changes of a failed commit again, so that the next commit includes them."""
-        for key, owned in record.owned.items():
-            self._changed.setdefault(key, owned)
+        for key, owned_rrset in record.owned.items():
+            self._owned_changes.setdefault(key, owned_rrset)
         self._zone_locations_changed = {**record.places, **self._zone_locations_changed}
         self._zone_holders_changed = {**record.naming, **self._zone_holders_changed}
 
@@ -408,7 +408,7 @@ class AcceptedCommand:
     """The load balancers that the command affects."""
     addresses: tuple[str, ...] = ()
     """The addresses that the command affects."""
-    forget: tuple[str, ...] = ()
+    names_to_forget: tuple[str, ...] = ()
     """The names that dnslb stops owning."""
     reread: frozenset[str] = frozenset()
     """The zones that must be read from the provider again.
@@ -429,7 +429,7 @@ class CommandResult(NamedTuple):
     accepted: AcceptedCommand
     error: str | None
     """Why the commit failed; None if it succeeded."""
-    uncertain: bool = False
+    is_uncertain: bool = False
     """Whether the command may have been stored despite the error."""
 
 
@@ -467,7 +467,7 @@ class StoreClient:
         # The overrides that new providers and names inherit, and those whose `Override.match` has
         # changed, until they are stored.
         self._inherited: tuple[Override, ...] = ()
-        self.loaded = False
+        self.is_loaded = False
         # Why the last commit failed, or None; only relevant on the lease holder.
         self.error: str | None = None
         self._state = StoredState()
@@ -492,7 +492,7 @@ class StoreClient:
         self._background_commits_mono: deque[float] = deque(maxlen=_BACKGROUND_COMMITS_MAX)
         # The ids of used approvals, and the names whose requested deletion is complete. Both still
         # have to be removed from the stored state.
-        self._spent_ids: set[str] = set()
+        self._consumed_ids: set[str] = set()
         self._finished_deletions: set[str] = set()
         self._operator = self._state.operator
 
@@ -526,30 +526,30 @@ class StoreClient:
 
         The active configuration, or a load balancer that is invalid here, may still need them.
         """
-        ours, active = self._settings.digest, self.active_configuration.digest
-        return (not ours or active in ("", ours)) and self._settings.is_valid
+        local_digest, active_digest = self._settings.digest, self.active_configuration.digest
+        return (not local_digest or active_digest in ("", local_digest)) and self._settings.is_valid
 
     def _set_state(self, state: StoredState) -> None:
-        before, self._state = self._state, state
-        old, new = before.operator.overrides, state.operator.overrides
-        if new is not old and new != old:
-            self._inherit()
+        old_state, self._state = self._state, state
+        old_overrides, new_overrides = old_state.operator.overrides, state.operator.overrides
+        if new_overrides is not old_overrides and new_overrides != old_overrides:
+            self._update_inherited_overrides()
         operator = state.operator
         if self._inherited:
             operator = SetOverrides(self._inherited).apply(operator)
-        spent = RemoveSettledEntries(tuple(self._spent_ids), tuple(self._finished_deletions))
-        self._operator = spent.apply(operator) if spent != RemoveSettledEntries() else operator
+        cleanup = RemoveSettledEntries(tuple(self._consumed_ids), tuple(self._finished_deletions))
+        self._operator = cleanup.apply(operator) if cleanup != RemoveSettledEntries() else operator
 
-    def _inherit(self) -> None:
+    def _update_inherited_overrides(self) -> None:
         overrides = self._state.operator.overrides
         self._inherited = ()
         if overrides:
             found = inherited_overrides(overrides, self._settings, self.decisions.names())
-            new = {one.key: one for one in found}
-            later = overrides_for_later_names({**overrides, **new}, self._settings)
-            new |= {one.key: one for one in later}
-            rematched = rematched_overrides({**overrides, **new}, self._settings)
-            self._inherited = tuple((new | {one.key: one for one in rematched}).values())
+            by_key = {override.key: override for override in found}
+            later = overrides_for_later_names({**overrides, **by_key}, self._settings)
+            by_key |= {override.key: override for override in later}
+            rematched = rematched_overrides({**overrides, **by_key}, self._settings)
+            self._inherited = tuple((by_key | {entry.key: entry for entry in rematched}).values())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Use a state that was loaded from the state store.
@@ -558,14 +558,14 @@ class StoreClient:
         the leader they are newer than the stored ones.
         """
         self._set_state(state)
-        self.expiry.adopt(state.operator, now, first=not self.loaded)
+        self.expiry.adopt(state.operator, now, is_first_load=not self.is_loaded)
         self.undeclared.adopt(state.checkpoint.found, now)
         self._composed_mono = now.mono - guard_age_s
-        if force or not self.loaded:
+        if force or not self.is_loaded:
             self._flaps = state.checkpoint.guard.flaps
             self.decisions.load(state.checkpoint, guard_age_s, now, is_leader=not force)
             self._is_taking_over = False
-        self.loaded = True
+        self.is_loaded = True
 
     def use_settings(self, settings: Settings) -> set[str]:
         """Determine which overrides newly configured providers inherit, and return the affected
@@ -574,7 +574,7 @@ class StoreClient:
         Call this after the settings have changed, and after a state was loaded.
         """
         before, self._settings = self._inherited, settings
-        self._inherit()
+        self._update_inherited_overrides()
         self._set_state(self._state)
         return {override.lb for override in set(before).symmetric_difference(self._inherited)}
 
@@ -600,7 +600,7 @@ class StoreClient:
         Returns whether they were loaded. Nothing happens while a commit of decisions is still in
         flight.
         """
-        if not (self._is_taking_over and self.loaded and self._pending_commit is None):
+        if not (self._is_taking_over and self.is_loaded and self._pending_commit is None):
             return False
         self._is_taking_over = False
         self.decisions.load(self._state.checkpoint, self.guard_age_s(now), now, is_leader=True)
@@ -612,7 +612,7 @@ class StoreClient:
         """Whether this instance has loaded the latest stored decisions, and so may start planning
         DNS changes.
         """
-        return self.loaded and not self._is_taking_over
+        return self.is_loaded and not self._is_taking_over
 
     def pop_flaps(self) -> Mapping[Member, Flaps]:
         """Return the stored flap histories, so that the caller can restore them.
@@ -620,7 +620,7 @@ class StoreClient:
         Each is returned only once.
         """
         flaps = self._flaps
-        if self.loaded:
+        if self.is_loaded:
             self._flaps = {}
         return flaps
 
@@ -631,15 +631,15 @@ class StoreClient:
         rrsets = [owned.get(RRsetKey(name, rtype)) for rtype in rtypes]
         if not any(rrsets):
             return None
-        return tuple(value for one in rrsets if one is not None for value in one.values)
+        return tuple(value for rrset in rrsets if rrset is not None for value in rrset.values)
 
     def owned_ttl(self, name: str) -> tuple[int | None, bool]:
         """Return the stored TTL of our records at ``name``, and whether the provider raised it."""
-        found = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES)
+        rrsets = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES)
         ttls = (
-            (one.ttl, one.asked_ttl is not UNSET and one.asked_ttl < one.ttl)
-            for one in found
-            if one is not None and one.newest
+            (rrset.ttl, rrset.asked_ttl is not UNSET and rrset.asked_ttl < rrset.ttl)
+            for rrset in rrsets
+            if rrset is not None and rrset.newest
         )
         return max(ttls, default=(None, False))
 
@@ -665,16 +665,16 @@ class StoreClient:
             # Store the inherited overrides first. Otherwise an override that this command clears
             # would be inherited again.
             changes = (SetOverrides(self._inherited), *changes)
-        if accepted.forget:
-            keys = [key for key in self.decisions.owned if key.name in accepted.forget]
+        if accepted.names_to_forget:
+            keys = [key for key in self.decisions.owned if key.name in accepted.names_to_forget]
             guard = self.decisions.guard.to_stored(dict(flaps), now)
             changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard))
         commit = self.propose(*changes)
-        if accepted.forget:
+        if accepted.names_to_forget:
             self._releases_composed_mono[commit.ticket] = now.mono
         for change in accepted.changes:
             if isinstance(change, Approve):
-                self._spent_ids.difference_update(a.held_id for a in change.approvals)
+                self._consumed_ids.difference_update(a.held_id for a in change.approvals)
             elif isinstance(change, RequestDeletion):
                 self._finished_deletions.discard(change.name)
         self._commands[commit.ticket] = (ticket, command, accepted)
@@ -725,8 +725,8 @@ class StoreClient:
     @property
     def _batch_until_mono(self) -> float:
         """The earliest time for the next commit that no write is waiting for."""
-        rest_s = min(_BACKGROUND_PAUSE_FACTOR * self._commit_duration_s, _BACKGROUND_PAUSE_S_MAX)
-        not_before_mono = self._proposed_mono + rest_s
+        pause_s = min(_BACKGROUND_PAUSE_FACTOR * self._commit_duration_s, _BACKGROUND_PAUSE_S_MAX)
+        not_before_mono = self._proposed_mono + pause_s
         if len(self._background_commits_mono) < _BACKGROUND_COMMITS_MAX:
             return not_before_mono
         return max(not_before_mono, self._background_commits_mono[0] + _BACKGROUND_WINDOW_S)
@@ -735,29 +735,29 @@ class StoreClient:
         """Return whether the back-off for storing the active configuration has ended."""
         return now.mono >= self._active_config_backoff.until_mono
 
-    def propose_configuration(self, due: ConfigDigests, now: Now) -> list[Commit]:
-        """Return a commit that makes ``due`` the active configuration, or [] if it has to wait.
+    def propose_configuration(self, digests: ConfigDigests, now: Now) -> list[Commit]:
+        """Return a commit that makes ``digests`` the active configuration, or [] if it has to wait.
 
         The configuration has its own commit because members on an older release cannot apply it. If
         the commit fails for that reason, failover decisions can still be stored.
         """
         if self._active_config_ticket is not None or not self.can_store_configuration(now):
             return []
-        commit = self.propose(ActivateConfig(due))
+        commit = self.propose(ActivateConfig(digests))
         self._active_config_ticket = commit.ticket
         return [commit]
 
     def on_committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
         """Record a successful commit, and return the result of its command, if it had one."""
         if self._pending_cleanup is not None and self._pending_cleanup[0] == ticket:
-            self._spent_ids.difference_update(self._pending_cleanup[1].held_ids)
+            self._consumed_ids.difference_update(self._pending_cleanup[1].held_ids)
             self._finished_deletions.difference_update(self._pending_cleanup[1].names)
             self._pending_cleanup = None
         if self._active_config_ticket == ticket:
             self._active_config_ticket = None
             self._active_config_backoff.reset()
         self._set_state(state)
-        self.expiry.adopt(state.operator, now, first=False)
+        self.expiry.adopt(state.operator, now, is_first_load=False)
         self.undeclared.adopt(state.checkpoint.found, now)
         self.error = None
         self._backoff.reset()
@@ -768,16 +768,16 @@ class StoreClient:
             self._commit_duration_s = now.mono - self._pending_commit.composed_mono
             self._pending_commit = None
         self._composed_mono = self._releases_composed_mono.pop(ticket, self._composed_mono)
-        waiting = self._commands.pop(ticket, None)
-        return None if waiting is None else CommandResult(*waiting, None)
+        pending_command = self._commands.pop(ticket, None)
+        return None if pending_command is None else CommandResult(*pending_command, None)
 
     def on_commit_failed(
-        self, ticket: int, sentence: str, now: Now, uncertain: bool = False
+        self, ticket: int, sentence: str, now: Now, is_uncertain: bool = False
     ) -> CommandResult | None:
         """Record a failed commit, and return the result of the command that it carried, if any."""
         self._releases_composed_mono.pop(ticket, None)
         if self._pending_commit is not None and self._pending_commit.ticket == ticket:
-            self.decisions.retry(self._pending_commit.record)
+            self.decisions.requeue_changes(self._pending_commit.record)
             self._pending_commit = None
         if self._pending_cleanup is not None and self._pending_cleanup[0] == ticket:
             self._pending_cleanup = None
@@ -788,7 +788,7 @@ class StoreClient:
         self.error = sentence
         self._backoff.record_failure(now.mono)
         waiting = self._commands.pop(ticket, None)
-        return None if waiting is None else CommandResult(*waiting, sentence, uncertain)
+        return None if waiting is None else CommandResult(*waiting, sentence, is_uncertain)
 
     def mark_consumed(self, held_ids: Iterable[str] = (), names: Iterable[str] = ()) -> None:
         """Drop the approvals that have been used, and the deletion requests that have been carried
@@ -797,10 +797,10 @@ class StoreClient:
         They are removed from memory at once, and from the state store by the next
         `propose_cleanup`.
         """
-        ids, done = set(held_ids), set(names)
-        if ids or done:
-            self._spent_ids |= ids
-            self._finished_deletions |= done
+        ids, deleted_names = set(held_ids), set(names)
+        if ids or deleted_names:
+            self._consumed_ids |= ids
+            self._finished_deletions |= deleted_names
             self._set_state(self._state)
 
     def _can_clean_up(self, now: Now) -> bool:
@@ -815,12 +815,12 @@ class StoreClient:
             and now.mono >= self._backoff.until_mono
         )
 
-    def propose_cleanup(self, lapsed: Iterable[str], now: Now) -> list[Action]:
+    def propose_cleanup(self, lapsed_ids: Iterable[str], now: Now) -> list[Action]:
         """Return a housekeeping commit for the state store, or [] if none is needed now.
 
         The commit stores the inherited overrides, and removes the overrides,
         pauses, approvals and deletion requests that have expired or been carried out. It also
-        removes the rejections in ``lapsed``, whose changes are no longer held.
+        removes the rejections in ``lapsed_ids``, whose changes are no longer held.
         """
         if not self._can_clean_up(now):
             return []
@@ -833,22 +833,22 @@ class StoreClient:
             changes.append(ClearOverrides(keys))
         if scopes := tuple(s for s, p in operator.pauses.items() if left_s(p, now) == 0):
             changes.append(ClearPauses(scopes))
-        self._spent_ids &= operator.approvals.keys() | operator.dropped.keys()
+        self._consumed_ids &= operator.approvals.keys() | operator.dropped.keys()
         self._finished_deletions &= operator.deletions.keys()
-        ids = self._spent_ids.union(lapsed)
+        ids = self._consumed_ids.union(lapsed_ids)
         ids |= {
             i for i, a in operator.approvals.items() if _is_approval_expired(a.created_wall, now)
         }
-        settled = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._finished_deletions)))
+        cleanup = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._finished_deletions)))
         # A failed operator command is not retried, so nothing else may show that the state store
         # has recovered from an error. Commit an empty change to find out.
         must_probe = self.error is not None and decisions.version == decisions.committed
-        if settled.held_ids or settled.names or must_probe:
-            changes.append(settled)
+        if cleanup.held_ids or cleanup.names or must_probe:
+            changes.append(cleanup)
         if not changes:
             return []
         commit = self.propose(*changes)
-        self._pending_cleanup = (commit.ticket, settled)
+        self._pending_cleanup = (commit.ticket, cleanup)
         return [commit]
 
     def next_due(self, now: Now) -> float | None:
@@ -857,21 +857,21 @@ class StoreClient:
         Only the lease holder needs this.
         """
         operator = self.operator
-        left = [self.expiry.remaining_s(one, now) for one in operator.overrides.values()]
-        left += [self.expiry.remaining_s(one, now) for one in operator.pauses.values()]
+        left = [self.expiry.remaining_s(override, now) for override in operator.overrides.values()]
+        left += [self.expiry.remaining_s(pause, now) for pause in operator.pauses.values()]
         left += [a.created_wall + APPROVAL_S_MAX - now.wall for a in operator.approvals.values()]
-        due = [now.mono + max(0.0, left_s) for left_s in left if left_s is not None]
+        due_times = [now.mono + max(0.0, delay_s) for delay_s in left if delay_s is not None]
         if not self._can_clean_up(now):
-            due = []
-        waits = (
+            due_times = []
+        deadlines = (
             self._backoff.until_mono,
             self._active_config_backoff.until_mono,
             self._batch_until_mono,
             self._deferred_until_mono,
             self.undeclared.due_mono,
         )
-        due += [at for at in waits if now.mono < at < float("inf")]
-        return min(due, default=None)
+        due_times += [deadline for deadline in deadlines if now.mono < deadline < float("inf")]
+        return min(due_times, default=None)
 
 
 def _is_approval_expired(created_wall: float, now: Now) -> bool:

@@ -41,17 +41,17 @@ class Tombstone(NamedTuple):
     """Whether it disappeared with more than half of the table's names."""
 
     def encode(self) -> tuple[Target, ...]:
-        since, priority = str(self.since_wall), int(self.needs_approval)
-        return (Target("", path=since, name=self.domain, priority=priority),)
+        since_text, priority = str(self.since_wall), int(self.needs_approval)
+        return (Target("", path=since_text, name=self.domain, priority=priority),)
 
 
-Stage = Literal["inactive", "kept", "adopted", "untracked", "scheduled", "unread", "due"]
+DeletionStage = Literal["inactive", "kept", "adopted", "untracked", "scheduled", "unread", "due"]
 
 
 class DeletionState(NamedTuple):
     """Whether the records of a released name below a table's domain will be deleted."""
 
-    stage: Stage
+    stage: DeletionStage
     """See `UndeclaredNames.refresh` and `_state_of` for the conditions."""
     due_wall: float = 0.0
     tombstone: Tombstone | None = None
@@ -66,43 +66,43 @@ class UndeclaredNames:
         self._tombstones: dict[str, Tombstone] = {}
         # When this process first saw each tombstone; None if that is older than the process.
         self._seen_boot: dict[tuple[str, int], float | None] = {}
-        self._readable: frozenset[str] = frozenset()
+        self._readable_sources: frozenset[str] = frozenset()
         # The names that a source has declared again, until that is stored.
         self._returning: frozenset[str] = frozenset()
-        self._basis: tuple[object, ...] = ()
+        self._cache_key: tuple[object, ...] = ()
         self.states: dict[str, DeletionState] = {}
         self.due: dict[str, Tombstone] = {}
         """The names to delete, unless they are paused, edited or need approval."""
-        self.obsolete: list[str] = []
+        self.obsolete_keys: list[str] = []
         """The stored keys of the tombstones that are no longer needed."""
         self.due_mono = math.inf
 
-    def adopt(self, found: DiscoveredTargets, now: Now) -> None:
+    def adopt(self, discovered_targets: DiscoveredTargets, now: Now) -> None:
         """Use the stored tombstones, and start timing the new ones."""
-        if found is self._found:
+        if discovered_targets is self._found:
             return
-        boot, self._found = None if self._found is None else now.boot, found
+        boot, self._found = None if self._found is None else now.boot, discovered_targets
         self._tombstones = {
             key.removeprefix(UNDECLARED): Tombstone(row.name, int(row.path), bool(row.priority))
-            for key, rows in found.items()
+            for key, targets in discovered_targets.items()
             if key.startswith(UNDECLARED)
-            for row in rows
+            for row in targets
         }
-        keys = ((name, one.since_wall) for name, one in self._tombstones.items())
+        keys = ((name, tombstone.since_wall) for name, tombstone in self._tombstones.items())
         self._seen_boot = {key: self._seen_boot.get(key, boot) for key in keys}
         self._returning = self._returning.intersection(self._tombstones)
 
-    def note_reading(self, found: DiscoveredTargets, readable: tuple[str, ...] | None) -> None:
+    def note_discovery(self, found: DiscoveredTargets, readable: tuple[str, ...] | None) -> None:
         """Take note of an `EndpointsDiscovered` event, before its results are stored."""
         if readable is not None:
-            self._readable = frozenset(readable)
+            self._readable_sources = frozenset(readable)
         declared = {name: rows for name, rows in stored_names(found) if name in self._tombstones}
         self._returning = self._returning.difference(declared).union(filter(declared.get, declared))
 
     def on_lease_lost(self) -> None:
-        self._readable = self._returning = frozenset()
+        self._readable_sources = self._returning = frozenset()
 
-    def has(self, name: str) -> bool:
+    def has_tombstone(self, name: str) -> bool:
         return plain_name(name) in self._tombstones
 
     def _remaining_s(self, name: str, table: NameTable | None, now: Now) -> float:
@@ -111,38 +111,38 @@ class UndeclaredNames:
             return 0.0
         since_wall = self._tombstones[name].since_wall
         seen_boot = self._seen_boot[name, since_wall]
-        at_boot = self._expiry.clock_trusted_boot if seen_boot is None else seen_boot + after_s
-        return max(since_wall + after_s - now.wall, at_boot - now.boot, 0.0)
+        due_boot = self._expiry.clock_trusted_boot if seen_boot is None else seen_boot + after_s
+        return max(since_wall + after_s - now.wall, due_boot - now.boot, 0.0)
 
-    def changes_for(self, declared: _Changes, configured: Settings, now: Now) -> _Changes:
+    def changes_for(self, declared: _Changes, settings: Settings, now: Now) -> _Changes:
         """Return the changes to tombstones that belong in the commit of ``declared``."""
-        changes: _Changes = dict.fromkeys(self.obsolete)
-        found, tables = self._found or {}, configured.name_tables
+        changes: _Changes = dict.fromkeys(self.obsolete_keys)
+        targets, tables = self._found or {}, settings.name_tables
         gone: dict[str, list[str]] = {}
         for name in (key.removeprefix(DECLARED) for key in declared if key.startswith(DECLARED)):
             table = table_of(name, tables)
             if declared[DECLARED + name] and name in self._tombstones:
                 changes[UNDECLARED + name] = None
-            elif table and not declared[DECLARED + name] and name not in configured.plain_names:
+            elif table and not declared[DECLARED + name] and name not in settings.plain_names:
                 # Otherwise the name lost its table or its source, and no team has removed it.
-                sources = {one.source for one in decode_declarations(found[DECLARED + name])}
+                sources = {entry.source for entry in decode_declarations(targets[DECLARED + name])}
                 if not sources.isdisjoint(map(source_id, table.places)):
                     gone.setdefault(table.domain, []).append(name)
-        for table in (one for one in tables if one.domain in gone and one.delete_after_s):
-            total = sum(table_of(name, tables) is table for name, _ in stored_names(found))
+        for table in (table for table in tables if table.domain in gone and table.delete_after_s):
+            name_count = sum(table_of(name, tables) is table for name, _ in stored_names(targets))
             recent = self._recent(table, changes, now)
             new = dict.fromkeys(gone[table.domain], Tombstone(table.domain, math.ceil(now.wall)))
-            if 2 * (len(recent) + len(new)) > len(recent) + total:
+            if 2 * (len(recent) + len(new)) > len(recent) + name_count:
                 new = {n: one._replace(needs_approval=True) for n, one in (recent | new).items()}
-            changes |= {UNDECLARED + name: one.encode() for name, one in new.items()}
+            changes |= {UNDECLARED + name: tombstone.encode() for name, tombstone in new.items()}
         return changes
 
-    def _recent(self, table: NameTable, removed: _Changes, now: Now) -> dict[str, Tombstone]:
-        """Return a table's tombstones that are within ``delete-after``, and are not ``removed``."""
+    def _recent(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:
+        """Return a table's tombstones that are within ``delete-after``, and are not ``changes``."""
         return {
-            name: one
-            for name, one in self._tombstones.items()
-            if one.domain == table.domain and UNDECLARED + name not in removed
+            name: tombstone
+            for name, tombstone in self._tombstones.items()
+            if tombstone.domain == table.domain and UNDECLARED + name not in changes
             if self._remaining_s(name, table, now)
         }
 
@@ -154,19 +154,19 @@ class UndeclaredNames:
         revision: object,
         now: Now,
     ) -> None:
-        """Update ``states``, ``due`` and ``obsolete``.
+        """Update ``states``, ``due`` and ``obsolete_keys``.
 
         ``differs`` compares a name or table with the active configuration. ``revision`` must change
         whenever its results or the names in ``owned`` do.
         """
-        basis = (settings, revision, self._tombstones, self._readable, self._returning)
-        if now.mono < self.due_mono and basis == self._basis:
+        cache_key = (settings, revision, self._tombstones, self._readable_sources, self._returning)
+        if now.mono < self.due_mono and cache_key == self._cache_key:
             return
-        self._basis, self.states, tables = basis, {}, settings.name_tables
+        self._cache_key, self.states, tables = cache_key, {}, settings.name_tables
         left_s = {n: self._remaining_s(n, table_of(n, tables), now) for n in self._tombstones}
         self.due_mono = now.mono + min(filter(None, left_s.values()), default=math.inf)
-        released = _released_rrsets(settings, owned) if tables or left_s else {}
-        for name, rrsets in released.items():
+        released_rrsets = _released_rrsets(settings, owned) if tables or left_s else {}
+        for name, rrsets in released_rrsets.items():
             if (table := table_of(name, tables)) is None:
                 continue
             if differs(name) or any(lb.fault or differs(table_key(lb)) for lb in table.templates):
@@ -176,9 +176,9 @@ class UndeclaredNames:
         states = self.states.items()
         self.due = {n: one.tombstone for n, one in states if one.tombstone and one.stage == "due"}
         # Until its time has passed, a name without records still counts as having disappeared.
-        needed = {*map(plain_name, released), *filter(left_s.get, left_s)}
-        unneeded = (n for n in left_s if n not in needed or n in settings.plain_names)
-        self.obsolete = [UNDECLARED + name for name in unneeded]
+        needed_names = {*map(plain_name, released_rrsets), *filter(left_s.get, left_s)}
+        obsolete_names = (n for n in left_s if n not in needed_names or n in settings.plain_names)
+        self.obsolete_keys = [UNDECLARED + name for name in obsolete_names]
 
     def _state_of(
         self, name: str, rrsets: list[OwnedRRset], table: NameTable, settings: Settings, now: Now
@@ -186,7 +186,7 @@ class UndeclaredNames:
         """Return the state of a released name whose table is valid and active."""
         if not table.delete_after_s:
             return DeletionState("kept")
-        if any(any(one.possible_values) and one.created is not True for one in rrsets):
+        if any(any(rrset.possible_values) and rrset.created is not True for rrset in rrsets):
             return DeletionState("adopted")
         tombstone = self._tombstones.get(name)
         if not tombstone or tombstone.domain != table.domain or name in settings.plain_names:
@@ -194,7 +194,7 @@ class UndeclaredNames:
         due_wall = tombstone.since_wall + table.delete_after_s
         if self._remaining_s(name, table, now):
             return DeletionState("scheduled", due_wall, tombstone)
-        is_absent = name not in self._returning and self._readable.issuperset(table.places)
+        is_absent = name not in self._returning and self._readable_sources.issuperset(table.places)
         return DeletionState("due" if is_absent else "unread", due_wall, tombstone)
 
 
@@ -202,8 +202,8 @@ def _released_rrsets(
     settings: Settings, owned: Mapping[RRsetKey, OwnedRRset]
 ) -> dict[str, list[OwnedRRset]]:
     """Return the owned RRsets of each name that has no load balancer."""
-    released: dict[str, list[OwnedRRset]] = {}
-    for key, one in owned.items():
+    rrsets_by_name: dict[str, list[OwnedRRset]] = {}
+    for key, rrset in owned.items():
         if key.name not in settings.by_name:
-            released.setdefault(key.name, []).append(one)
-    return released
+            rrsets_by_name.setdefault(key.name, []).append(rrset)
+    return rrsets_by_name

@@ -19,14 +19,14 @@ def _view(agents: AgentTracker, name: str, agent: AgentState) -> AgentView:
     anchors_up = (agent.votes[index] == UP for index in agents.anchor_only_indexes)
     return AgentView(
         name=name,
-        fresh=agent.fresh,
-        suspect=agent.suspect and agent.fresh,
+        fresh=agent.is_fresh,
+        suspect=agent.suspect and agent.is_fresh,
         seen_mono=agent.report.seen_mono if agent.report else None,
         report=agent.report,
-        healthy=agent.votes.count(UP) - sum(anchors_up) if agent.fresh else 0,
+        healthy=agent.votes.count(UP) - sum(anchors_up) if agent.is_fresh else 0,
         skew_s=agent.skew_s,
         sentence=describe_agent(name, agent),
-        votes=agents.votes_of(agent) if agent.fresh else b"",
+        votes=agents.votes_of(agent) if agent.is_fresh else b"",
         is_disregarded=agent.report is not None
         and (agent.is_isolated or abs(agent.skew_s or 0.0) > SKEW_S_MAX),
     )
@@ -42,13 +42,13 @@ def describe_agent(name: str, agent: AgentState) -> str:
         return f"{name} has not reported yet"
     if agent.is_isolated:
         return f"{name} cannot reach any anchor, so its results are ignored"
-    if not agent.fresh:
-        return _why_not_fresh(name, agent.report, agent)
+    if not agent.is_fresh:
+        return _staleness_reason(name, agent.report, agent)
     if agent.suspect:
-        what = "reports all endpoints down while other agents do not"
+        problem = "reports all endpoints down while other agents do not"
         if not agent.reports_all_down:
-            what = "is the only agent that reports most endpoints down"
-        return f"{name} {what}: {_likely_cause(agent.report)}"
+            problem = "is the only agent that reports most endpoints down"
+        return f"{name} {problem}: {_likely_cause(agent.report)}"
     return f"{name} is reporting"
 
 
@@ -58,12 +58,12 @@ def _likely_cause(report: Report) -> str:
     return str(max(reasons, key=reasons.__getitem__, default="")) or "its own network may be broken"
 
 
-def _why_not_fresh(name: str, report: Report, agent: AgentState) -> str:
+def _staleness_reason(name: str, report: Report, agent: AgentState) -> str:
     if report.sent_wall is None or agent.until_mono > report.arrived_mono:
         return f"{name} is not reporting"
     # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
-    when = f"dated {-age_s:.0f} s in the future"
+    age_text = f"dated {-age_s:.0f} s in the future"
     if age_s > 0:
-        when = f"already {age_s:.0f} s old on arrival"
-    return f"{name} is ignored, because its latest report was {when}"
+        age_text = f"already {age_s:.0f} s old on arrival"
+    return f"{name} is ignored, because its latest report was {age_text}"

@@ -57,29 +57,29 @@ class AlertList:
         """The zones with a failure that affects all their names."""
         self._outage_grouper = OutageGrouper()
         self._readiness_alerts = readiness.ReadinessAlerts()
-        self._held_alerts_basis: object = None
+        self._held_alerts_cache_key: object = None
         self._held_alerts: list[StatusAlert] = []
-        self._outages_basis: object = None
-        self._with_outages: list[StatusAlert] = []
+        self._outages_cache_key: object = None
+        self._alerts_with_outages: list[StatusAlert] = []
         self._firing_since_wall: dict[tuple[str, str], float] = {}
         self._undated_alerts: list[StatusAlert] = []
-        self._listed: tuple[StatusAlert, ...] = ()
+        self._listed_alerts: tuple[StatusAlert, ...] = ()
 
     def update_load_balancer(
         self, name: str, view: LoadBalancerView | None, settings: Settings
     ) -> None:
         """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
-        self._balancer_alerts.put(
+        self._balancer_alerts.replace_alerts(
             name, () if view is None else load_balancer_alerts(view, settings)
         )
-        self._outage_grouper.put(name, view)
+        self._outage_grouper.update_balancer(name, view)
 
     def update_check_detection(self, name: str, note: tuple[str, str] | None) -> None:
         """Set or clear the alert about the auto-detected check of a name.
 
         ``note`` is the alert's text and its next step, or None if there is no problem.
         """
-        self._auto_check_alerts.put(
+        self._auto_check_alerts.replace_alerts(
             name, () if note is None else (check_detection_alert(name, *note),)
         )
 
@@ -97,33 +97,33 @@ class AlertList:
         """
         provider = settings.provider_of(name)
         failure = None if zone is None else zone.current_failure
-        for known, failing in self._failing_zones.items():
+        for known, failing_zones in self._failing_zones.items():
             if failure is None or known != provider.name:
-                failing.pop(name, None)
+                failing_zones.pop(name, None)
         if failure is not None:
             self._failing_zones.setdefault(provider.name, {})[name] = failure
         is_unwritable = zone is not None and failure is not None and not zone.refused_names
         if is_unwritable != (name in self._unwritable_zones):
             self._unwritable_zones ^= {name}
-            self._outages_basis = None
+            self._outages_cache_key = None
         alerts: list[StatusAlert] = []
         if zone is not None:
             alerts += zone_failure_alerts(zone, provider.name, now)
-            if alerts and (left_s := escalates_in_s(zone, now)) > 0:
-                self.zones_due.put(name, now.mono + left_s)
+            if alerts and (remaining_s := escalates_in_s(zone, now)) > 0:
+                self.zones_due.put(name, now.mono + remaining_s)
             if provider.unverified is None:
                 alerts += propagation_alerts(zone, provider.kind)
             alerts += map(problem_alert, problems)
         alerts += self._readiness_alerts.alerts(name, zone, settings)
-        self._zones.put(name, alerts)
-        self._outage_grouper.put_served(name, () if zone is None else zone.answered)
+        self._zones.replace_alerts(name, alerts)
+        self._outage_grouper.put_served(name, () if zone is None else zone.served_addresses)
         self._outage_grouper.put_unconfirmed(name, zone.unconfirmed_addresses() if zone else {})
 
     def update(
         self,
-        others: Iterable[StatusAlert],
+        other_alerts: Iterable[StatusAlert],
         history: ChangeHistory,
-        held: Mapping[str, HeldChange],
+        held_changes: Mapping[str, HeldChange],
         settings: Settings,
         now: Now,
         *,
@@ -133,41 +133,41 @@ class AlertList:
     ) -> tuple[StatusAlert, ...]:
         """Return all active alerts, sorted by severity and then by age.
 
-        ``others`` has the alerts that are not about names, zones or held changes. While
+        ``other_alerts`` has the alerts that are not about names, zones or held changes. While
         ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
         informational. While ``is_starting`` is true it is normal, and raises no alert.
         """
-        auto_checks = self._auto_check_alerts.listed()
-        undetected = {alert.subject for alert in auto_checks}
+        auto_check_alerts = self._auto_check_alerts.visible_alerts()
+        undetected_names = {alert.subject for alert in auto_check_alerts}
         names = [
-            r
-            for r in self._balancer_alerts.listed()
-            if r.kind != Kind.UNKNOWN or not (is_starting or r.subject in undetected)
+            alert
+            for alert in self._balancer_alerts.visible_alerts()
+            if alert.kind != Kind.UNKNOWN or not (is_starting or alert.subject in undetected_names)
         ]
         if waits_for_agents:
             names = [r._replace(severity="info") if r.kind == Kind.UNKNOWN else r for r in names]
-        others = [*others, *provider_failure_alerts(self._failing_zones, now)]
-        if (disputed := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
-            others.append(disagreements_alert(disputed))
+        other_alerts = [*other_alerts, *provider_failure_alerts(self._failing_zones, now)]
+        if (disagreement_count := self._balancer_alerts.count(Kind.DISAGREEMENT)) > 1:
+            other_alerts.append(disagreements_alert(disagreement_count))
         if settings.providers:
-            others += self._held_change_alerts(history, held, settings)
+            other_alerts += self._held_change_alerts(history, held_changes, settings)
         alerts = [
             *names,
-            *auto_checks,
-            *self._zones.listed(),
-            *_limit_per_kind(others, self._firing_since_wall),
+            *auto_check_alerts,
+            *self._zones.visible_alerts(),
+            *_limit_per_kind(other_alerts, self._firing_since_wall),
         ]
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
         basis = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
-        if basis != self._outages_basis:
-            self._outages_basis = basis
-            self._with_outages = self._outage_grouper.add_outage_alerts(
-                alerts, held, settings, partial(self._why_not_updated, pauses, settings)
+        if basis != self._outages_cache_key:
+            self._outages_cache_key = basis
+            self._alerts_with_outages = self._outage_grouper.add_outage_alerts(
+                alerts, held_changes, settings, partial(self._update_blocker, pauses, settings)
             )
-        return self._with_start_times(self._with_outages, now)
+        return self._with_start_times(self._alerts_with_outages, now)
 
-    def _why_not_updated(
+    def _update_blocker(
         self, pauses: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
     ) -> str:
         """Return why a load balancer's records cannot be updated now, or "" if they can."""
@@ -178,28 +178,28 @@ class AlertList:
         return "dnslb cannot update the zone" if view.zone in self._unwritable_zones else ""
 
     def _held_change_alerts(
-        self, history: ChangeHistory, held: Mapping[str, HeldChange], settings: Settings
+        self, history: ChangeHistory, held_changes: Mapping[str, HeldChange], settings: Settings
     ) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""
-        basis = (history.revision, settings)
-        if basis != self._held_alerts_basis:
-            self._held_alerts_basis = basis
-            self._held_alerts = held_change_alerts(held.values(), settings)
+        cache_key = (history.revision, settings)
+        if cache_key != self._held_alerts_cache_key:
+            self._held_alerts_cache_key = cache_key
+            self._held_alerts = held_change_alerts(held_changes.values(), settings)
         return self._held_alerts
 
     def _with_start_times(self, alerts: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
         """Return the alerts in order, each dated by when its kind and subject first appeared."""
         if alerts == self._undated_alerts:
-            return self._listed
+            return self._listed_alerts
         self._undated_alerts = alerts
-        before, self._firing_since_wall = self._firing_since_wall, {}
-        listed = []
+        old_start_times, self._firing_since_wall = self._firing_since_wall, {}
+        dated_alerts = []
         for alert in alerts:
             key = (alert.kind, alert.subject)
-            since_wall = self._firing_since_wall.setdefault(key, before.get(key, now.wall))
-            listed.append(alert._replace(since_wall=since_wall))
-        self._listed = tuple(sorted(listed, key=alert_sort_key))
-        return self._listed
+            since_wall = self._firing_since_wall.setdefault(key, old_start_times.get(key, now.wall))
+            dated_alerts.append(alert._replace(since_wall=since_wall))
+        self._listed_alerts = tuple(sorted(dated_alerts, key=alert_sort_key))
+        return self._listed_alerts
 
 
 class _AlertIndex:
@@ -213,24 +213,24 @@ class _AlertIndex:
         self._kinds_by_owner: dict[str, tuple[str, ...]] = {}
         self._by_kind: dict[str, dict[str, list[StatusAlert]]] = {}
 
-    def put(self, owner: str, alerts: Iterable[StatusAlert]) -> None:
+    def replace_alerts(self, owner: str, alerts: Iterable[StatusAlert]) -> None:
         """Replace all alerts of the load balancer or zone ``owner``."""
-        found: dict[str, list[StatusAlert]] = {}
+        alerts_by_kind: dict[str, list[StatusAlert]] = {}
         for alert in alerts:
-            found.setdefault(alert.kind, []).append(alert)
+            alerts_by_kind.setdefault(alert.kind, []).append(alert)
         for kind in self._kinds_by_owner.pop(owner, ()):
-            if kind not in found:
+            if kind not in alerts_by_kind:
                 del self._by_kind[kind][owner]
-        if found:
-            self._kinds_by_owner[owner] = tuple(found)
-        for kind, group in found.items():
+        if alerts_by_kind:
+            self._kinds_by_owner[owner] = tuple(alerts_by_kind)
+        for kind, group in alerts_by_kind.items():
             self._by_kind.setdefault(kind, {})[owner] = group
 
     def count(self, kind: str) -> int:
         """Return how many load balancers or zones have an alert of this kind."""
         return len(self._by_kind.get(kind, ()))
 
-    def listed(self) -> list[StatusAlert]:
+    def visible_alerts(self) -> list[StatusAlert]:
         """Return the alerts to show, limited to `_ALERTS_PER_KIND_MAX` load balancers or zones per
         alert kind.
 
@@ -240,41 +240,41 @@ class _AlertIndex:
         for alerts in self._by_kind.values():
             listed += chain.from_iterable(islice(alerts.values(), _ALERTS_PER_KIND_MAX))
             if len(alerts) > _ALERTS_PER_KIND_MAX:
-                last = next(reversed(alerts.values()))[-1]
-                listed.append(_overflow_alert(last, len(alerts) - _ALERTS_PER_KIND_MAX))
+                last_alert = next(reversed(alerts.values()))[-1]
+                listed.append(_overflow_alert(last_alert, len(alerts) - _ALERTS_PER_KIND_MAX))
         return listed
 
 
 def _limit_per_kind(
-    alerts: Iterable[StatusAlert], shown: Container[tuple[str, str]]
+    alerts: Iterable[StatusAlert], shown_keys: Container[tuple[str, str]]
 ) -> list[StatusAlert]:
     """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
     rest.
 
-    ``shown`` has the kind and subject of the alerts that were listed last time. They take priority,
+    ``shown_keys`` has the kind and subject of the alerts that were listed last time. They take priority,
     because an alert that leaves the list is logged as resolved. Notices come last.
     """
     kinds: dict[str, list[StatusAlert]] = {}
     for alert in alerts:
         kinds.setdefault(alert.kind, []).append(alert)
-    listed: list[StatusAlert] = []
+    limited_alerts: list[StatusAlert] = []
     for group in kinds.values():
-        if (more := len(group) - _ALERTS_PER_KIND_MAX) > 0:
-            group.sort(key=lambda a: (a.severity == "info", (a.kind, a.subject) not in shown))
-            group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(group[-1], more)]
-        listed += group
-    return listed
+        if (overflow_count := len(group) - _ALERTS_PER_KIND_MAX) > 0:
+            group.sort(key=lambda a: (a.severity == "info", (a.kind, a.subject) not in shown_keys))
+            group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(group[-1], overflow_count)]
+        limited_alerts += group
+    return limited_alerts
 
 
-def _overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
-    """Return a summary alert for ``more`` alerts of one kind that are not listed."""
-    text = f"{more} more {last.kind} alerts are not shown, including the one for {last.subject}"
-    if more == 1:
-        text = f"1 more {last.kind} alert, for {last.subject}, is not shown"
-    entry, step = entry_of(last.kind), "resolve the listed alerts to see the rest"
+def _overflow_alert(alert: StatusAlert, count: int) -> StatusAlert:
+    """Return a summary alert for ``count`` alerts of one kind that are not listed."""
+    text = f"{count} more {alert.kind} alerts are not shown, including the one for {alert.subject}"
+    if count == 1:
+        text = f"1 more {alert.kind} alert, for {alert.subject}, is not shown"
+    entry, step = entry_of(alert.kind), "resolve the listed alerts to see the rest"
     if entry.event == "held" or entry.scope == "change":
         step = "run dnslbctl changes to list them all"
     elif entry.topic == "health":
         step = "run dnslbctl endpoints --sort state to list them all"
-    facts = AlertFacts(causes=last.facts.causes if last.facts else (), omitted=more)
-    return last._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)
+    facts = AlertFacts(causes=alert.facts.causes if alert.facts else (), omitted=count)
+    return alert._replace(subject=MORE, sentence=text, next=step, part_of=None, facts=facts)

@@ -49,8 +49,8 @@ class BalancerPresenter:
         self._log.log("agent", f"agent {describe_agent(name, agent)}", now)
 
     def on_evaluation_failed(self, name: str, error: Exception, now: Now) -> None:
-        why = f"{_describe_freeze(type(error))}: {error}"
-        text = f"{name} cannot fail over, because dnslb has stopped updating it: {why}"
+        reason = f"{_describe_freeze(type(error))}: {error}"
+        text = f"{name} cannot fail over, because dnslb has stopped updating it: {reason}"
         self._log.count("frozen")
         self._log.log("frozen", text, now)
 
@@ -58,20 +58,20 @@ class BalancerPresenter:
         changes, self._health_changes = sorted(self._health_changes, key=lambda c: c[0]), []
         for name, text in changes[:_HEALTH_CHANGES_LOGGED_MAX]:
             self._log.log("verdict", text, now, lb=name)
-        if (more := len(changes) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
-            self._log.log("verdict", f"{plural(more, 'more endpoint')} changed state", now)
+        if (omitted_count := len(changes) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
+            self._log.log("verdict", f"{plural(omitted_count, 'more endpoint')} changed state", now)
         if has_healthy_changed:
             self._log.count("living_changes")
 
     def frozen_view(self, balancer: Balancer, context: EvaluationContext) -> LoadBalancerView:
-        assert balancer.frozen is not None
-        lb, sentence = balancer.lb, _describe_freeze(balancer.frozen)
+        assert balancer.freeze_cause is not None
+        lb, sentence = balancer.lb, _describe_freeze(balancer.freeze_cause)
         return LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
             state="unknown",
             living=0,
-            total=sum(one.endpoints for one in balancer.health.addresses),
+            total=sum(entry.endpoints for entry in balancer.health.addresses),
             disputed=(),
             desired=balancer.desired.addresses,
             published=self._in_dns(lb, context),
@@ -91,18 +91,18 @@ class BalancerPresenter:
         lb, health, desired = balancer.lb, balancer.health, balancer.desired
         votes, now = context.votes, context.now
         candidates = _reported_candidates(balancer, result.states.candidates)
-        healthy, total, down = _count_endpoints(health, candidates)
-        if down and (added := self._unconfirmed_addresses(lb, context.reads_zones)):
-            down = [one._replace(is_unconfirmed=one.address in added) for one in down]
+        healthy_count, total, failures = _count_endpoints(health, candidates)
+        if failures and (added := self._unconfirmed_addresses(lb, context.reads_zones)):
+            failures = [entry._replace(is_unconfirmed=entry.address in added) for entry in failures]
         cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
         explanation = _explain(balancer, result, cordons)
         ttl, owned_ttl, ttl_is_minimum = self._ttls(lb.name, context.reads_zones)
-        in_use = chain(desired.addresses, context.published or ())
+        addresses_in_use = chain(desired.addresses, context.published or ())
         view = LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
-            state=result.overall,
-            living=healthy,
+            state=result.overall_state,
+            living=healthy_count,
             total=total,
             disputed=_disputed_endpoints(health, votes),
             desired=desired.addresses,
@@ -115,10 +115,10 @@ class BalancerPresenter:
             ttl=ttl or lb.policy.ttl,
             min_published=lb.min_published_count,
             draw=EndpointSnapshot(balancer, result.states, context).views,
-            families_lost=_families_lost(candidates, in_use) if down else (),
+            families_lost=_families_lost(candidates, addresses_in_use) if failures else (),
             ignored_cordons=cordons,
             last_resorts=_last_resorts(balancer, candidates),
-            returned=_returned(balancer),
+            returned=_returned_overrides(balancer),
             awaited=desired.awaited if result.is_replacement_overdue else (),
             unserved=bool(balancer.unserved),
             ttl_is_minimum=ttl_is_minimum,
@@ -126,14 +126,14 @@ class BalancerPresenter:
             is_new=result.is_new,
             sources=tuple([source.place for source in lb.sources]),
             declared_by=lb.declared_by,
-            dead=sum([one.endpoints for one in down]),
+            down_count=sum([entry.endpoints for entry in failures]),
             sites=_count_by_site(lb.sites, candidates) if lb.sites else {},
-            down_addresses=tuple(down),
+            down_addresses=tuple(failures),
             down_since=health.down_since() if DOWN in health.states else {},
-            failure=_describe_failure(health, down[0].address, votes) if down else "",
-            overridden_up=_overridden_up(balancer) if result.overall == "down" else (),
+            failure=_describe_failure(health, failures[0].address, votes) if failures else "",
+            overridden_up=_overridden_up(balancer) if result.overall_state == "down" else (),
             recently_removed=context.recently_removed,
-            flapping=_flapping(health, now) if balancer.has_flap_history else (),
+            flapping=_flap_counts(health, now) if balancer.has_flap_history else (),
         )
         self._note_health_changes(health, result, votes)
         return view
@@ -153,7 +153,7 @@ class BalancerPresenter:
 
         Ownership is per RRset, so a stored AAAA record says nothing about the A record.
         """
-        if context.reads_zones and self._zones.published(lb.name) is not None:
+        if context.reads_zones and self._zones.published_addresses(lb.name) is not None:
             return context.published
         decisions, keys = self._store.decisions, [RRsetKey(lb.name, t) for t in lb.rtypes]
         known = {key.rtype for key in keys if key in decisions.owned}
@@ -163,7 +163,7 @@ class BalancerPresenter:
 
     def _unconfirmed_addresses(self, lb: LoadBalancer, reads_zones: bool) -> set[str]:
         """Return what stored writes may have added to a name that this instance has not read."""
-        if reads_zones and self._zones.published(lb.name) is not None:
+        if reads_zones and self._zones.published_addresses(lb.name) is not None:
             return set()
         owned = (self._store.decisions.owned.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
         return {a for one in owned if one for a in set(chain(*one.possible_values)) - {*one.values}}
@@ -181,10 +181,10 @@ def _describe_freeze(cause: str | type[Exception]) -> str:
     return f"its evaluation failed, which is a bug in dnslb ({cause.__name__})"
 
 
-def _explain(balancer: Balancer, result: Evaluation, cordons: str) -> str:
+def _explain(balancer: Balancer, result: Evaluation, cordon_text: str) -> str:
     text = SelectionText(result.inputs, balancer.desired, result.states.unchecked).sentence()
-    if cordons:
-        text += f"; {cordons}"
+    if cordon_text:
+        text += f"; {cordon_text}"
     if balancer.awaiting_failback:
         text += f"; {explanations.describe_pending_failback(sorted(balancer.awaiting_failback))}"
     return text
@@ -192,11 +192,11 @@ def _explain(balancer: Balancer, result: Evaluation, cordons: str) -> str:
 
 def _decision_history(balancer: Balancer, explanation: str, now: Now) -> tuple[Decision, ...]:
     """Return the previous view's history, plus the current decision if it is a different one."""
-    before, desired = balancer.view, balancer.desired
-    if before and (before.desired, before.rule) == (desired.addresses, desired.rule):
-        return before.history
+    old_view, desired = balancer.view, balancer.desired
+    if old_view and (old_view.desired, old_view.rule) == (desired.addresses, desired.rule):
+        return old_view.history
     decision = Decision(now.wall, desired.addresses, desired.rule, explanation)
-    return (*(before.history if before else ()), decision)[-_DECISIONS_KEPT_MAX:]
+    return (*(old_view.history if old_view else ()), decision)[-_DECISIONS_KEPT_MAX:]
 
 
 def _reported_candidates(
@@ -212,28 +212,28 @@ def _count_endpoints(
     health: BalancerHealth, candidates: Sequence[AddressCandidate]
 ) -> tuple[int, int, list[DownAddress]]:
     """Return the numbers of healthy and of all endpoints, and the addresses that are down."""
-    healthy, total, down = 0, 0, []
-    for one, c in zip(health.addresses, candidates, strict=True):
-        total += one.endpoints
+    healthy_count, total, down = 0, 0, []
+    for entry, c in zip(health.addresses, candidates, strict=True):
+        total += entry.endpoints
         if c.state == "healthy":
-            healthy += one.endpoints
+            healthy_count += entry.endpoints
         elif c.state == "unhealthy":
-            site, at_mono = health.lb.sites.get(c.address, ""), one.damper.working_mono
-            down.append(DownAddress(c.address, site, one.endpoints, at_mono, c.published))
-    return healthy, total, down
+            site, at_mono = health.lb.sites.get(c.address, ""), entry.damper.working_mono
+            down.append(DownAddress(c.address, site, entry.endpoints, at_mono, c.published))
+    return healthy_count, total, down
 
 
 def _count_by_site(
     sites: Mapping[str, str], candidates: Iterable[AddressCandidate]
 ) -> Mapping[str, SiteCounts]:
     """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
-    found: dict[str, SiteCounts] = {}
+    site_counts: dict[str, SiteCounts] = {}
     for c in candidates:
         if (site := sites.get(c.address)) is not None:
-            total, healthy, down, published = found.get(site, SiteCounts())
+            total, healthy, down, published = site_counts.get(site, SiteCounts())
             healthy, down = healthy + (c.state == "healthy"), down + (c.state == "unhealthy")
-            found[site] = SiteCounts(total + 1, healthy, down, published + c.published)
-    return found
+            site_counts[site] = SiteCounts(total + 1, healthy, down, published + c.published)
+    return site_counts
 
 
 def _families_lost(
@@ -247,12 +247,12 @@ def _families_lost(
     if len({rtype_of(c.address) for c in candidates}) < 2:
         return ()
     eligible = [c for c in candidates if not c.is_excluded]
-    if (active := best_healthy_priority(eligible)) == float("inf"):
-        active = min(c.priority for c in eligible)
+    if (best_priority := best_healthy_priority(eligible)) == float("inf"):
+        best_priority = min(c.priority for c in eligible)
     in_dns = {rtype_of(address) for address in in_use}
     return tuple(
         "IPv4" if rtype == "A" else "IPv6"
-        for rtype, family in by_family([c for c in eligible if c.priority <= active]).items()
+        for rtype, family in by_family([c for c in eligible if c.priority <= best_priority]).items()
         if {c.state for c in family} == {"unhealthy"} and in_dns and rtype not in in_dns
     )
 
@@ -272,12 +272,12 @@ def _disputed_endpoints(health: BalancerHealth, votes: VoteCount) -> tuple[str, 
 def _describe_failure(health: BalancerHealth, address: str, votes: VoteCount) -> str:
     """Name a failed address with the agents' reason, or return "" if they give none."""
     pairs = zip(health.lb.endpoints, health.indexes, strict=True)
-    reasons = (votes.details.why_down(i) for one, i in pairs if one.address == address)
+    reasons = (votes.details.why_down(i) for endpoint, i in pairs if endpoint.address == address)
     reason = next(filter(None, reasons), None)
     return "" if reason is None else f"{address.removesuffix('.')}: {reason}"
 
 
-def _flapping(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
+def _flap_counts(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...]:
     dampers = health.dampers.items()
     return tuple([(a, n) for a, one in dampers if one.flaps and (n := one.flap_count(now.mono))])
 
@@ -289,7 +289,7 @@ def _last_resorts(balancer: Balancer, candidates: Sequence[AddressCandidate]) ->
     return tuple(c.address for c in drained if c.address in balancer.desired.addresses)
 
 
-def _returned(balancer: Balancer) -> tuple[Override, ...]:
+def _returned_overrides(balancer: Balancer) -> tuple[Override, ...]:
     return tuple([one for one in balancer.overrides.active.values() if one.match == "returned"])
 
 

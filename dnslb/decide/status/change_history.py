@@ -22,7 +22,7 @@ from dnslb.model.views.status import ChangeState, ChangeView
 
 FailureDurationLookup = Callable[[ChangeView, Now], float | None]
 """A callback that returns how long a change's withdrawn addresses have been failing, or None."""
-DONE_MAX = 200
+FINISHED_CHANGES_MAX = 200
 """The number of finished changes to keep.
 
 Even beyond this limit, each change appears in one status, so that the journal records it.
@@ -31,10 +31,10 @@ Even beyond this limit, each change appears in one status, so that the journal r
 
 def change_id(zone: str, change: Change) -> str:
     """Return a change's id: eight hex digits hashed from zone, RRset, old and new values."""
-    before = change.before.values if change.before else ()
-    after = change.after.values if change.after else ()
+    old_values = change.before.values if change.before else ()
+    new_values = change.after.values if change.after else ()
     ttl = change.after.ttl if change.after else 0
-    return digest_of((zone, change.key, before, after, ttl), 4).hex()
+    return digest_of((zone, change.key, old_values, new_values, ttl), 4).hex()
 
 
 def build_change_view(
@@ -51,15 +51,15 @@ def build_change_view(
     applied_wall: float | None = None,
 ) -> ChangeView:
     """Build the status view of a change that needs no approval; ``id_`` is its `change_id`."""
-    before, after = change.before, change.after
+    old_rrset, new_rrset = change.before, change.after
     return ChangeView(
         id=id_,
         zone=zone,
         key=change.key,
-        before=before.values if before else (),
-        after=after.values if after else (),
-        ttl=after.ttl if after else 0,
-        ttl_before=before.ttl if before else 0,
+        before=old_rrset.values if old_rrset else (),
+        after=new_rrset.values if new_rrset else (),
+        ttl=new_rrset.ttl if new_rrset else 0,
+        ttl_before=old_rrset.ttl if old_rrset else 0,
         reason=change.reason if why_not_now is None else blocked_reason(change.reason, why_not_now),
         cause=change.cause,
         state=state,
@@ -71,15 +71,15 @@ def build_change_view(
     )
 
 
-def _held_view(held: HeldChange, created_wall: float) -> ChangeView:
+def _held_view(held_change: HeldChange, created_wall: float) -> ChangeView:
     """Return a held change as it appears in the list of changes."""
-    change = held.change
-    if held.dropped_by is not None:
-        reason = f"{change.reason}; rejected by {held.dropped_by}"
+    change = held_change.change
+    if held_change.dropped_by is not None:
+        reason = f"{change.reason}; rejected by {held_change.dropped_by}"
         return replace(change, created_wall=created_wall, reason=reason, dropped=True)
     # After a mass failure there are thousands of held changes, and copying them is slow.
-    is_dated = change.created_wall == created_wall
-    return change if is_dated else replace(change, created_wall=created_wall)
+    has_same_time = change.created_wall == created_wall
+    return change if has_same_time else replace(change, created_wall=created_wall)
 
 
 class _ZoneChanges:
@@ -94,7 +94,7 @@ class _ZoneChanges:
         self.applying: dict[str, list[ChangeView]] = {}
         # The ids of this zone's changes for which `ChangeHistory` stores a creation time or
         # failures.
-        self.remembered: set[str] = set()
+        self.tracked_ids: set[str] = set()
 
     @property
     def in_flight_ids(self) -> set[str]:
@@ -123,36 +123,36 @@ class ChangeHistory:
 
     def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
         """Replace the open changes of a zone with the changes of its new plan."""
-        zone, blocked = state.name, describe_block(state, settings)
-        rows = self._zones.setdefault(zone, _ZoneChanges())
-        rows.is_planned = True
-        sent = rows.in_flight_ids
+        zone, block_reason = state.name, describe_block(state, settings)
+        zone_changes = self._zones.setdefault(zone, _ZoneChanges())
+        zone_changes.is_planned = True
+        sent_ids = zone_changes.in_flight_ids
         views = [
-            self._open_change_view(rows, zone, change, why, now)
-            for change, why in [*((c, blocked) for c in plan.changes), *plan.waiting]
-            if not (sent and change_id(zone, change) in sent)
+            self._open_change_view(zone_changes, zone, change, reason, now)
+            for change, reason in [*((c, block_reason) for c in plan.changes), *plan.waiting]
+            if not (sent_ids and change_id(zone, change) in sent_ids)
         ]
-        for held in plan.held:
-            rows.remembered.add(held.id)
+        for held in plan.held_changes:
+            zone_changes.tracked_ids.add(held.id)
             since_wall = held.change.created_wall or now.wall
             views.append(_held_view(held, self._created_wall.setdefault(held.id, since_wall)))
-        if views != rows.open:
-            rows.open = views
+        if views != zone_changes.open:
+            zone_changes.open = views
             self.revision += 1
-        self._prune(zone, rows)
+        self._prune(zone, zone_changes)
 
     def _open_change_view(
         self,
-        rows: _ZoneChanges,
+        zone_changes: _ZoneChanges,
         zone: str,
         change: Change,
-        blocked: str | None,
+        block_reason: str | None,
         now: Now,
         plan_id: str | None = None,
     ) -> ChangeView:
         """Build the view of an open change; ``plan_id`` is set if it is being written."""
         id_ = change_id(zone, change)
-        rows.remembered.add(id_)
+        zone_changes.tracked_ids.add(id_)
         self._decided_mono.setdefault(id_, now.mono)
         attempts, error = self.failures.get(id_, (0, None))
         return build_change_view(
@@ -161,7 +161,7 @@ class ChangeHistory:
             change,
             "pending" if plan_id is None else "applying",
             self._created_wall.setdefault(id_, now.wall),
-            why_not_now=blocked,
+            why_not_now=block_reason,
             plan_id=plan_id,
             attempts=attempts,
             error=error,
@@ -169,20 +169,20 @@ class ChangeHistory:
 
     def record_sent(self, plan: Plan, now: Now) -> None:
         """Mark the changes of a plan as being written."""
-        rows = self._zones.setdefault(plan.zone, _ZoneChanges())
-        rows.applying[plan.id] = [
-            self._open_change_view(rows, plan.zone, change, None, now, plan.id)
+        zone_changes = self._zones.setdefault(plan.zone, _ZoneChanges())
+        zone_changes.applying[plan.id] = [
+            self._open_change_view(zone_changes, plan.zone, change, None, now, plan.id)
             for change in plan.changes
         ]
         self.revision += 1
 
     def _pop_in_flight(self, plan: Plan) -> list[ChangeView]:
         """Remove and return the changes of a plan, or a part of one, whose write has ended."""
-        if (rows := self._zones.get(plan.zone)) is None:
+        if (zone_changes := self._zones.get(plan.zone)) is None:
             return []
-        views, keys = rows.applying.pop(plan.id, []), plan.keys
-        if rest := [view for view in views if view.key not in keys]:
-            rows.applying[plan.id] = rest
+        views, keys = zone_changes.applying.pop(plan.id, []), plan.keys
+        if remaining_views := [view for view in views if view.key not in keys]:
+            zone_changes.applying[plan.id] = remaining_views
         return [view for view in views if view.key in keys]
 
     def record_superseded(self, plan: Plan) -> None:
@@ -203,18 +203,18 @@ class ChangeHistory:
         return views
 
     def record_confirmed_by_read(
-        self, zone: str, written: Iterable[tuple[Change, str]], now: Now
+        self, zone: str, writes: Iterable[tuple[Change, str]], now: Now
     ) -> None:
         """Mark the changes that a read found in DNS as applied; each comes with its plan's id."""
-        rows = self._zones.setdefault(zone, _ZoneChanges())
+        zone_changes = self._zones.setdefault(zone, _ZoneChanges())
         views = [
-            self._open_change_view(rows, zone, change, None, now, plan_id)
-            for change, plan_id in written
+            self._open_change_view(zone_changes, zone, change, None, now, plan_id)
+            for change, plan_id in writes
         ]
         ids = {view.id for view in views}
-        rows.open = [view for view in rows.open if view.id not in ids]
+        zone_changes.open = [view for view in zone_changes.open if view.id not in ids]
         self._add_finished([self._to_applied_view(view, view.attempts, now) for view in views])
-        self._prune(zone, rows)
+        self._prune(zone, zone_changes)
 
     def _add_finished(self, views: list[ChangeView]) -> None:
         self.revision += 1
@@ -224,10 +224,10 @@ class ChangeHistory:
         views = [view for view in views if not view.is_test_write]
         self._finished += views
         self._unlisted_count += len(views)
-        del self._finished[: -max(DONE_MAX, self._unlisted_count)]
+        del self._finished[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
 
     def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
-        decided = self._decided_mono.pop(view.id, None)
+        decided_mono = self._decided_mono.pop(view.id, None)
         self._created_wall.pop(view.id, None)
         self.failures.pop(view.id, None)
         return replace(
@@ -236,23 +236,23 @@ class ChangeHistory:
             attempts=attempts,
             error=None,
             applied_wall=now.wall,
-            decided_to_applied_s=None if decided is None else now.mono - decided,
+            decided_to_applied_s=None if decided_mono is None else now.mono - decided_mono,
             failed_to_applied_s=self._failing_for_s(view, now),
         )
 
     def record_failed(self, plan: Plan, failure: Failure) -> None:
         """Record a failed write; its changes stay pending and show the error."""
-        pending: dict[str, ChangeView] = {}
+        retries: dict[str, ChangeView] = {}
         for view in self._pop_in_flight(plan):
             attempts = self.failures.get(view.id, (0, ""))[0] + 1
             self.failures[view.id] = (attempts, failure.sentence)
-            failed = replace(view, state="failed", attempts=attempts, error=failure.sentence)
-            pending[view.id] = replace(failed, state="pending", plan_id=None)
+            failed_view = replace(view, state="failed", attempts=attempts, error=failure.sentence)
+            retries[view.id] = replace(failed_view, state="pending", plan_id=None)
             if failure.kind == "refused":
-                self._add_failed(failed)
+                self._add_failed(failed_view)
         rows = self._zones.get(plan.zone)
         if rows is not None and rows.is_planned:
-            rows.open = [*(view for view in rows.open if view.id not in pending), *pending.values()]
+            rows.open = [*(view for view in rows.open if view.id not in retries), *retries.values()]
         self.revision += 1
 
     def _add_failed(self, view: ChangeView) -> None:
@@ -263,19 +263,19 @@ class ChangeHistory:
         """
         before = (view.id, "failed", view.attempts - 1)
         self._finished = [
-            one for one in self._finished if (one.id, one.state, one.attempts) != before
+            entry for entry in self._finished if (entry.id, entry.state, entry.attempts) != before
         ]
         self._finished.append(view)
-        del self._finished[: -max(DONE_MAX, self._unlisted_count)]
+        del self._finished[: -max(FINISHED_CHANGES_MAX, self._unlisted_count)]
 
     def record_published(
-        self, seen: Iterable[ExpectedRRset], now: Now, *, proxied: bool = False
+        self, rrsets: Iterable[ExpectedRRset], now: Now, *, proxied: bool = False
     ) -> None:
         """Mark changes as published once all queried name servers return them.
 
         ``proxied`` means that the names are proxied, and the provider's API returns the changes.
         """
-        keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
+        keys = {(e.plan_id, e.key, e.applied_wall) for e in rrsets}
         if not keys:
             return
         for i, view in enumerate(self._finished):
@@ -288,32 +288,32 @@ class ChangeHistory:
     def forget_zones(self, zones: Iterable[str]) -> None:
         """Drop the open changes of zones that this instance no longer writes."""
         for zone in zones:
-            if (rows := self._zones.get(zone)) is None:
+            if (zone_changes := self._zones.get(zone)) is None:
                 continue
-            rows.open, rows.is_planned = [], False
-            self._prune(zone, rows)
+            zone_changes.open, zone_changes.is_planned = [], False
+            self._prune(zone, zone_changes)
             self.revision += 1
 
-    def _prune(self, zone: str, rows: _ZoneChanges) -> None:
+    def _prune(self, zone: str, changes: _ZoneChanges) -> None:
         """Forget the ages and failures of changes that are finished or no longer needed."""
-        finished = rows.remembered - {view.id for view in rows.open} - rows.in_flight_ids
+        finished = changes.tracked_ids - {view.id for view in changes.open} - changes.in_flight_ids
         for i, view in enumerate(self._finished if finished else ()):
             if view.state == "failed" and view.id in finished:
                 self._finished[i] = replace(view, state="superseded")
                 self.revision += 1
         for id_ in finished:
-            for memory in (self._created_wall, self._decided_mono, self.failures):
-                memory.pop(id_, None)
-        rows.remembered -= finished
-        if not (rows.open or rows.applying):
+            for table in (self._created_wall, self._decided_mono, self.failures):
+                table.pop(id_, None)
+        changes.tracked_ids -= finished
+        if not (changes.open or changes.applying):
             del self._zones[zone]
 
     def views(self) -> tuple[ChangeView, ...]:
         """Return all changes: first the unfinished ones, then the finished ones, newest first."""
         zones = self._zones.values()
-        open_rows = [view for rows in zones for view in rows.open]
-        applying = [view for rows in zones for views in rows.applying.values() for view in views]
-        listed = (*applying, *open_rows, *reversed(self._finished))
-        del self._finished[:-DONE_MAX]
+        open_views = [view for changes in zones for view in changes.open]
+        in_flight = [view for rows in zones for views in rows.applying.values() for view in views]
+        all_views = (*in_flight, *open_views, *reversed(self._finished))
+        del self._finished[:-FINISHED_CHANGES_MAX]
         self._unlisted_count = 0
-        return listed
+        return all_views

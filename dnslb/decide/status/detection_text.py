@@ -29,23 +29,23 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
                 "now; dnslb will choose a health check when they have kept responding for"
             )
             return f"{text} {RELEARN_S:g} s", "no action needed"
-        case NoPage(seen, has_tcp_check):
+        case NoPage(observations, has_tcp_check):
             effect = "DNS is unchanged"
             if has_tcp_check:
                 effect = "only the TCP ports are checked, so HTTP errors do not trigger failover"
-            text = f"{describe_detection_failure(name, seen)}; meanwhile {effect}"
-            return text, detection_failure_advice(seen)
-        case NeverPassed(failing):
-            (address, why), more = failing[0], len(failing) - 1
-            others = f" and {plural(more, 'other address', 'other addresses')}" if more else ""
+            text = f"{describe_detection_failure(name, observations)}; meanwhile {effect}"
+            return text, detection_failure_advice(observations)
+        case NeverPassed(failures):
+            (address, why), more = failures[0], len(failures) - 1
+            suffix = f" and {plural(more, 'other address', 'other addresses')}" if more else ""
             text = (
-                f"{address}{others} never passed the health check of {name} ({why}); dnslb treats "
+                f"{address}{suffix} never passed the health check of {name} ({why}); dnslb treats "
                 "such an address as unknown and leaves its record unchanged"
             )
-            drain = f"dnslbctl drain {address} --lb {name} --reason down"
-            return text, f"fix the server, or take it out of DNS with {drain}"
-        case ChangedResponse(seen):
-            responses = ", ".join(dict.fromkeys(map(str, seen)))
+            drain_command = f"dnslbctl drain {address} --lb {name} --reason down"
+            return text, f"fix the server, or take it out of DNS with {drain_command}"
+        case ChangedResponse(observations):
+            responses = ", ".join(dict.fromkeys(map(str, observations)))
             text = (
                 f"all servers of {name} fail the auto-detected health check, because their "
                 f"response ({responses}) has changed since the check was chosen"
@@ -62,6 +62,6 @@ def describe_check(name: str, check: AutoCheck, path: str = "/") -> str:
         )
     # Detection also stores NOT_FOUND for a default page, whose real status is 200.
     default_page = " or a web server's default page" if check.status == NOT_FOUND else ""
-    also = f"; status {check.status}{default_page} counts as healthy" if check.status != 200 else ""
-    also += f"; a redirect to {check.leads_to} counts as healthy" if check.leads_to else ""
-    return f"{name} uses the auto-detected check {check.protocol}://{name}{path}{also}"
+    note = f"; status {check.status}{default_page} counts as healthy" if check.status != 200 else ""
+    note += f"; a redirect to {check.leads_to} counts as healthy" if check.leads_to else ""
+    return f"{name} uses the auto-detected check {check.protocol}://{name}{path}{note}"

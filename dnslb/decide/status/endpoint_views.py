@@ -17,7 +17,7 @@ from dnslb.decide.health.votes import VoteDetails
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.candidates import AddressStates
 from dnslb.decide.selection.context import EvaluationContext
-from dnslb.decide.status.explanations import NO_MAJORITY, describe_override
+from dnslb.decide.status.explanations import NO_MAJORITY_PREFIX, describe_override
 from dnslb.decide.status.selection_text import OMISSION_TEXTS
 from dnslb.model.balancers.auto_checks import client_url, is_options_check
 from dnslb.model.balancers.loadbalancer import Endpoint
@@ -26,8 +26,8 @@ from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import EndpointView
 from dnslb.model.votes.health import Verdict
 
-_CountsAs = Literal["living", "dead", "unknown", "drained"]
-_COUNTS_AS: Mapping[str, _CountsAs] = {
+_EffectiveState = Literal["living", "dead", "unknown", "drained"]
+_EFFECTIVE_STATES: Mapping[str, _EffectiveState] = {
     "healthy": "living",
     "unknown": "unknown",
     "unhealthy": "dead",
@@ -42,7 +42,7 @@ _BAD_RESPONSES = frozenset({"status", "external-redirect", "no-match", "default-
 class _AddressStatus(NamedTuple):
     """The status fields that all endpoints of one address share."""
 
-    counts_as: _CountsAs
+    counts_as: _EffectiveState
     published: bool
     flaps: int
     waiting_s: float | None
@@ -50,7 +50,7 @@ class _AddressStatus(NamedTuple):
     awaits_failback: bool
     has_healthy_role: bool
     """Whether the address is configured at several priorities and is healthy at one of them."""
-    omission: str
+    omission_reason: str
     """Why the address is not selected although it is healthy; otherwise ""."""
 
 
@@ -64,32 +64,32 @@ class EndpointSnapshot:
         self, balancer: Balancer, states: AddressStates, context: EvaluationContext
     ) -> None:
         lb, health = balancer.lb, balancer.health
-        omitted = balancer.desired.why_omitted(balancer.healthy)
+        omission_reasons = balancer.desired.omission_reasons(balancer.healthy)
         self._lb = lb
         self._indexes, self._states, self._since = health.indexes, health.states, health.since_wall
         self._votes, self._overrides = context.votes, states.overrides
         self._addresses: dict[str, _AddressStatus] = {}
-        for one, c in zip(health.addresses, states.candidates, strict=True):
-            damper, why = one.damper, omitted.get(c.address)
+        for entry, c in zip(health.addresses, states.candidates, strict=True):
+            damper, omission = entry.damper, omission_reasons.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             awaits_failback = c.address in balancer.awaiting_failback
             self._addresses[c.address] = _shared_address_status(
-                "living" if awaits_failback else _COUNTS_AS[c.state],
+                "living" if awaits_failback else _EFFECTIVE_STATES[c.state],
                 c.published,
                 damper.flap_count(context.now.mono) if damper.flaps else 0,
                 waiting_s,
                 None if waiting_s is None else damper.since_wall + waiting_s,
                 awaits_failback,
-                bool(one.roles) and c.state == "healthy" and damper.state == "up",
-                OMISSION_TEXTS.get(why, "").format(priority=c.priority) if why else "",
+                bool(entry.roles) and c.state == "healthy" and damper.state == "up",
+                OMISSION_TEXTS.get(omission, "").format(priority=c.priority) if omission else "",
             )
 
     def views(self) -> tuple[EndpointView, ...]:
         """Return the views. All auto-detected checks of one address are shown as one endpoint."""
-        detected = frozenset(self._lb.visits.checks)
+        detected_checks = frozenset(self._lb.visits.checks)
         groups: dict[int | str, list[int]] = {}
         for position, endpoint in enumerate(self._lb.endpoints):
-            key = endpoint.address if detected and endpoint in detected else position
+            key = endpoint.address if detected_checks and endpoint in detected_checks else position
             groups.setdefault(key, []).append(position)
         return tuple(self._view(group, isinstance(key, str)) for key, group in groups.items())
 
@@ -118,7 +118,7 @@ class EndpointSnapshot:
             address.settles_wall,
             client_url(request) if is_detected else "",
             tuple([self._indexes[p] for p in positions if p != position]),
-            address.omission,
+            address.omission_reason,
         )
 
     def _describe(
@@ -131,8 +131,8 @@ class EndpointSnapshot:
         lb, verdict = self._lb, self._votes.verdict(index)
         text = _describe_votes(verdict, index, self._votes.details)
         if override is not None:
-            whose = f"its site {override.site} is " if override.site else ""
-            text = f"{whose}{describe_override(override)}; {text}"
+            site_prefix = f"its site {override.site} is " if override.site else ""
+            text = f"{site_prefix}{describe_override(override)}; {text}"
         elif address.waiting_s is not None:
             text += _describe_delay(verdict, address.waiting_s, address.flaps)
         if verdict.state == "down" and endpoint.address in lb.visits.unseen:
@@ -147,8 +147,8 @@ class EndpointSnapshot:
             text += (
                 ", but the address counts as healthy because its check at another priority passes"
             )
-        elif verdict.state == "up" and address.omission:
-            text = f"{address.omission}; {text}"
+        elif verdict.state == "up" and address.omission_reason:
+            text = f"{address.omission_reason}; {text}"
         return verdict, text
 
 
@@ -159,7 +159,7 @@ def _describe_votes(verdict: Verdict, index: int, vote_details: VoteDetails) -> 
     """
     total = verdict.ups + verdict.downs + verdict.unknowns
     if total == 0:
-        return f"{NO_MAJORITY} there are no agents"
+        return f"{NO_MAJORITY_PREFIX} there are no agents"
     if verdict.state == "up":
         if total == 1:
             return "health check passed"
@@ -173,10 +173,10 @@ def _describe_votes(verdict: Verdict, index: int, vote_details: VoteDetails) -> 
             return f"{text}: {message}"
         return f"{text} ({message})" if message else text
     if not (verdict.ups or verdict.downs) and (reason := vote_details.why_inconclusive(index)):
-        return f"{NO_MAJORITY} the check was inconclusive: {reason.detail}"
+        return f"{NO_MAJORITY_PREFIX} the check was inconclusive: {reason.detail}"
     if total == 1:
-        return f"{NO_MAJORITY} the agent has no usable check result"
-    return f"{NO_MAJORITY} {_describe_missing_majority(verdict, total // 2 + 1)}"
+        return f"{NO_MAJORITY_PREFIX} the agent has no usable check result"
+    return f"{NO_MAJORITY_PREFIX} {_describe_missing_majority(verdict, total // 2 + 1)}"
 
 
 def describe_state_change(verdict: Verdict, index: int, vote_details: VoteDetails) -> str:
@@ -194,15 +194,15 @@ def describe_state_change(verdict: Verdict, index: int, vote_details: VoteDetail
     return f"{text}: {message}" if message else text
 
 
-def _describe_missing_majority(verdict: Verdict, needed: int) -> str:
-    """Say why votes fall short of the ``needed`` majority: a disagreement, or too few results."""
+def _describe_missing_majority(verdict: Verdict, quorum: int) -> str:
+    """Say why votes fall short of the ``quorum`` majority: a disagreement, or too few results."""
     if verdict.ups and verdict.downs:
-        return f"the agents disagree ({verdict.ups} up, {verdict.downs} down; {needed} must agree)"
+        return f"the agents disagree ({verdict.ups} up, {verdict.downs} down; {quorum} must agree)"
     if not (results := verdict.ups or verdict.downs):
         return "no agent has a usable check result"
     have = "1 agent has" if results == 1 else f"{results} agents have"
     return (
-        f"only {have} a check result ({'up' if verdict.ups else 'down'}) and {needed} are required"
+        f"only {have} a check result ({'up' if verdict.ups else 'down'}) and {quorum} are required"
     )
 
 

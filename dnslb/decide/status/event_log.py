@@ -63,7 +63,7 @@ class EventLog:
         """
         if failure.kind == "refused" and failure.refused_s_max is not None:
             oldest_mono = now.mono - _REFUSAL_LOG_INTERVAL_S
-            self._refusals = {m: at for m, at in self._refusals.items() if at > oldest_mono}
+            self._refusals = {m: mono for m, mono in self._refusals.items() if mono > oldest_mono}
             if message in self._refusals:
                 return
             self._refusals[message] = now.mono
@@ -81,22 +81,22 @@ class EventLog:
 
     def on_lease_acquired(self, lease: Lease, settings: Settings, paused: bool, now: Now) -> None:
         """Log what acquiring ``lease`` means; a single instance has no lease to speak of."""
-        why_not = "dry run" if settings.dry_run else "" if settings.providers else "no provider"
+        blocker = "dry run" if settings.dry_run else "" if settings.providers else "no provider"
         text = "DNS updates enabled, except where paused" if paused else "DNS updates enabled"
         if not lease.is_singleton:
-            writes = "but does not write" if why_not else "and may write"
-            text = f"{lease.holder} acquired the lease {writes} to DNS (term {lease.term})"
-        elif why_not:
-            text = f"running as a single instance; DNS is not updated ({why_not})"
+            write_text = "but does not write" if blocker else "and may write"
+            text = f"{lease.holder} acquired the lease {write_text} to DNS (term {lease.term})"
+        elif blocker:
+            text = f"running as a single instance; DNS is not updated ({blocker})"
         self.log("lease", text, now)
 
     def on_lease_lost(self, lease: Lease, settings: Settings, now: Now) -> None:
         """Log the end of ``lease``, which may be on purpose, as in a clean shutdown."""
-        writes = bool(settings.providers) and not settings.dry_run
-        stopped = " and has stopped writing to DNS" if writes else ""
-        text = f"this instance no longer holds the lease{stopped}"
+        can_write = bool(settings.providers) and not settings.dry_run
+        suffix = " and has stopped writing to DNS" if can_write else ""
+        text = f"this instance no longer holds the lease{suffix}"
         if lease.is_singleton:
-            text = "DNS updates stopped" if writes else "this instance is no longer active"
+            text = "DNS updates stopped" if can_write else "this instance is no longer active"
         self.log("lease", text, now)
 
     def on_commit_failed(self, error: str, now: Now) -> None:
@@ -107,13 +107,13 @@ class EventLog:
         for name, check, path in islice(checks, _DETECTIONS_LOGGED_MAX):
             self.log("learned", describe_check(name, check, path), now, lb=name)
 
-    def on_peer_checkpoint(self, before: Checkpoint, after: Checkpoint, now: Now) -> None:
+    def on_peer_checkpoint(self, old_checkpoint: Checkpoint, after: Checkpoint, now: Now) -> None:
         """Log the DNS changes that another instance made, as derived from its checkpoint."""
-        changes = list(changes_between(before, after, now.wall, "applied by the leader"))
+        changes = list(changes_between(old_checkpoint, after, now.wall, "applied by the leader"))
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self.log("elsewhere", change_event(change.key, change.reason), now, id=change.id)
-        if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            self.log("elsewhere", f"{plural(more, 'more change')} applied by the leader", now)
+        if (excess := len(changes) - _CHANGES_LOGGED_MAX) > 0:
+            self.log("elsewhere", f"{plural(excess, 'more change')} applied by the leader", now)
 
     def on_clock_step(self, jump_s: float, now: Now) -> None:
         direction = "forward" if jump_s > 0 else "back"
@@ -125,10 +125,10 @@ class EventLog:
             self._unlogged_stalls.append(seconds)
             return
         text = f"dnslb was unresponsive for {seconds:.2f} s (event loop stall)"
-        if unlogged := self._unlogged_stalls:
+        if stalls := self._unlogged_stalls:
             text += (
-                f", and {plural(len(unlogged), 'more time')} for up to "
-                f"{max(unlogged):.2f} s since the last such message"
+                f", and {plural(len(stalls), 'more time')} for up to "
+                f"{max(stalls):.2f} s since the last such message"
             )
         if seconds < LONG_STALL_S:
             text += "; if this is frequent, check the host's CPU load"
@@ -137,16 +137,16 @@ class EventLog:
         self.log("stall", text, now)
         self._unlogged_stalls, self._stall_logged_mono = [], now.mono
 
-    def on_command_refused(self, command: Command, why: CommandRefused, now: Now) -> None:
-        self.log("refused", f"refused '{command.kind}' from {command.by}: {why}", now)
+    def on_command_refused(self, command: Command, refusal: CommandRefused, now: Now) -> None:
+        self.log("refused", f"refused '{command.kind}' from {command.by}: {refusal}", now)
 
     def on_command_ended(self, result: CommandResult, now: Now) -> None:
-        _, command, accepted, error, uncertain = result
+        _, command, accepted, error, is_uncertain = result
         if error is not None:
-            words = " ".join((command.kind, *command.subjects))
-            outcome = "may not have been saved" if uncertain else "failed and had no effect"
-            text = f'the command "{words}" from {command.by} {outcome}: {error}'
-            self.log("unconfirmed" if uncertain else "refused", text, now)
+            command_line = " ".join((command.kind, *command.subjects))
+            outcome = "may not have been saved" if is_uncertain else "failed and had no effect"
+            text = f'the command "{command_line}" from {command.by} {outcome}: {error}'
+            self.log("unconfirmed" if is_uncertain else "refused", text, now)
             return
         text = f"{command.by} ran {command.kind}: {accepted.sentence}"
         # A short outcome already names the command, unless there was nothing to do.

@@ -23,7 +23,7 @@ _RCODE_TRUNCATED = "TRUNCATED"
 _ADDRESSES_SHOWN = 3
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
-NO_MAJORITY = "health is unknown, because"
+NO_MAJORITY_PREFIX = "health is unknown, because"
 """The phrase that describes an endpoint on which the agents have no majority.
 
 ``dnslb demo`` hides the events that contain this phrase.
@@ -32,9 +32,9 @@ NO_MAJORITY = "health is unknown, because"
 
 def describe_pending_failback(addresses: Sequence[str]) -> str:
     """Describe recovered addresses that await manual failback."""
-    stays = "stays" if len(addresses) == 1 else "stay"
+    stay_verb = "stays" if len(addresses) == 1 else "stay"
     return (
-        f"{join_limited(addresses)} recovered, but {stays} out of DNS until approved (manual "
+        f"{join_limited(addresses)} recovered, but {stay_verb} out of DNS until approved (manual "
         "failback)"
     )
 
@@ -49,8 +49,8 @@ def describe_override(override: Override) -> str:
 
 def clear_command(override: Override, settings: Settings) -> str:
     """Return the command line that clears exactly this override."""
-    only = f" --lb {settings.unambiguous_name(override.lb)}" if override.lb else ""
-    return f"dnslbctl{only} clear {shlex.quote(override.endpoint)}"
+    lb_option = f" --lb {settings.unambiguous_name(override.lb)}" if override.lb else ""
+    return f"dnslbctl{lb_option} clear {shlex.quote(override.endpoint)}"
 
 
 def describe_released(name: str) -> str:
@@ -61,14 +61,14 @@ def describe_released(name: str) -> str:
     )
 
 
-def describe_override_briefly(override: Override, *, ended: bool = False) -> str:
+def describe_override_briefly(override: Override, *, has_ended: bool = False) -> str:
     """Describe an override without its expiry, to explain a DNS change.
 
-    If ``ended`` is true, the text says that the override no longer applies. It then omits the
+    If ``has_ended`` is true, the text says that the override no longer applies. It then omits the
     operator and the reason, which would read as who ended it and why.
     """
     text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
-    if ended:
+    if has_ended:
         if isinstance(override, Cordon):
             return f"no longer {text} (node {override.node})"
         return f"no longer {OVERRIDE_PARTICIPLES[override.kind]}"
@@ -90,7 +90,7 @@ def describe_pause(pause: Pause) -> str:
     return f"paused by {pause.by}" + (f' (reason "{pause.reason}")' if pause.reason else "")
 
 
-NOT_CHECKED = "not checked yet"
+NOT_CHECKED_TEXT = "not checked yet"
 
 
 def with_current_health(reason: str, planned: int, current: int, total: int, gain: int = 0) -> str:
@@ -103,7 +103,7 @@ def with_current_health(reason: str, planned: int, current: int, total: int, gai
     if planned == current:
         return reason
     count = f" {planned} of {total} addresses healthy"
-    reason = re.sub(rf", \d+ {NOT_CHECKED}", "", reason)  # This count may be outdated too.
+    reason = re.sub(rf", \d+ {NOT_CHECKED_TEXT}", "", reason)  # This count may be outdated too.
     if reason.endswith(count) and gain * (current - planned) > 0:
         return f"{reason.removesuffix(count)} {current} of {total} addresses healthy"
     # Only the old count explains the change, or the rest of the reason, so it has to stay.
@@ -115,51 +115,51 @@ STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a m
 
 
 def describe_external_edit(
-    in_dns: Sequence[str], wanted: Sequence[str], *, is_past: bool = False
+    in_dns: Sequence[str], desired: Sequence[str], *, is_past: bool = False
 ) -> str:
     """Describe an external edit of an RRset, as a suffix such as `` to 198.51.100.1``.
 
-    For a large RRset, only the addresses that differ from ``wanted`` are listed.
+    For a large RRset, only the addresses that differ from ``desired`` are listed.
     """
     verb = "had" if is_past else "has"
-    different = frozenset(in_dns).symmetric_difference(wanted)
-    more = [address for address in in_dns if address in different]
-    less = [address for address in wanted if address in different]
-    if not more and not less:
+    difference = frozenset(in_dns).symmetric_difference(desired)
+    extra_addresses = [address for address in in_dns if address in difference]
+    less = [address for address in desired if address in difference]
+    if not extra_addresses and not less:
         return f" (it {verb} a different TTL)"
     if not in_dns:
         return " (it was deleted)"
     if len(in_dns) <= _ADDRESSES_SHOWN:
         return f" to {join_limited(in_dns)}"
-    if not more:
+    if not extra_addresses:
         return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)})"
-    missing = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
-    return f" (it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing})"
+    missing_text = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
+    return f" (it {verb} {join_limited(extra_addresses, _ADDRESSES_SHOWN)}{missing_text})"
 
 
 def describe_lag(zone: str, lag: ServerLag) -> str:
     """Describe a lagging name server of ``zone``: its response, and since when it lags."""
     server, since = f"name server {lag.server}", format_time(lag.since_wall)
     if lag.rcode not in ("", _RCODE_TRUNCATED, RCODE_KEY_REFUSED):
-        what = lag.names[0] if lag.count == 1 else f"{lag.count} records in {zone}"
-        return f"{server} {lag.sentence}, so it has not answered queries for {what} since {since}"
+        target = lag.names[0] if lag.count == 1 else f"{lag.count} records in {zone}"
+        return f"{server} {lag.sentence}, so it has not answered queries for {target} since {since}"
     if lag.silent:
         return f"{server} {lag.sentence}, so changes to {zone} cannot be verified there"
-    why = (
+    detail = (
         ", as the primary does without the TSIG key, so it may be serving a different view"
         if lag.other_view
         else ""
     )
     if lag.serials is not None:
-        answers, newest, at = lag.serials
-        if answers == newest:
-            why = f", although it has the same serial ({newest}) as {at}"
+        served_serial, newest_serial, newest_server = lag.serials
+        if served_serial == newest_serial:
+            detail = f", although it has the same serial ({newest_serial}) as {newest_server}"
         else:
-            why = f" (serial {answers}; {at} has {newest})"
+            detail = f" (serial {served_serial}; {newest_server} has {newest_serial})"
     count = f"{lag.count} " if lag.count > 1 else ""
     return (
         f"{server} has served {count}outdated records for {zone} since {since}. "
-        f"It {lag.sentence}{why}"
+        f"It {lag.sentence}{detail}"
     )
 
 
@@ -248,8 +248,8 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
         return "add the zone to exec-zones"
     if provider != "file":
         return "create the zone at the provider"
-    above = name.partition(".")[2]
-    zone = above if "." in above else name
+    parent_domain = name.partition(".")[2]
+    zone = parent_domain if "." in parent_domain else name
     return (
         f"put its zone file in the file-dir directory as {zone}.zone or db.{zone}, or list "
         "the file in file-zones"

@@ -42,12 +42,12 @@ class BlockedFailoverAlerts:
     """Whether some failures do not count yet, because the anchors must be checked again."""
 
     def build(
-        self, blocked: Sequence[BlockedFailover], possibly_down: Mapping[str, Sequence[str]]
+        self, failovers: Sequence[BlockedFailover], possibly_down: Mapping[str, Sequence[str]]
     ) -> Iterator[StatusAlert]:
         held: dict[str, list[HeldChange]] = {}
-        for change in self.queue.held.values() if blocked else ():
+        for change in self.queue.held_changes.values() if failovers else ():
             held.setdefault(change.lb, []).append(change)
-        yield from (self._alert(one, held.get(one.name, ())) for one in blocked)
+        yield from (self._alert(failover, held.get(failover.name, ())) for failover in failovers)
         yield from map(self._possibly_down_alert, possibly_down, possibly_down.values())
 
     def _possibly_down_alert(self, name: str, addresses: Sequence[str]) -> StatusAlert:
@@ -62,41 +62,41 @@ class BlockedFailoverAlerts:
         """Return whether all published addresses are down, and no other is known to be healthy."""
         return blocked.stage == "all-published" and not self.context.balancers[blocked.name].healthy
 
-    def _alert(self, blocked: BlockedFailover, held: Sequence[HeldChange]) -> StatusAlert:
+    def _alert(self, blocked: BlockedFailover, held_changes: Sequence[HeldChange]) -> StatusAlert:
         name = blocked.name
         zone = self.zones.zone_of(name)
         subjects = {"all": "", "name": name}
         if zone is not None and blocked.stage == "name-server":
             subjects |= {"provider": "", "zone": zone.name}
         possible = Kind.FAILOVER_BLOCKED.entry.causes
-        causes = [(one.id, subjects[one.scope]) for one in possible if one.scope in subjects]
-        if quoted := next(self._obstacles(blocked, zone, held), None):
-            why, step, facts = quoted.sentence, quoted.next, quoted.facts or NO_FACTS
+        causes = [(kind.id, subjects[kind.scope]) for kind in possible if kind.scope in subjects]
+        if obstacle := next(self._obstacles(blocked, zone, held_changes), None):
+            why, step, facts = obstacle.sentence, obstacle.next, obstacle.facts or NO_FACTS
             causes.insert(
-                0, (quoted.kind, "" if quoted.kind == Kind.ZONE_UNKNOWN else quoted.subject)
+                0, (obstacle.kind, "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject)
             )
         else:
             why, step, facts = self._describe_state(blocked, zone), f"dnslbctl why {name}", NO_FACTS
         sentence = f"{_describe_problem(blocked)}: {why}"
         if stale := blocked.still_served:
             sentence += f". A name server also still returns the withdrawn {join_limited(stale)}"
-        failed = () if blocked.stage == "unknown" else (*blocked.addresses, *stale)
-        facts = facts._replace(causes=tuple(causes), failed=failed)
+        failed_addresses = () if blocked.stage == "unknown" else (*blocked.addresses, *stale)
+        facts = facts._replace(causes=tuple(causes), failed=failed_addresses)
         return StatusAlert.new("critical", Kind.FAILOVER_BLOCKED, name, sentence, step, facts)
 
     def _obstacles(
-        self, blocked: BlockedFailover, zone: ZoneState | None, held: Sequence[HeldChange]
+        self, blocked: BlockedFailover, zone: ZoneState | None, held_changes: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
         name, settings = blocked.name, self.context.settings
         provider = settings.provider_of(name)
         if blocked.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
-        unseen = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
-        if unseen and (problem := self.detection_problems.get(name)):
+        never_passed = settings.by_name[name].visits.unseen.intersection(blocked.addresses)
+        if never_passed and (problem := self.detection_problems.get(name)):
             yield check_detection_alert(name, *describe_detection_problem(name, problem))
         if blocked.stage in ("provider", "all-published") and not self._lacks_alternative(blocked):
-            yield from self._write_obstacles(name, zone, held)
+            yield from self._write_obstacles(name, zone, held_changes)
 
     def _write_obstacles(
         self, name: str, zone: ZoneState | None, held: Sequence[HeldChange]
@@ -109,60 +109,60 @@ class BlockedFailoverAlerts:
             yield from zone_lookup_alerts({name: failure}, settings, now)
         if zone is not None and (not zone.refused_names or name in zone.refused_names):
             yield from zone_failure_alerts(zone, settings.provider_of(name).name, now)
-        waiting = (one for one in held if one.dropped_by is None and one.kind != "return")
-        yield from held_change_alerts(waiting, settings)
+        unapproved = (hold for hold in held if hold.dropped_by is None and hold.kind != "return")
+        yield from held_change_alerts(unapproved, settings)
         if zone is not None and (plan := self.queue.plans.get(zone.name)):
-            for one in plan.problems:
-                if name == (one.zone if isinstance(one, UnsafePlan) else one.key.name):
-                    yield problem_alert(one)
+            for problem in plan.problems:
+                if name == (problem.zone if isinstance(problem, UnsafePlan) else problem.key.name):
+                    yield problem_alert(problem)
 
-    def _describe_state(self, blocked: BlockedFailover, zone: ZoneState | None) -> str:
+    def _describe_state(self, failover: BlockedFailover, zone: ZoneState | None) -> str:
         """Describe what the failover waits for, if no other alert does."""
-        gate = describe_gate(self.context.gate, self.context.settings)
-        if why := gate or self._describe_selection(blocked):
-            return why
+        gate_text = describe_gate(self.context.gate, self.context.settings)
+        if reason := gate_text or self._describe_selection(failover):
+            return reason
         if zone is None or not zone.is_current:
             return "dnslb has not been able to read the zone yet"
-        if zone.outstanding:
+        if zone.plans_in_flight:
             return "the provider has not responded to the update yet"
-        if why := describe_block(zone, self.context.settings):
-            return why
+        if reason := describe_block(zone, self.context.settings):
+            return reason
         # An obstacle that has just cleared leaves the update in one of these two stages.
-        if not self.queue.has_planned(blocked.name):
+        if not self.queue.has_planned(failover.name):
             return "the update is being planned"
         plan = self.queue.plans.get(zone.name)
-        if plan is not None and any(change.key.name == blocked.name for change in plan.changes):
+        if plan is not None and any(change.key.name == failover.name for change in plan.changes):
             return "the update is planned, and will be sent once dnslb has stored its state"
         return "dnslb knows no reason for this; report it as a bug"
 
-    def _describe_selection(self, blocked: BlockedFailover) -> str | None:
+    def _describe_selection(self, failover: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""
-        balancer, failed = self.context.balancers[blocked.name], set(blocked.addresses)
+        balancer, failed = self.context.balancers[failover.name], set(failover.addresses)
         if self.awaits_anchors and failed & balancer.unknown:
             return "a failure counts only once the agents have checked the anchors again"
         if (view := balancer.view) is None or view.unserved:
             return None if view is None else view.sentence
-        if blocked.stage == "unknown":
-            unknown = (one for one in view.endpoints if one.counts_as == "unknown")
-            return next((one.reason for one in unknown), view.sentence)
-        if blocked.stage != "all-published":
+        if failover.stage == "unknown":
+            unknown = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
+            return next((endpoint.reason for endpoint in unknown), view.sentence)
+        if failover.stage != "all-published":
             return None if failed.isdisjoint(view.desired) else view.sentence
         if not failed.issuperset(view.desired):
             return None
         return _describe_unknown_alternative(view, balancer.unknown - failed) or view.sentence
 
 
-def _describe_unknown_alternative(view: LoadBalancerView, unknown: Collection[str]) -> str | None:
-    """Say why one of the ``unknown`` addresses does not count as healthy."""
-    for one in view.endpoints:
-        is_open = one.verdict.state == "unknown" or one.settles_wall is not None
-        if is_open and one.endpoint.address in unknown:
-            return f"{one.endpoint.address} cannot take over ({one.reason})"
+def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[str]) -> str | None:
+    """Say why one of the ``addresses`` addresses does not count as healthy."""
+    for endpoint_view in view.endpoints:
+        is_open = endpoint_view.verdict.state == "unknown" or endpoint_view.settles_wall is not None
+        if is_open and endpoint_view.endpoint.address in addresses:
+            return f"{endpoint_view.endpoint.address} cannot take over ({endpoint_view.reason})"
     return None
 
 
-def _describe_problem(blocked: BlockedFailover) -> str:
-    name, stage, addresses, is_confirmed, _ = blocked
+def _describe_problem(failover: BlockedFailover) -> str:
+    name, stage, addresses, is_confirmed, _ = failover
     listed, verb = join_limited(addresses, 3), is_or_are(addresses)
     if stage == "unknown":
         return f"{name} cannot fail over, and a failure of {listed} would go unnoticed"

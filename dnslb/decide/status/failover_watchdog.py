@@ -99,13 +99,13 @@ class FailoverWatchdog:
         zones: ZoneRegistry,
         store: StoreClient,
         history: ChangeHistory,
-        held: Mapping[str, HeldChange],
+        held_changes: Mapping[str, HeldChange],
     ) -> None:
         self._zones = zones
         self._store = store
         self._history = history
-        self._held = held
-        self.blocked: list[BlockedFailover] = []
+        self._held_changes = held_changes
+        self.blocked_failovers: list[BlockedFailover] = []
         self.possibly_down: dict[str, tuple[str, ...]] = {}
         """By name, the addresses that have had a down vote but no majority for too long."""
         self.due_mono = math.inf
@@ -118,8 +118,8 @@ class FailoverWatchdog:
         self._rejected: set[tuple[str, str]] = set()
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
-        self._answered: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
-        """`ZoneState.answered` by zone, cached for one scan."""
+        self._served_cache: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
+        """`ZoneState.served_addresses` by zone, cached for one scan."""
 
     def scan(
         self,
@@ -129,12 +129,12 @@ class FailoverWatchdog:
         *,
         zones_changed: bool,
     ) -> Iterator[None]:
-        """Update ``blocked`` and ``possibly_down``; ``evaluated`` are the names with a new view."""
+        """Update ``blocked_failovers`` and ``possibly_down``; ``evaluated`` are the names with a new view."""
         settings, mono = context.settings, context.now.mono
         can_fail_over = settings.providers and settings.agents and not settings.dry_run
         if context.lease is None or not can_fail_over:
             if self._inputs:  # The same list object means "no change".
-                self.blocked, self.possibly_down = [], {}
+                self.blocked_failovers, self.possibly_down = [], {}
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
             return
         inputs = (votes.states, votes.downs, settings, self._store.operator, self._history.revision)
@@ -150,25 +150,25 @@ class FailoverWatchdog:
         since, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         names = len(settings.loadbalancers)
         self._next_scan_mono = mono + (names / _NAMES_PER_S if names > FEW_NAMES else 0.0)
-        rejected = (one for one in self._held.values() if one.dropped_by is not None)
-        self._rejected = {(one.lb, address) for one in rejected for address in one.addresses}
-        self._unconfirmed, self._answered, self.possibly_down, states = {}, {}, {}, count.states
-        before, self._timers, blocked = self._timers, {}, []
-        for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
-            removed = (settings.monitors.index_of[one.monitor] for one in lb.removed)
+        rejected = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
+        self._rejected = {(hold.lb, address) for hold in rejected for address in hold.addresses}
+        self._unconfirmed, self._served_cache, self.possibly_down, states = {}, {}, {}, count.states
+        old_timers, self._timers, failovers = self._timers, {}, []
+        for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
+            removed = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [states[index] for index in (*indexes, *removed)]
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
             if is_suspect and not self._is_paused(lb, context):
-                timers = self._timers[lb.name] = before.get(lb.name) or _Timers()
+                timers = self._timers[lb.name] = old_timers.get(lb.name) or _Timers()
                 health = _health_of(lb, votes, self._store.operator)
-                blocked += self._examine(lb, votes, health, timers, since, context)
+                failovers += self._check_balancer(lb, votes, health, timers, since, context)
                 voted_down = _with_minority_down(lb, indexes, count, health.unknown)
-                started = {a: timers.possibly_down.get(a, since) for a in voted_down}
-                timers.possibly_down = started
-                if overdue := self._expired(started, POSSIBLY_DOWN_S, mono):
+                start_times = {a: timers.possibly_down.get(a, since) for a in voted_down}
+                timers.possibly_down = start_times
+                if overdue := self._expired(start_times, POSSIBLY_DOWN_S, mono):
                     self.possibly_down[lb.name] = overdue
             yield
-        self.blocked = blocked
+        self.blocked_failovers = failovers
 
     def _zone_of(self, lb: LoadBalancer) -> ZoneState | None:
         return self._zones.by_name.get(self._zones.of_owner.get(lb.name, ""))
@@ -177,7 +177,7 @@ class FailoverWatchdog:
         zone, provider = self._zones.of_owner.get(lb.name), context.settings.provider_of(lb.name)
         return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
 
-    def _examine(
+    def _check_balancer(
         self,
         lb: LoadBalancer,
         votes: list[int],
@@ -187,18 +187,18 @@ class FailoverWatchdog:
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``since``, and return what is overdue."""
-        published, mono = self._published(lb), context.now.mono
+        published, mono = self._published_addresses(lb), context.now.mono
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown or (not lb.endpoints and (lb.removed or published))
         timers.unknown = _start(timers.unknown, since) if is_unknown and not health.known else None
-        monitors = [one.monitor for one in (*lb.endpoints, *lb.removed)]
+        monitors = [endpoint.monitor for endpoint in (*lb.endpoints, *lb.removed)]
         last = self._last_majorities(monitors, votes, timers, mono)
         last_health = health if last == votes else _health_of(lb, last, self._store.operator)
-        failed = self._examine_failures(lb, last_health, published, timers, since, context)
-        timers.alert_votes = dict(zip(monitors, last, strict=True)) if failed else {}
+        blocked_failover = self._check_failures(lb, last_health, published, timers, since, context)
+        timers.alert_votes = dict(zip(monitors, last, strict=True)) if blocked_failover else {}
         if timers.unknown is not None and self._has_passed(timers.unknown + _unknown_s(lb), mono):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown or published))]
-        return failed
+        return blocked_failover
 
     def _last_majorities(
         self, monitors: list[Monitor], votes: list[int], timers: _Timers, mono: float
@@ -207,72 +207,70 @@ class FailoverWatchdog:
         pairs = list(zip(monitors, votes, strict=True))
         lost = (m for m, vote in pairs if vote == UNKNOWN != timers.alert_votes.get(m, UNKNOWN))
         timers.majority_lost = {m: timers.majority_lost.get(m, mono) for m in lost}
-        kept = {
+        kept_votes = {
             monitor: timers.alert_votes[monitor]
-            for monitor, at in timers.majority_lost.items()
-            if not self._has_passed(at + LAST_MAJORITY_S, mono)
+            for monitor, lost_mono in timers.majority_lost.items()
+            if not self._has_passed(lost_mono + LAST_MAJORITY_S, mono)
         }
-        return [kept.get(monitor, vote) for monitor, vote in pairs] if kept else votes
+        return [kept_votes.get(monitor, vote) for monitor, vote in pairs] if kept_votes else votes
 
-    def _examine_failures(
+    def _check_failures(
         self,
         lb: LoadBalancer,
         health: _Health,
         published: Mapping[str, bool],
         timers: _Timers,
-        since: float,
+        since_mono: float,
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance the timers of a name's failed addresses, and return what is overdue."""
         balancer, mono = context.balancers[lb.name], context.now.mono
-        timers.alternative = _start(timers.alternative, since) if health.healthy else None
+        timers.alternative = _start(timers.alternative, since_mono) if health.healthy else None
         unwanted = self._not_kept_by_operator(lb, health, published, context)
         failing = self._to_withdraw(balancer, health, unwanted, mono)
-        timers.failing = {address: timers.failing.get(address, since) for address in failing}
+        timers.failing = {address: timers.failing.get(address, since_mono) for address in failing}
         # A write that may have added a healthy address is no proof that clients get one.
         # If no address is confirmed, the failed ones may be all that the provider has.
-        current = tuple(filter(published.get, published)) or tuple(unwanted)
-        is_all_down = current and set(unwanted).issuperset(current)
-        timers.all_published = _start(timers.all_published, since) if is_all_down else None
+        in_dns = tuple(filter(published.get, published)) or tuple(unwanted)
+        is_all_down = in_dns and set(unwanted).issuperset(in_dns)
+        timers.all_published = _start(timers.all_published, since_mono) if is_all_down else None
 
-        stale = _still_served(balancer, self._served_late(lb), health, published)
-        timers.overdue = self._overdue(balancer, health, timers, mono)
-        if overdue := timers.overdue:
-            is_confirmed = all(map(published.get, overdue))
-            return [BlockedFailover(lb.name, "provider", overdue, is_confirmed, stale)]
+        stale = _still_served(balancer, self._served_by_lagging_servers(lb), health, published)
+        timers.overdue = self._overdue_addresses(balancer, health, timers, mono)
+        if overdue_addresses := timers.overdue:
+            is_confirmed = all(map(published.get, overdue_addresses))
+            return [BlockedFailover(lb.name, "provider", overdue_addresses, is_confirmed, stale)]
         if self._is_down_too_long(balancer, timers.all_published, mono):
-            return [
-                BlockedFailover(lb.name, "all-published", current, published[current[0]], stale)
-            ]
+            return [BlockedFailover(lb.name, "all-published", in_dns, published[in_dns[0]], stale)]
         return [BlockedFailover(lb.name, "name-server", stale)] if stale else []
 
-    def _is_down_too_long(self, balancer: Balancer, since: float | None, mono: float) -> bool:
-        """Return whether a name whose published addresses are down ``since`` needs an alert."""
-        if since is None or _has_all_down_alert(balancer):
+    def _is_down_too_long(self, balancer: Balancer, since_mono: float | None, mono: float) -> bool:
+        """Return whether a name whose published addresses are down ``since_mono`` needs an alert."""
+        if since_mono is None or _has_all_down_alert(balancer):
             return False
         zone = self._zone_of(balancer.lb)
         read_mono = -math.inf if zone is None else zone.read_after_mono
-        start_mono = max(since + balancer.lb.policy.down_after_s, read_mono)
+        start_mono = max(since_mono + balancer.lb.policy.down_after_s, read_mono)
         return self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono)
 
-    def _overdue(
+    def _overdue_addresses(
         self, balancer: Balancer, health: _Health, timers: _Timers, mono: float
     ) -> tuple[str, ...]:
         """Return the failed addresses that a healthy alternative should have replaced by now."""
         if timers.alternative is None or not timers.failing:
             return ()
-        waits = self._end_of_waits(balancer, health, timers.alternative)
-        timers.excused_until = max(timers.excused_until, waits)
+        waits_end_mono = self._end_of_waits(balancer, health, timers.alternative)
+        timers.excused_until = max(timers.excused_until, waits_end_mono)
         down_after_s = balancer.lb.policy.down_after_s
-        starts = {
-            a: -math.inf if a in timers.overdue else max(at + down_after_s, timers.excused_until)
-            for a, at in timers.failing.items()
+        start_times = {
+            a: -math.inf if a in timers.overdue else max(start + down_after_s, timers.excused_until)
+            for a, start in timers.failing.items()
         }
-        return self._expired(starts, WITHDRAWAL_S_MAX, mono)
+        return self._expired(start_times, WITHDRAWAL_S_MAX, mono)
 
     def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
         """Return the addresses whose timers have run for ``limit_s``."""
-        return tuple(a for a, at in starts.items() if self._has_passed(at + limit_s, mono))
+        return tuple(a for a, start in starts.items() if self._has_passed(start + limit_s, mono))
 
     def _has_passed(self, limit_mono: float, mono: float) -> bool:
         """Return whether a time limit has expired; if not, schedule a scan for that time."""
@@ -280,9 +278,9 @@ class FailoverWatchdog:
             self.due_mono = min(self.due_mono, max(limit_mono, self._next_scan_mono))
         return mono >= limit_mono
 
-    def _published(self, lb: LoadBalancer) -> Mapping[str, bool]:
+    def _published_addresses(self, lb: LoadBalancer) -> Mapping[str, bool]:
         """Return the addresses that the provider may have; True marks the confirmed ones."""
-        found = self._zones.published(lb.name)
+        found = self._zones.published_addresses(lb.name)
         unconfirmed = dict.fromkeys(sorted(self._possibly_written(lb)), False)
         if found is None:
             # Ownership is per RRset, so a stored AAAA record says nothing about the A record.
@@ -297,23 +295,23 @@ class FailoverWatchdog:
         if zone is None or lb.name not in zone.names_read or not zone.is_read_under_lease:
             # The stored state also covers a previous leader's writes. It is not used after a read,
             # because it still lists the writes that the provider refused.
-            owned = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
-            return {a for one in owned if one for values in one.possible_values for a in values}
+            rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
+            return {a for one in rrsets if one for values in one.possible_values for a in values}
         if zone.name not in self._unconfirmed:
             self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
         return self._unconfirmed[zone.name].get(lb.name, set())
 
-    def _served_late(self, lb: LoadBalancer) -> set[str]:
+    def _served_by_lagging_servers(self, lb: LoadBalancer) -> set[str]:
         """Return what the name servers return for a name, if it lags beyond `verify-timeout`."""
         zone = self._zone_of(lb)
         if zone is None or not any(
             lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging
         ):
             return set()
-        if zone.name not in self._answered:
-            self._answered[zone.name] = dict(zone.answered)
-        answered = self._answered[zone.name]
-        return {a for rtype in lb.rtypes for a in answered.get(RRsetKey(lb.name, rtype), ())}
+        if zone.name not in self._served_cache:
+            self._served_cache[zone.name] = dict(zone.served_addresses)
+        served_by_key = self._served_cache[zone.name]
+        return {a for rtype in lb.rtypes for a in served_by_key.get(RRsetKey(lb.name, rtype), ())}
 
     def _not_kept_by_operator(
         self, lb: LoadBalancer, health: _Health, published: Collection[str], context: PassContext
@@ -325,13 +323,13 @@ class FailoverWatchdog:
         zone = self._zone_of(lb)
         if failing and zone and lb.name in zone.names_read and context.settings.drift != "restore":
             keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
-            edited = [
+            edited_rtypes = [
                 key.rtype
                 for key in keys
-                if (owned := self._store.decisions.owned.get(key)) is not None
-                and not matches_our_write(zone.rrsets.get(key), owned)
+                if (owned_rrset := self._store.decisions.owned.get(key)) is not None
+                and not matches_our_write(zone.rrsets.get(key), owned_rrset)
             ]
-            failing = [address for address in failing if rtype_of(address) not in edited]
+            failing = [address for address in failing if rtype_of(address) not in edited_rtypes]
         return failing
 
     def _to_withdraw(
@@ -340,13 +338,13 @@ class FailoverWatchdog:
         """Return the ``failing`` addresses, unless `min-published` keeps them."""
         if not (failing and health.healthy):
             return failing
-        ready = {
+        ready_priorities = {
             address: priority
             for address, priority in health.healthy.items()
             if address not in balancer.awaiting_failback
             and self._has_passed(_end_of_up_after(balancer, address, mono), mono)
         }
-        return _beyond_min_published(balancer.lb, ready or health.healthy, failing)
+        return _beyond_min_published(balancer.lb, ready_priorities or health.healthy, failing)
 
     def _end_of_waits(self, balancer: Balancer, health: _Health, healthy_mono: float) -> float:
         """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
@@ -382,12 +380,12 @@ def _health_of(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
         if override is not None:
             overrides.setdefault(endpoint.address, set()).add(override.kind)
         is_forced_up = override is not None and override.kind == "force-up"
-        seen = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
+        tier_votes = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
         lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
-        seen.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
-    health, removed = _Health(), {one.address for one in lb.removed}
+        tier_votes.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
+    health, removed = _Health(), {endpoint.address for endpoint in lb.removed}
     for address, by_priority in tiers.items():
-        priority = min((p for p, seen in by_priority.items() if DOWN not in seen), default=None)
+        priority = min((p for p, states in by_priority.items() if DOWN not in states), default=None)
         if priority is None:
             health.failing.append(address)
         if address in removed or overrides.get(address, set()) - {"force-up"}:
@@ -406,7 +404,7 @@ def _with_minority_down(
 ) -> list[str]:
     """Return those of the ``unknown`` addresses that have a down vote, but no majority for it."""
     pairs = zip(lb.endpoints, indexes, strict=True) if unknown else ()
-    voted = {one.address for one, i in pairs if count.downs[i] and count.states[i] == UNKNOWN}
+    voted = {entry.address for entry, i in pairs if count.downs[i] and count.states[i] == UNKNOWN}
     return [address for address in unknown if address in voted]
 
 
@@ -414,22 +412,22 @@ def _beyond_min_published(
     lb: LoadBalancer, healthy: Mapping[str, int], failing: list[str]
 ) -> list[str]:
     """Return the failing addresses, unless `min-published` accounts for all of them."""
-    active = min(healthy.values())
-    serving = [address for address, priority in healthy.items() if priority == active]
+    active_priority = min(healthy.values())
+    serving = [address for address, priority in healthy.items() if priority == active_priority]
     if (share := lb.policy.min_share) is None:
         return failing if len(failing) > lb.policy.min_published - len(serving) else []
-    tier = {one.address for one in lb.endpoints if one.priority == active}
+    tier = {endpoint.address for endpoint in lb.endpoints if endpoint.priority == active_priority}
     excess = []
     for rtype in lb.rtypes:
         size, up, down = (
-            [a for a in some if rtype_of(a) == rtype] for some in (tier, serving, failing)
+            [a for a in group if rtype_of(a) == rtype] for group in (tier, serving, failing)
         )
         excess += down if len(down) > share_of(share, len(size)) - len(up) else []
     return excess
 
 
 def _unknown_s(lb: LoadBalancer) -> float:
-    slowest_s = max((one.monitor.interval_s for one in lb.endpoints), default=0.0)
+    slowest_s = max((endpoint.monitor.interval_s for endpoint in lb.endpoints), default=0.0)
     return max(UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX * slowest_s)
 
 
@@ -442,6 +440,6 @@ def _still_served(
     balancer: Balancer, served: set[str], health: _Health, published: Collection[str]
 ) -> tuple[str, ...]:
     """Return the withdrawn, failed addresses that a name server has beyond `verify-timeout`."""
-    stale = tuple(a for a in health.failing if a in served and a not in published)
+    stale_addresses = tuple(a for a in health.failing if a in served and a not in published)
     is_all_down = served.issubset(health.failing) and not _has_all_down_alert(balancer)
-    return stale if health.healthy or is_all_down else ()
+    return stale_addresses if health.healthy or is_all_down else ()

@@ -18,47 +18,47 @@ from dnslb.model.views.status import ChangeView
 
 def changed_rrsets(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
     """Return the owned RRsets whose newest values differ, with None for those no longer owned."""
-    old, new = before.owned, after.owned
-    changed = {key: one for key, one in new.items() if old.get(key) is not one}
-    found: dict[RRsetKey, OwnedRRset | None] = {
+    old, new_rrsets = before.owned, after.owned
+    changed = {key: rrset for key, rrset in new_rrsets.items() if old.get(key) is not rrset}
+    changes: dict[RRsetKey, OwnedRRset | None] = {
         key: one for key, one in changed.items() if key not in old or old[key].newest != one.newest
     }
-    return found | dict.fromkeys(old.keys() - new.keys())
+    return changes | dict.fromkeys(old.keys() - new_rrsets.keys())
 
 
 def changes_between(
-    before: Checkpoint, after: Checkpoint, wall: float, why: str
+    before: Checkpoint, after: Checkpoint, wall: float, reason: str
 ) -> Iterator[ChangeView]:
     """Yield the DNS changes between two checkpoints, as applied changes.
 
-    ``wall`` is when this instance learned of them, and ``why`` is the reason to show.
+    ``wall`` is when this instance learned of them, and ``reason`` is the reason to show.
     """
-    old, new = before.owned, after.owned
-    for key, owned in new.items():
+    old, new_rrsets = before.owned, after.owned
+    for key, rrset in new_rrsets.items():
         # A key that is new was adopted, or its first write is not confirmed yet.
-        if (known := old.get(key, owned)) is not owned and known.values != owned.values:
-            yield _change(key, owned, known.values, wall, why)
-    for key in sorted(old.keys() - new.keys()):
+        if (old_rrset := old.get(key, rrset)) is not rrset and old_rrset.values != rrset.values:
+            yield _change(key, rrset, old_rrset.values, wall, reason)
+    for key in sorted(old.keys() - new_rrsets.keys()):
         # Without the intent to delete it, the RRset was released and is still in DNS.
-        if (known := old[key]).intended == () and known.values:
-            yield _change(key, replace(known, values=()), known.values, wall, why)
+        if (old_rrset := old[key]).intended == () and old_rrset.values:
+            yield _change(key, replace(old_rrset, values=()), old_rrset.values, wall, reason)
 
 
 def _change(
-    key: RRsetKey, owned: OwnedRRset, old: tuple[str, ...], wall: float, why: str
+    key: RRsetKey, rrset: OwnedRRset, old_values: tuple[str, ...], wall: float, reason: str
 ) -> ChangeView:
-    new = owned.values
-    added = [value for value in new if value not in old]
-    withdrawn = [value for value in old if value not in new]
+    new = rrset.values
+    added = [value for value in new if value not in old_values]
+    withdrawn = [value for value in old_values if value not in new]
     change = Change(
         key,
-        RRset(key, owned.ttl, old) if old else None,
-        RRset(key, owned.ttl, new) if new else None,
-        legacy_text.change_reason(added, withdrawn, why),
+        RRset(key, rrset.ttl, old_values) if old_values else None,
+        RRset(key, rrset.ttl, new) if new else None,
+        legacy_text.change_reason(added, withdrawn, reason),
         "health",
     )
     # The writer computed the id from the TTL that it requested, not the one that was stored.
-    sent = replace(change, after=RRset(key, owned.asked_ttl or owned.ttl, new) if new else None)
-    id_ = change_id(owned.zone, sent)
-    view = build_change_view(id_, owned.zone, change, "applied", wall, applied_wall=wall)
-    return replace(view, proxied=True) if owned.proxied is True else view
+    sent = replace(change, after=RRset(key, rrset.asked_ttl or rrset.ttl, new) if new else None)
+    id_ = change_id(rrset.zone, sent)
+    view = build_change_view(id_, rrset.zone, change, "applied", wall, applied_wall=wall)
+    return replace(view, proxied=True) if rrset.proxied is True else view

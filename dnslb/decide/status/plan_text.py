@@ -15,15 +15,15 @@ from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
 
-_OVERRIDES_SHOWN = _ADDRESSES_SHOWN = 3
-_DELETIONS = {
+_OVERRIDES_SHOWN_MAX = _ADDRESSES_SHOWN_MAX = 3
+_DELETION_TEXTS = {
     "other-family": "{} still has addresses of the other IP version",
     "when-all-down": 'no address is healthy, and the policy is when-all-down = "none"',
     "release": "deleted at the request of {}",
     "undeclared": "deleted, because the name is no longer declared and delete-after has passed",
 }
 _TEST_WRITE = "test write to check that the name servers load the zone file; no address is changed"
-_RAISES_SERIAL = (
+_SERIAL_BUMP_TEXT = (
     "the zone was edited without raising its serial, so secondaries would miss the edit; "
     "dnslb increments the serial"
 )
@@ -32,12 +32,12 @@ _RAISES_SERIAL = (
 def describe_reason(reason: reasons.Reason) -> str:
     """Return the text for one of the planner's reasons."""
     match reason:
-        case reasons.Update(d, added, withdrawn):
-            text = change_reason(added, withdrawn, _explain_update(d, added, withdrawn))
+        case reasons.Update(diff, added, withdrawn):
+            text = change_reason(added, withdrawn, _explain_update(diff, added, withdrawn))
         case reasons.LimitHold():
             text = _describe_limit_hold(reason)
-        case reasons.OwnershipHold(d):
-            text = _describe_ownership_hold(d)
+        case reasons.OwnershipHold(diff):
+            text = _describe_ownership_hold(diff)
         case reasons.WildcardHold():
             text = _describe_wildcard_hold(reason)
         case reasons.ConfigurationHold():
@@ -50,9 +50,9 @@ def describe_reason(reason: reasons.Reason) -> str:
                 f"names below {domain} disappeared within delete-after"
             )
         case reasons.Deletion(kind, subject):
-            text = _DELETIONS[kind].format(subject)
+            text = _DELETION_TEXTS[kind].format(subject)
         case reasons.SerialBump(is_test_write):
-            text = _TEST_WRITE if is_test_write else _RAISES_SERIAL
+            text = _TEST_WRITE if is_test_write else _SERIAL_BUMP_TEXT
         case reasons.Stall(settings):
             text = describe_wait(GateState.AFTER_STALL, settings)
         case Pause():
@@ -64,12 +64,12 @@ def describe_wait(state: GateState, settings: Settings) -> str:
     """Say what a gate that is not open waits for. The text is constant while the state lasts."""
     if state is GateState.UNCONFIGURED:
         return "the configuration is not loaded yet"
-    what, agents = "DNS updates", len(settings.agents)
+    subject, agents = "DNS updates", len(settings.agents)
     if state is GateState.AFTER_STALL:
-        what = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
+        subject = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
     if agents == 1:
-        return f"{what} wait until every endpoint has been checked"
-    return f"{what} wait until {settings.quorum} of {agents} agents have checked every endpoint"
+        return f"{subject} wait until every endpoint has been checked"
+    return f"{subject} wait until {settings.quorum} of {agents} agents have checked every endpoint"
 
 
 def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
@@ -81,17 +81,17 @@ def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
     return f"{text} ({gate.finished_agents} finished so far)" if has_count else text
 
 
-def _explain_update(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+def _explain_update(diff: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
     """Explain why these addresses change, including any override that caused it."""
-    text = _explain_difference(d, added, withdrawn)
-    if d.ownership == "drifted":
+    text = _explain_difference(diff, added, withdrawn)
+    if diff.ownership == "drifted":
         return text
-    if d.existing is not None and not added and not withdrawn:
-        return f"from {d.existing.ttl} to {d.ttl} s"
+    if diff.existing is not None and not added and not withdrawn:
+        return f"from {diff.existing.ttl} to {diff.ttl} s"
     overrides = {
         address: override
         for address in (*added, *withdrawn)
-        if (override := describe_causing_override(d.balancer, address, adds=address in added))
+        if (override := describe_causing_override(diff.balancer, address, adds=address in added))
     }
     return prefix_with_overrides(overrides, added, withdrawn, text) if overrides else text
 
@@ -101,35 +101,35 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
     if d.ownership == "drifted":
         return "reverting a change made outside dnslb"
     balancer, selection = d.balancer, describe_selection(d.balancer)
-    if not (gone := sorted(d.unconfigured.intersection(withdrawn))):
+    if not (unconfigured := sorted(d.unconfigured.intersection(withdrawn))):
         return selection
     # Avoid "no longer": an address that was added outside dnslb was never configured.
-    where = "among the discovered endpoints" if balancer.lb.sources else "in the configuration"
-    text = f"{_name_part_of_change(gone, added, withdrawn)} not {where}"
+    location = "among the discovered endpoints" if balancer.lb.sources else "in the configuration"
+    text = f"{_name_part_of_change(unconfigured, added, withdrawn)} not {location}"
     if d.ownership == "unmanaged":
         text = "replacing an unmanaged record"
     # Healthy addresses that take their place need no explanation of their own.
     are_healthy = balancer.desired.rule == "verdict" and balancer.healthy.issuperset(added)
-    explains_all = len(gone) == len(withdrawn) and (are_healthy or not added)
+    explains_all = len(unconfigured) == len(withdrawn) and (are_healthy or not added)
     return text if explains_all else f"{text}; {selection}"
 
 
 def _name_part_of_change(
-    part: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]
+    addresses: Sequence[str], added: Sequence[str], withdrawn: Sequence[str]
 ) -> str:
     """Return the start of a clause about some addresses of a change, e.g. ``192.0.2.1 is``.
 
     The change's description already lists its addresses, so a pronoun stands for all of them.
     """
-    if set(part) == {*added, *withdrawn}:
-        return "it is" if len(part) == 1 else "they are"
-    return f"{join_limited(part, _ADDRESSES_SHOWN)} {is_or_are(part)}"
+    if set(addresses) == {*added, *withdrawn}:
+        return "it is" if len(addresses) == 1 else "they are"
+    return f"{join_limited(addresses, _ADDRESSES_SHOWN_MAX)} {is_or_are(addresses)}"
 
 
 def prefix_with_overrides(
-    overrides: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], why: str
+    overrides: Mapping[str, str], added: Sequence[str], withdrawn: Sequence[str], reason: str
 ) -> str:
-    """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
+    """Prefix the reason ``reason`` with the overrides that caused a change, each listed once.
 
     ``overrides`` maps addresses to descriptions of their overrides. The text says which addresses
     an override applies to, unless it applies to all that change.
@@ -142,9 +142,9 @@ def prefix_with_overrides(
         text if is_shared else f"{_name_part_of_change(part, added, withdrawn)} {text}"
         for text, part in addresses.items()
     ]
-    if (more := len(clauses) - _OVERRIDES_SHOWN) > 0:
-        clauses[_OVERRIDES_SHOWN:] = [plural(more, "more override")]
-    return "; ".join([*clauses, why])
+    if (omitted_count := len(clauses) - _OVERRIDES_SHOWN_MAX) > 0:
+        clauses[_OVERRIDES_SHOWN_MAX:] = [plural(omitted_count, "more override")]
+    return "; ".join([*clauses, reason])
 
 
 def _describe_ownership_hold(d: RRsetDifference) -> str:
@@ -161,21 +161,21 @@ def _describe_ownership_hold(d: RRsetDifference) -> str:
 
 
 def _describe_wildcard_hold(hold: reasons.WildcardHold) -> str:
-    different, wildcard = hold
-    owner, wanted = different[0].key.name, [value for d in different for value in d.wanted]
+    differences, wildcard = hold
+    owner, values = differences[0].key.name, [value for d in differences for value in d.wanted]
     branch = wildcard.branch(name := plain_name(owner))
-    others = f"names below {name}" if branch == name else f"{branch} and other names below it"
+    scope = f"names below {name}" if branch == name else f"{branch} and other names below it"
     text = (
         f"{owner} is currently answered by the wildcard {wildcard.owner}; its own record "
-        f"({join_limited(wanted)}) would override the wildcard, and {others} would stop resolving"
+        f"({join_limited(values)}) would override the wildcard, and {scope} would stop resolving"
     )
-    lost = wildcard.lost_rtypes(d.key.rtype for d in different)
+    lost = wildcard.lost_rtypes(d.key.rtype for d in differences)
     return f"{text}. The name would lose its {', '.join(lost)} records" if lost else text
 
 
 def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
     changes = (("withdraw", hold.withdrawn), ("add", hold.added))
-    parts = [f"{verb} {join_limited(addresses)}" for verb, addresses in changes if addresses]
+    parts = [f"{action} {join_limited(addresses)}" for action, addresses in changes if addresses]
     if hold.ttl is not None:
         parts.append(f"set the TTL to {hold.ttl}")
     return (
@@ -185,12 +185,12 @@ def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
 
 
 def _describe_limit_hold(hold: reasons.LimitHold) -> str:
-    (d, addresses, limit), numbers = hold, ""
+    (d, addresses, limit), detail = hold, ""
     if limit is not None:
         key = "max-withdraw-total" if limit.is_global else "max-withdraw"
-        per = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
-        numbers = f" ({key} = {limit.share * 100:g}% per {per})"
+        window_text = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"
+        detail = f" ({key} = {limit.share * 100:g}% per {window_text})"
     return (
-        f"withdrawing {join_limited(addresses)} from {d.key} exceeds the withdrawal limit{numbers} "
+        f"withdrawing {join_limited(addresses)} from {d.key} exceeds the withdrawal limit{detail} "
         f"and needs approval; {_explain_difference(d, (), addresses)}"
     )

@@ -15,7 +15,7 @@ from dnslb.decide.selection.result import DesiredAddresses, SelectionReason, Why
 from dnslb.decide.status import explanations
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, LoadBalancer
 
-_LAST_RESORTS = {
+_LAST_RESORT_TEXTS = {
     "site-drained": "as a last resort",
     "awaiting-failback": "without failback approval",
 }
@@ -24,15 +24,15 @@ _ALL_DOWN_EFFECTS = {
     "fallback": "the fallback is published",
     "none": "no address is published",
 }
-_STANDBY = "standby (priority {priority})"
+_STANDBY_TEXT = "standby (priority {priority})"
 OMISSION_TEXTS = {
-    Why.BEST_PRIORITY: _STANDBY,
-    Why.BEST_PRIORITY_UNKNOWN: _STANDBY,
-    Why.AWAITING_REPLACEMENT: _STANDBY,
+    Why.BEST_PRIORITY: _STANDBY_TEXT,
+    Why.BEST_PRIORITY_UNKNOWN: _STANDBY_TEXT,
+    Why.AWAITING_REPLACEMENT: _STANDBY_TEXT,
     Why.SIZE_LIMIT: f"over the limit of {ADDRESSES_MAX} addresses per IP version",
-    Why.BEST_TARGET: _STANDBY,
-    Why.AWAITING_TARGET: _STANDBY,
-    Why.AWAITING_PRIMARY: _STANDBY,
+    Why.BEST_TARGET: _STANDBY_TEXT,
+    Why.AWAITING_TARGET: _STANDBY_TEXT,
+    Why.AWAITING_PRIMARY: _STANDBY_TEXT,
 }
 """What the view of a healthy endpoint shows, for each reason that can leave its address out."""
 
@@ -50,16 +50,16 @@ def describe_causing_override(balancer: Balancer, address: str, *, adds: bool) -
         if (override.kind == "force-up") == adds and not is_redundant:
             return explanations.describe_override_briefly(override)
     elif (ended := balancer.overrides.ended.get(address)) and (ended.kind == "force-up") != adds:
-        return explanations.describe_override_briefly(ended, ended=True)
+        return explanations.describe_override_briefly(ended, has_ended=True)
     return None
 
 
-def describe_exempt_cordons(lb: LoadBalancer, exempt: Mapping[str, CordonExemption]) -> str:
+def describe_exempt_cordons(lb: LoadBalancer, exemptions: Mapping[str, CordonExemption]) -> str:
     """Name the cordoned nodes that stay in DNS, with the reasons; "" if there are none."""
     clauses = []
-    for why in dict.fromkeys(exempt.values()):
+    for why in dict.fromkeys(exemptions.values()):
         nodes = dict(lb.cordoned)
-        names = list(dict.fromkeys(nodes[a] for a, own in exempt.items() if own is why))
+        names = list(dict.fromkeys(nodes[a] for a, reason in exemptions.items() if reason is why))
         reason = {
             CordonExemption.NO_OTHER_ADDRESS: "no uncordoned endpoint is available",
             CordonExemption.NO_OTHER_IPV4: "no uncordoned IPv4 endpoint is available",
@@ -81,18 +81,18 @@ class SelectionText:
     ) -> None:
         self._lb, self._desired, self._unchecked = lb, desired, unchecked
         self._noun = "target" if lb.policy.is_cname else "address"
-        self._nouns = "targets" if lb.policy.is_cname else "addresses"
+        self._plural_noun = "targets" if lb.policy.is_cname else "addresses"
 
     def sentence(self) -> str:
         """Return the explanation, with one clause for each reason."""
         return "; ".join(map(self._clause, self._desired.reasons))
 
     def _clause(self, reason: SelectionReason) -> str:  # A flat match.
-        why, subjects, sources, _ = reason
+        rule_effect, subjects, sources, _ = reason
         policy = self._lb.policy
-        match why:
+        match rule_effect:
             case Why.BEST_PRIORITY | Why.BEST_PRIORITY_UNKNOWN:
-                clauses = self._active_priority(why) + self._last_resorts(subjects)
+                clauses = self._active_priority(rule_effect) + self._last_resort_clauses(subjects)
                 return "; ".join([self._counts(), *clauses])
             case Why.RECOVERY_GRACE:
                 return (
@@ -103,18 +103,18 @@ class SelectionText:
                 setting = f"min-published = {policy.min_published_text}"
                 return f"{', '.join(subjects)} {_stay(subjects)} in DNS ({setting})"
             case Why.FAIL_STATIC:
-                return self._unknown(self._kept(subjects, "DNS is unchanged"))
+                return self._unknown(self._describe_kept(subjects, "DNS is unchanged"))
             case Why.AWAITING_REPLACEMENT:
                 return (
                     f"{join_limited(list(subjects))} (no longer configured) {_stay(subjects)} in "
-                    f"DNS until {_awaited(self._desired.awaited, list(sources))}"
+                    f"DNS until {_describe_awaited(self._desired.awaited, list(sources))}"
                 )
             case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
-                return self._all_down(why, subjects)
+                return self._describe_all_down(rule_effect, subjects)
             case Why.SIZE_LIMIT:
-                more = "address is" if len(subjects) == 1 else "addresses are"
+                phrase = "address is" if len(subjects) == 1 else "addresses are"
                 return (
-                    f"{len(subjects)} more {more} not published, because dnslb publishes at most "
+                    f"{len(subjects)} more {phrase} not published, because dnslb publishes at most "
                     f"{ADDRESSES_MAX} addresses of each IP version for a name"
                 )
             case Why.BEST_TARGET:
@@ -123,7 +123,7 @@ class SelectionText:
             case Why.AWAITING_TARGET:
                 return (
                     f"{join_limited(list(subjects)[:1])} is no longer configured, but stays in DNS "
-                    f"until {_awaited([*self._desired.awaited, *sources], ())}"
+                    f"until {_describe_awaited([*self._desired.awaited, *sources], ())}"
                 )
             case Why.TARGET_KEPT:
                 effect = "the current record is kept" if self._lb.published else "DNS is unchanged"
@@ -143,64 +143,64 @@ class SelectionText:
         """
         candidates = self._lb.candidates
         states, total = [c.last_resort or c.state for c in candidates], len(candidates)
-        healthy = states.count("healthy") + states.count("awaiting-failback")
-        drained = states.count("drained") + states.count("site-drained")
-        forced = states.count("forced-down")
-        if total == 1 and not (drained or forced):
-            return f"the only {self._noun} is {'healthy' if healthy else 'down'}"
-        text = f"{healthy} of {total} {self._nouns} healthy"
-        for count, state in ((drained, "drained"), (forced, "forced down")):
+        healthy_count = states.count("healthy") + states.count("awaiting-failback")
+        drained_count = states.count("drained") + states.count("site-drained")
+        forced_count = states.count("forced-down")
+        if total == 1 and not (drained_count or forced_count):
+            return f"the only {self._noun} is {'healthy' if healthy_count else 'down'}"
+        text = f"{healthy_count} of {total} {self._plural_noun} healthy"
+        for count, state in ((drained_count, "drained"), (forced_count, "forced down")):
             if count and count == total:
-                return f"{self._all()} {is_or_are(candidates)} {state}"
+                return f"{self._all_candidates_phrase()} {is_or_are(candidates)} {state}"
             if count:
                 text += f", {count} {state}"
         # An address of unknown health that stays in DNS gets a clause of its own.
         if self._unchecked and (new := set(self._unchecked).difference(self._lb.published or ())):
-            text += f", {len(new)} {explanations.NOT_CHECKED}"
+            text += f", {len(new)} {explanations.NOT_CHECKED_TEXT}"
         return text
 
-    def _all(self) -> str:
+    def _all_candidates_phrase(self) -> str:
         count = len(self._lb.candidates)
-        few = {1: f"the only {self._noun}", 2: f"both {self._nouns}"}
-        return few.get(count, f"all {count} {self._nouns}")
+        phrase_by_count = {1: f"the only {self._noun}", 2: f"both {self._plural_noun}"}
+        return phrase_by_count.get(count, f"all {count} {self._plural_noun}")
 
-    def _active_priority(self, why: Why) -> list[str]:
+    def _active_priority(self, effect: Why) -> list[str]:
         """Name the active priority if there are several, and its addresses of unknown health."""
-        lb, active, clauses = self._lb, self._lb.active_priority, []
-        if why is Why.BEST_PRIORITY_UNKNOWN:
-            health = f"the health of the priority {active} endpoints"
-            return [f"dnslb does not fail over to a standby while {health} is unknown"]
+        lb, priority, clauses = self._lb, self._lb.active_priority, []
+        if effect is Why.BEST_PRIORITY_UNKNOWN:
+            health_text = f"the health of the priority {priority} endpoints"
+            return [f"dnslb does not fail over to a standby while {health_text} is unknown"]
         if len(priorities := {c.priority for c in lb.candidates}) > 1:
-            tier = "primary" if active == min(priorities) else "standby"
-            clauses.append(f"the {tier} (priority {active}) is active")
-        if unknown := [
-            c.address for c in lb.serving if c.state == "unknown" and c.priority == active
+            tier = "primary" if priority == min(priorities) else "standby"
+            clauses.append(f"the {tier} (priority {priority}) is active")
+        if unknown_addresses := [
+            c.address for c in lb.serving if c.state == "unknown" and c.priority == priority
         ]:
-            whose = "its" if len(unknown) == 1 else "their"
-            clauses.append(f"{_stay_in_dns(unknown)} while {whose} health is unknown")
+            pronoun = "its" if len(unknown_addresses) == 1 else "their"
+            clauses.append(f"{_stay_in_dns(unknown_addresses)} while {pronoun} health is unknown")
         return clauses
 
-    def _last_resorts(self, chosen: Collection[str]) -> list[str]:
-        used = [c for c in self._lb.serving if c.last_resort and c.address in chosen]
+    def _last_resort_clauses(self, selection: Collection[str]) -> list[str]:
+        in_use = [c for c in self._lb.serving if c.last_resort and c.address in selection]
         return [
-            f"{join_limited(addresses)} {is_or_are(addresses)} published {how}, because no other "
+            f"{join_limited(addresses)} {is_or_are(addresses)} published {text}, because no other "
             "address is available"
-            for kind, how in _LAST_RESORTS.items()
-            if used and (addresses := [c.address for c in used if c.last_resort == kind])
+            for kind, text in _LAST_RESORT_TEXTS.items()
+            if in_use and (addresses := [c.address for c in in_use if c.last_resort == kind])
         ]
 
     def _target(self, best: AddressCandidate) -> str:
         """Return the predicate that says why this CNAME target was selected."""
-        rivals = [c for c in self._lb.serving if c.state == "healthy" and c is not best]
+        alternatives = [c for c in self._lb.serving if c.state == "healthy" and c is not best]
         if best.state == "unknown":
             return "stays in DNS while its health is unknown"
-        if any(c.priority == best.priority for c in rivals):
+        if any(c.priority == best.priority for c in alternatives):
             return "is already published and still healthy" if best.published else "is listed first"
-        if rivals:
+        if alternatives:
             return f"has the best priority ({best.priority}) of the available targets"
         if best.last_resort:
-            how = _LAST_RESORTS[best.last_resort]
-            return f"is published {how}, because no other target is available"
+            last_resort_text = _LAST_RESORT_TEXTS[best.last_resort]
+            return f"is published {last_resort_text}, because no other target is available"
         return "is the only available target"
 
     def _unknown(self, effect: str) -> str:
@@ -209,47 +209,47 @@ class SelectionText:
         ``effect`` is a clause on what this means for DNS, or "".
         """
         total = len(self._lb.candidates)
-        waits = [c.up_after_s for c in self._lb.candidates if c.up_after_s]
-        if self._lb.history.missing_sources or not waits:
-            return self._missing_health() + (effect and f", so {effect}")
-        subject = f"{len(waits)} of {total} {self._nouns}"
-        if len(waits) == total:
-            subject = f"the {self._noun if total == 1 else self._nouns}"
-        text = f"waiting {min(waits):g} s for {subject} to stay up (up-after)"
+        delays_s = [c.up_after_s for c in self._lb.candidates if c.up_after_s]
+        if self._lb.history.missing_sources or not delays_s:
+            return self._describe_missing_health() + (effect and f", so {effect}")
+        subject = f"{len(delays_s)} of {total} {self._plural_noun}"
+        if len(delays_s) == total:
+            subject = f"the {self._noun if total == 1 else self._plural_noun}"
+        text = f"waiting {min(delays_s):g} s for {subject} to stay up (up-after)"
         return text + (effect and f"; {effect}")
 
-    def _missing_health(self) -> str:
-        candidates, none = self._lb.candidates, f"no {self._noun} is known to be healthy"
+    def _describe_missing_health(self) -> str:
+        candidates, none_text = self._lb.candidates, f"no {self._noun} is known to be healthy"
         if sources := list(self._lb.history.missing_sources):
-            missing = f"no endpoints have been discovered yet from {join_limited(sources, 3)}"
-            return f"{none} and {missing}" if candidates else missing
+            missing_text = f"no endpoints have been discovered yet from {join_limited(sources, 3)}"
+            return f"{none_text} and {missing_text}" if candidates else missing_text
         if len(self._unchecked) == len(candidates):
             return "there are no health check results yet"
-        unknown = sum(c.state == "unknown" for c in candidates)
-        if unknown == len(candidates):
-            return f"the health of {self._all()} is unknown"
-        return f"{none} ({unknown} of {len(candidates)} unknown)"
+        unknown_count = sum(c.state == "unknown" for c in candidates)
+        if unknown_count == len(candidates):
+            return f"the health of {self._all_candidates_phrase()} is unknown"
+        return f"{none_text} ({unknown_count} of {len(candidates)} unknown)"
 
-    def _kept(self, kept: Collection[str], if_all: str) -> str:
-        """Say which of the addresses in DNS stay there: ``if_all`` if all do, and "" if none."""
-        published, kept = self._lb.published or (), frozenset(kept)
-        staying = [address for address in published if address in kept]
-        if len(staying) == len(published):
-            return if_all
-        return _stay_in_dns(staying) if staying else ""
+    def _describe_kept(self, kept_addresses: Collection[str], all_kept_text: str) -> str:
+        """Say which of the addresses in DNS stay there: ``all_kept_text`` if all do, and "" if none."""
+        published, kept_addresses = self._lb.published or (), frozenset(kept_addresses)
+        still_published = [address for address in published if address in kept_addresses]
+        if len(still_published) == len(published):
+            return all_kept_text
+        return _stay_in_dns(still_published) if still_published else ""
 
-    def _all_down(self, why: Why, subjects: Collection[str]) -> str:
+    def _describe_all_down(self, rule_effect: Why, subjects: Collection[str]) -> str:
         """Explain what is published while all addresses are down."""
         policy, published, head = self._lb.policy, self._lb.published, self._counts()
         if policy.when_all_down == "fallback" and not policy.fallback:
             head += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
-        listed = f"{join_limited(sorted(subjects), 3)} {is_or_are(subjects)}"
+        subject_text = f"{join_limited(sorted(subjects), 3)} {is_or_are(subjects)}"
         if self._desired.rule != "keep":
             effect = f", so {_ALL_DOWN_EFFECTS[self._desired.rule]}"
-        elif why is Why.REPUBLISHED:
-            effect = f", so {listed} added back as a last resort"
-        elif why is Why.REPUBLISHED_OVER_STANDBY:
-            effect = f", so {listed} added back as a last resort, in place of the standby"
+        elif rule_effect is Why.REPUBLISHED:
+            effect = f", so {subject_text} added back as a last resort"
+        elif rule_effect is Why.REPUBLISHED_OVER_STANDBY:
+            effect = f", so {subject_text} added back as a last resort, in place of the standby"
         elif published:
             effect = self._effect_of_keeping(set(subjects))
         else:
@@ -260,14 +260,14 @@ class SelectionText:
 
     def _effect_of_keeping(self, kept: set[str]) -> str:
         configured = {c.address for c in self._lb.candidates}
-        listed = join_limited(sorted(kept), 3)
+        address_text = join_limited(sorted(kept), 3)
         if kept <= self._lb.excluded() or not kept.isdisjoint(self._lb.history.withdrawn_s):
             if kept == configured:
-                listed = "it" if len(kept) == 1 else "they"
-            return f"; {listed} {_stay(kept)} in DNS as a last resort"
+                address_text = "it" if len(kept) == 1 else "they"
+            return f"; {address_text} {_stay(kept)} in DNS as a last resort"
         if kept.isdisjoint(configured):
-            return f", so DNS keeps {listed}, which {is_or_are(kept)} not among the endpoints"
-        clause = self._kept(kept, "the current records are kept")
+            return f", so DNS keeps {address_text}, which {is_or_are(kept)} not among the endpoints"
+        clause = self._describe_kept(kept, "the current records are kept")
         return clause and f", so {clause}"
 
 
@@ -279,7 +279,7 @@ def _stay_in_dns(addresses: Collection[str]) -> str:
     return f"{join_limited(list(addresses), 3)} {_stay(addresses)} in DNS"
 
 
-def _awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:
+def _describe_awaited(addresses: Sequence[str], sources: Sequence[str]) -> str:
     """Describe the new addresses and discovery sources that a removed address waits for."""
     clauses = [f"the health of {join_limited(addresses)} is known"] if addresses else []
     if sources:

@@ -60,7 +60,7 @@ from dnslb.model.views.status import (
     StatusAlert,
     ZoneView,
 )
-from dnslb.model.votes.health import VOTE_WORDS
+from dnslb.model.votes.health import VOTE_STATES
 
 _STATUS_INTERVAL_S = 0.2
 """The minimum time between two status updates when there are more than `FEW_NAMES` names.
@@ -90,7 +90,7 @@ class FencedOutLease(NamedTuple):
     """
 
     token: FencingToken
-    why: str
+    reason: str
 
 
 class StatusBuilder:
@@ -113,7 +113,7 @@ class StatusBuilder:
         self._store = store
         self._queue = queue
         self._history = history
-        self.newest: Status | None = None
+        self.latest_status: Status | None = None
         self._started_mono: float | None = None
         """When there first were agents to wait for; before a Raft bootstrap there are none."""
         self._first_report_due: dict[str, float] = {}
@@ -126,25 +126,25 @@ class StatusBuilder:
         self._zone_views: Mapping[str, ZoneView] = {}
         self._sites = _SiteTotals()
         self._alert_list = AlertList()
-        self._watchdog = FailoverWatchdog(zones, store, history, queue.held)
+        self._watchdog = FailoverWatchdog(zones, store, history, queue.held_changes)
         self._blocked_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
         """The applied changes that reverted external edits, newest first."""
         self._changes_revision = -1
-        self._evaluated: dict[str, None] = {}
+        self._evaluated_names: dict[str, None] = {}
         self._changed_zones: set[str] = set()
         """The zones that changed since the last status."""
-        self._basis: tuple[object, ...] = ()
+        self._cache_key: tuple[object, ...] = ()
         self._deferred_until_mono: float | None = None
         self._revision = 0
-        self._released: tuple[str, ...] = ()
-        self._released_basis: object = None
+        self._released_names: tuple[str, ...] = ()
+        self._released_cache_key: object = None
 
     def build(
         self,
         context: PassContext,
-        evaluated: Collection[str],
+        evaluated_names: Collection[str],
         votes: VoteCount,
         fenced_out: FencedOutLease | None,
         counters: Mapping[str, float],
@@ -152,17 +152,17 @@ class StatusBuilder:
     ) -> Generator[None, None, Status | None]:
         """Return a new status, or None if rate limiting defers it until `next_due`.
 
-        ``evaluated`` has the load balancers that may have changed in this pass, and ``actions`` the
+        ``evaluated_names`` has the load balancers that may have changed in this pass, and ``actions`` the
         pass's actions so far.
         """
         settings, operator, now = context.settings, self._store.operator, context.now
-        self._evaluated.update(dict.fromkeys(evaluated))
+        self._evaluated_names.update(dict.fromkeys(evaluated_names))
         self._changed_zones |= self._zones.changed
         if self._should_defer(context, actions):
             return None
-        evaluated = self._evaluated
+        evaluated_names = self._evaluated_names
         yield from self._update_balancers(context.balancers, settings)
-        yield from self._update_blocked_failovers(context, votes, evaluated)
+        yield from self._update_blocked_failovers(context, votes, evaluated_names)
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
@@ -173,9 +173,9 @@ class StatusBuilder:
         alerts += self._gate_alerts(context, agents)
         alerts += self._blocked_alerts
         alerts += self._general_alerts(context, sites, fenced_out)
-        active = self._active_config.lacking
+        digests = self._active_config.mismatched_config
         self._revision += 1
-        self.newest = Status(
+        self.latest_status = Status(
             revision=self._revision,
             at=now,
             monitors=settings.monitors,
@@ -187,11 +187,11 @@ class StatusBuilder:
             lease=context.lease,
             gate=describe_gate(context.gate, context.settings),
             operator=operator,
-            released=self._released,
+            released=self._released_names,
             attention=self._alert_list.update(
                 alerts,
                 self._history,
-                self._queue.held,
+                self._queue.held_changes,
                 settings,
                 now,
                 pauses=operator.pauses,
@@ -202,14 +202,14 @@ class StatusBuilder:
             counters=dict(counters),
             sites=sites,
             name_tables=settings.name_tables,
-            lacking_config=None if active is None else ConfigView(active.digest, active.prints),
+            lacking_config=None if digests is None else ConfigView(digests.digest, digests.prints),
             old_ttls=dict(self._store.decisions.remembered.old_ttls),
             withdrawn=dict(self._store.decisions.remembered.withdrawn),
             released_addresses=self._store.decisions.remembered.released,
             released_rrsets=self._released_rrsets(),
-            verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
+            verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_STATES)},
         )
-        return self.newest
+        return self.latest_status
 
     def _update_detection_problems(self) -> None:
         for name in sorted(self._detector.changed_problems):
@@ -223,9 +223,9 @@ class StatusBuilder:
     ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
         watchdog, cast = self._watchdog, self._agents.count_as_cast(votes)
-        before = watchdog.blocked
+        previously_blocked = watchdog.blocked_failovers
         yield from watchdog.scan(context, cast, evaluated, zones_changed=bool(self._changed_zones))
-        if watchdog.blocked is before:
+        if watchdog.blocked_failovers is previously_blocked:
             return
         builder = BlockedFailoverAlerts(
             context,
@@ -236,7 +236,7 @@ class StatusBuilder:
             awaits_anchors=cast.states != votes.states,
         )
         self._blocked_alerts = []
-        for alert in builder.build(watchdog.blocked, watchdog.possibly_down):
+        for alert in builder.build(watchdog.blocked_failovers, watchdog.possibly_down):
             self._blocked_alerts.append(alert)
             yield
 
@@ -256,10 +256,10 @@ class StatusBuilder:
             self._started_mono = now.mono
         if self._started_mono is None or now.mono < self._started_mono + _AGENT_START_GRACE_S:
             return agent_alerts(agents, settings, False, self._restarting), True
-        missing = [agent for agent in agents if not agent.fresh]
-        new = {one.name for one in missing if one.report is None and now.mono < due[one.name]}
+        stale_agents = [agent for agent in agents if not agent.fresh]
+        new = {one.name for one in stale_agents if one.report is None and now.mono < due[one.name]}
         expected = {("agent-silent", name) for name in new}
-        is_starting = 0 < len(new) == len(missing) > len(agents) - settings.quorum
+        is_starting = 0 < len(new) == len(stale_agents) > len(agents) - settings.quorum
         if is_starting:
             expected.add(("no-quorum-of-agents", "agents"))
         alerts = agent_alerts(agents, settings, True, self._restarting)
@@ -269,26 +269,26 @@ class StatusBuilder:
 
     def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
         """Return whether to defer the status, which is expensive to build with many names."""
-        before = self._basis
-        self._basis = (
+        old_cache_key = self._cache_key
+        self._cache_key = (
             context.settings,
             context.lease,
             context.gate.blocks_writes,
             self._store.operator,
         )
         self._deferred_until_mono = None
-        if self.newest is None or len(context.balancers) <= FEW_NAMES:
+        if self.latest_status is None or len(context.balancers) <= FEW_NAMES:
             return False
-        awaited = (
+        urgent_types = (
             RespondToCommand | ApplyPlan if len(self._changes) <= _FEW_CHANGES else RespondToCommand
         )
-        if any(isinstance(action, awaited) for action in actions):
+        if any(isinstance(action, urgent_types) for action in actions):
             return False
-        is_long = len(self._changes) > _MANY_CHANGES
-        until_mono = self.newest.at.mono + (
-            _SLOW_STATUS_INTERVAL_S if is_long else _STATUS_INTERVAL_S
+        has_many_changes = len(self._changes) > _MANY_CHANGES
+        until_mono = self.latest_status.at.mono + (
+            _SLOW_STATUS_INTERVAL_S if has_many_changes else _STATUS_INTERVAL_S
         )
-        if context.now.mono < until_mono and self._basis == before:
+        if context.now.mono < until_mono and self._cache_key == old_cache_key:
             self._deferred_until_mono = until_mono
         return self._deferred_until_mono is not None
 
@@ -300,7 +300,7 @@ class StatusBuilder:
             due.append(self._started_mono + _AGENT_START_GRACE_S)
         if (wait_s := next_override_warning_s(self._store.operator, now)) is not None:
             due.append(now.mono + wait_s)
-        return min((at for at in due if at is not None and at > now.mono), default=None)
+        return min((mono for mono in due if mono is not None and mono > now.mono), default=None)
 
     def _gate_alerts(
         self, context: PassContext, agents: tuple[AgentView, ...]
@@ -310,16 +310,16 @@ class StatusBuilder:
 
         If the wait is not too long yet, schedule the alert instead.
         """
-        why = describe_gate(context.gate, context.settings)
+        reason = describe_gate(context.gate, context.settings)
         since_mono = context.gate.waiting_since_mono
         self._gate_alert_mono = None
-        if why is None or since_mono is None or not context.settings.loadbalancers:
+        if reason is None or since_mono is None or not context.settings.loadbalancers:
             return []
         since_mono = max(since_mono, self._started_mono or since_mono)
         self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
         if context.now.mono < self._gate_alert_mono:
             return []
-        return startup_gate_alerts(why, agents, context.settings)
+        return startup_gate_alerts(reason, agents, context.settings)
 
     def _general_alerts(
         self, context: PassContext, sites: Iterable[SiteView], fenced_out: FencedOutLease | None
@@ -329,28 +329,28 @@ class StatusBuilder:
         alerts = read_only_alerts(settings)
         if settings.providers:
             alerts += zone_lookup_alerts(self._zones.lookups.failures(), settings, now)
-            unserved = self._zones.lookups.names_without_zone()
-            alerts += [missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
+            names_without_zone = self._zones.lookups.names_without_zone()
+            alerts += [missing_zone_alert(n, settings.provider_of(n)) for n in names_without_zone]
         alerts += site_alerts(sites)
         if context.lease is not None and self._store.error is not None:
             alerts.append(state_store_alert(self._store.error))
         if fenced_out is not None:
-            alerts.append(fenced_out_alert(fenced_out.why))
+            alerts.append(fenced_out_alert(fenced_out.reason))
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
             alerts += self._unconfigured_name_alerts()
-        held = self._queue.held
-        alerts += reverted_drift_alerts(self._reverted_edits, held, settings, now)
+        held_changes = self._queue.held_changes
+        alerts += reverted_drift_alerts(self._reverted_edits, held_changes, settings, now)
         alerts += override_and_pause_alerts(operator, settings, now)
         return alerts
 
     def _unconfigured_name_alerts(self) -> list[StatusAlert]:
         """Return the alerts for owned or active names that this leader's configuration lacks."""
         missing = self._active_config.missing_names
-        below = tuple(template_name(key)[1:] for key in missing if key != template_name(key))
-        removed = (n for n in self._released if n not in missing and not n.endswith(below))
-        undeclared = self._store.undeclared.states
-        alerts = released_name_alerts(removed, self._store.operator, self._zones, undeclared)
+        suffixes = tuple(template_name(key)[1:] for key in missing if key != template_name(key))
+        removed = (n for n in self._released_names if n not in missing and not n.endswith(suffixes))
+        deletion_states = self._store.undeclared.states
+        alerts = released_name_alerts(removed, self._store.operator, self._zones, deletion_states)
         if missing:
             alerts.append(leader_lacks_names_alert(sorted(missing)))
         return alerts
@@ -358,32 +358,32 @@ class StatusBuilder:
     def _update_balancers(
         self, balancers: Mapping[str, Balancer], settings: Settings
     ) -> Iterator[None]:
-        evaluated, self._evaluated = self._evaluated, {}
-        if not evaluated and balancers is self._balancers:
+        evaluated_names, self._evaluated_names = self._evaluated_names, {}
+        if not evaluated_names and balancers is self._balancers:
             return
         views = dict(self._balancer_views)
         if balancers is not self._balancers:
             self._balancers = balancers
             for name in views.keys() - balancers.keys():
                 del views[name]
-                self._sites.put(name, {})
+                self._sites.replace_counts(name, {})
                 self._alert_list.update_load_balancer(name, None, settings)
-        for name in evaluated:
+        for name in evaluated_names:
             if name in balancers and (view := balancers[name].view) is not None:
                 views[name] = view
-                self._sites.put(name, view.sites)
+                self._sites.replace_counts(name, view.sites)
                 self._alert_list.update_load_balancer(name, view, settings)
                 yield
         self._balancer_views = views
 
     def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
         """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
-        changed, self._changed_zones = self._changed_zones, set()
-        changed.update(self._alert_list.zones_due.pop_due(now.mono))
-        if not changed:
+        changed_zones, self._changed_zones = self._changed_zones, set()
+        changed_zones.update(self._alert_list.zones_due.pop_due(now.mono))
+        if not changed_zones:
             return
         views = dict(self._zone_views)
-        for name in sorted(changed):
+        for name in sorted(changed_zones):
             zone, plan = self._zones.by_name.get(name), self._queue.plans.get(name)
             if zone is None:
                 views.pop(name, None)
@@ -409,22 +409,22 @@ class StatusBuilder:
         ]
 
     def _released_rrsets(self) -> dict[RRsetKey, ReleasedRRset]:
-        owned = self._store.decisions.owned
-        keys = (RRsetKey(name, rtype) for name in self._released for rtype in MANAGED_RTYPES)
+        owned_rrsets = self._store.decisions.owned
+        keys = (RRsetKey(name, rtype) for name in self._released_names for rtype in MANAGED_RTYPES)
         return {
-            key: ReleasedRRset(one.zone, one.ttl, frozenset().union(*one.possible_values))
+            key: ReleasedRRset(rrset.zone, rrset.ttl, frozenset().union(*rrset.possible_values))
             for key in keys
-            if (one := owned.get(key))
+            if (rrset := owned_rrsets.get(key))
         }
 
     def _update_released(self, balancers: Mapping[str, Balancer]) -> None:
         """Recompute the released names (owned but not configured) if either set changed."""
         decisions = self._store.decisions
-        basis = (decisions.names_revision, decisions.loads, id(balancers))
-        if basis != self._released_basis:
-            self._released_basis = basis
+        cache_key = (decisions.names_revision, decisions.load_count, id(balancers))
+        if cache_key != self._released_cache_key:
+            self._released_cache_key = cache_key
             names = {k.name for k in decisions.owned if k.name not in balancers}
-            self._released = tuple(sorted(names))
+            self._released_names = tuple(sorted(names))
 
 
 def _restarting_agents(
@@ -442,9 +442,9 @@ def _restarting_agents(
         if not (agent.is_disregarded or (agent.report is not None and agent.report.cut_off))
     }
     return {
-        name: at + _AGENT_RESTART_GRACE_S
-        for name, at in expired_mono.items()
-        if at <= now.mono < at + _AGENT_RESTART_GRACE_S
+        name: expiry_mono + _AGENT_RESTART_GRACE_S
+        for name, expiry_mono in expired_mono.items()
+        if expiry_mono <= now.mono < expiry_mono + _AGENT_RESTART_GRACE_S
     }
 
 
@@ -456,20 +456,20 @@ class _SiteTotals:
         self._balancers_per_site: Counter[str] = Counter()
         self._counts: dict[str, SiteCounts] = {}
 
-    def put(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
+    def replace_counts(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
         """Replace a load balancer's contribution to the per-site address counts.
 
         An empty ``counts`` removes the contribution.
         """
-        before = self._counts_by_balancer.pop(lb, {})
+        old_counts = self._counts_by_balancer.pop(lb, {})
         if counts:
             self._counts_by_balancer[lb] = counts
-        for change, sign in ((before, -1), (counts, 1)):
-            for site, one in change.items():
+        for change, sign in ((old_counts, -1), (counts, 1)):
+            for site, delta in change.items():
                 self._balancers_per_site[site] += sign
-                known = self._counts.get(site, SiteCounts())
+                totals = self._counts.get(site, SiteCounts())
                 self._counts[site] = SiteCounts(
-                    *(a + sign * b for a, b in zip(known, one, strict=True))
+                    *(a + sign * b for a, b in zip(totals, delta, strict=True))
                 )
 
     def views(self, operator: OperatorState) -> tuple[SiteView, ...]:

@@ -44,20 +44,20 @@ class WriteLog:
         """The zones whose ownership markers were claimed in the current pass."""
         self._healthy_when_sent: dict[str, dict[str, int]] = {}
         """For each write in flight, by plan id, how many addresses of each name were healthy."""
-        self._held_logged: set[str] = set()
+        self._logged_held_ids: set[str] = set()
 
     def on_configuration_activated(self, leader: str, digest: str, now: Now) -> None:
         text = f"the cluster now uses the configuration of the leader, {leader}"
         self._log.log("configuration", text, now, digest=digest)
 
-    def log_held(self, held: Mapping[str, HeldChange], now: Now) -> None:
+    def log_held(self, held_changes: Mapping[str, HeldChange], now: Now) -> None:
         """Log each change that is newly held."""
-        for id_ in sorted(held.keys() - self._held_logged):
-            if held[id_].dropped_by is None:
-                text = f"change {id_} is held: {held[id_].change.reason}"
-                addresses = join_limited(sorted(held[id_].addresses))
+        for id_ in sorted(held_changes.keys() - self._logged_held_ids):
+            if held_changes[id_].dropped_by is None:
+                text = f"change {id_} is held: {held_changes[id_].change.reason}"
+                addresses = join_limited(sorted(held_changes[id_].addresses))
                 self._log.log("held", text, now, id=id_, addresses=addresses)
-        self._held_logged = set(held)
+        self._logged_held_ids = set(held_changes)
 
     def on_lookup_failed(self, name: str, failure: Failure, is_new: bool, now: Now) -> None:
         self._log.count("read_failures")
@@ -71,9 +71,9 @@ class WriteLog:
         """Log one entry for all zones whose ownership markers were claimed in this pass."""
         zones, self._claimed_zones = self._claimed_zones, []
         if zones and lease is not None:
-            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {join_limited(zones)}"
+            zones_text = f"zone {zones[0]}" if len(zones) == 1 else f"zones {join_limited(zones)}"
             term = "" if lease.is_singleton else f", term {lease.token.term}"
-            text = f"{what}: claimed the ownership marker (epoch {lease.token.epoch}{term})"
+            text = f"{zones_text}: claimed the ownership marker (epoch {lease.token.epoch}{term})"
             self._log.log("fence", text, now)
 
     def on_marker_failed(self, zone: str, failure: Failure, now: Now, *, is_claim: bool) -> None:
@@ -107,50 +107,50 @@ class WriteLog:
         self, outcome: WriteOutcome, approvals: Approvals, proxied: list[ExpectedRRset], now: Now
     ) -> None:
         plan, result, zone = outcome.plan, outcome.result, outcome.plan.zone
-        healthy = self._healthy_when_sent.pop(plan.id, {})
+        healthy_counts = self._healthy_when_sent.pop(plan.id, {})
         if isinstance(result, Failure):
             if result.kind != "gated":
                 self._log.count("write_failures", zone)
                 text = f"failed to update zone {zone}: {result.sentence}"
-                ids = ",".join(change_id(zone, one) for one in plan.changes[:_IDS_LOGGED_MAX])
+                ids = ",".join(change_id(zone, change) for change in plan.changes[:_IDS_LOGGED_MAX])
                 self._log.log_failure("write-failed", text, result, now, plan=plan.id, id=ids)
             return
         self._log.count("writes", zone)
-        approved: dict[RRsetKey, list[str]] = {}
+        ids_by_key: dict[RRsetKey, list[str]] = {}
         for id_, (key, _) in approvals.items():
-            approved.setdefault(key, []).append(id_)
+            ids_by_key.setdefault(key, []).append(id_)
         for change in plan.changes:
-            text = self._describe_applied(zone, change, healthy.get(change.key.name))
-            held = {"held": ",".join(approved[change.key])} if change.key in approved else {}
+            text = self._describe_applied(zone, change, healthy_counts.get(change.key.name))
+            held = {"held": ",".join(ids_by_key[change.key])} if change.key in ids_by_key else {}
             self._log.log("applied", text, now, plan=plan.id, id=change_id(zone, change), **held)
         self._log_proxied(proxied, now)
         for notice in result.notices:
             self._log.count("write_notices", zone)
             self._log.log("notice", f"zone {zone}: {notice}", now, plan=plan.id)
 
-    def _describe_applied(self, zone: str, change: Change, healthy: int | None) -> str:
-        """Describe a written change; ``healthy`` addresses of its name were healthy at sending."""
+    def _describe_applied(self, zone: str, change: Change, healthy_when_sent: int | None) -> str:
+        """Describe a written change; ``healthy_when_sent`` addresses of its name were healthy at sending."""
         if change.renews and change.cause == "configuration":
             return f"zone {zone}: {TEST_WRITE_DONE}"
         if change.renews and change.cause == "drift":
             return f"zone {zone}: {change.reason}"
         reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
-        if balancer is not None and healthy is not None:
+        if balancer is not None and healthy_when_sent is not None:
             total = len(balancer.dampers)
             before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
-            current = balancer.healthy_count
+            healthy_now = balancer.healthy_count
             reason = explanations.with_current_health(
-                reason, healthy, current, total, after - before
+                reason, healthy_when_sent, healthy_now, total, after - before
             )
         return change_event(change.key, reason)
 
     def on_confirmed_by_read(
         self, zone: str, writes: list[UnconfirmedWrite], proxied: list[ExpectedRRset], now: Now
     ) -> None:
-        written = [(replace(c, reason=f"{c.reason} ({UNANSWERED})"), id_) for c, id_, _ in writes]
-        self._history.record_confirmed_by_read(zone, written, now)
+        changes = [(replace(c, reason=f"{c.reason} ({UNANSWERED})"), id_) for c, id_, _ in writes]
+        self._history.record_confirmed_by_read(zone, changes, now)
         self._log_proxied(proxied, now)
-        for change, plan_id in written:
+        for change, plan_id in changes:
             text = change_event(change.key, change.reason)
             self._log.log("applied", text, now, plan=plan_id, id=change_id(zone, change))
 
@@ -165,15 +165,15 @@ class WriteLog:
         self._history.record_published(rrsets, now, proxied=True)
 
     def on_verified(self, seen: list[ConfirmedRRset], test_write: str | None, now: Now) -> None:
-        for rrset, took_s in seen:
+        for rrset, elapsed_s in seen:
             if rrset.plan_id is None:
                 continue
             self._log.count("published")
             # A test write changes no record, so seeing the records does not show that it passed.
             if rrset.plan_id != test_write:
-                text = f"verified on all queried name servers after {took_s:.2f} s"
+                text = f"verified on all queried name servers after {elapsed_s:.2f} s"
                 self._log_published(rrset, text, now)
-        self._history.record_published((one.expected for one in seen), now)
+        self._history.record_published((entry.expected for entry in seen), now)
 
     def _log_published(self, rrset: ExpectedRRset, text: str, now: Now) -> None:
         id_ = self._history.unverified_ids.pop(rrset.key, "")

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from dnslb.api import legacy_text
 from dnslb.decide.guard.startup_gate import GateState
 from dnslb.decide.status.plan_text import describe_wait
-from dnslb.decide.zones.registry import Unserved
+from dnslb.decide.zones.registry import UnservedReason
 from dnslb.decide.zones.zone import WriteBlock, ZoneState
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ZoneView
 
-_BLOCKS: Mapping[WriteBlock, str] = {
+_BLOCK_TEXTS: Mapping[WriteBlock, str] = {
     "dry-run": legacy_text.DRY_RUN,
     "no-lease": "this instance does not hold the lease",
     "unclaimed": "this instance has not yet claimed the zone's ownership marker",
@@ -22,9 +22,9 @@ _BLOCKS: Mapping[WriteBlock, str] = {
     "rate-limit": "the record was changed outside dnslb; restoring it is delayed, because dnslb "
     "uses at most half of the provider's rate limit for non-urgent requests",
 }
-WRITTEN_SOON = (_BLOCKS["in-flight"], _BLOCKS["interval"])
+TRANSIENT_BLOCK_TEXTS = (_BLOCK_TEXTS["in-flight"], _BLOCK_TEXTS["interval"])
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
-_UNSERVED = {
+_UNSERVED_TEXTS = {
     "lookup": "the zone lookup failed: {}",
     "no-zone": "the provider has no zone for it",
     "deleted": "zone {} no longer exists at the provider",
@@ -37,16 +37,16 @@ _UNSERVED = {
 }
 
 
-def describe_unserved(why: Unserved) -> str:
+def describe_unserved(reason: UnservedReason) -> str:
     """Return the sentence of a load balancer whose records DNS does not serve."""
-    return f"not updated, because {_UNSERVED[why.cause].format(why.detail)}"
+    return f"not updated, because {_UNSERVED_TEXTS[reason.cause].format(reason.detail)}"
 
 
 def describe_block(zone: ZoneState, settings: Settings) -> str | None:
     """Return why the zone's planned changes are not being sent, or None if nothing blocks them."""
-    if zone.blocked == "startup":
+    if zone.write_block == "startup":
         return describe_wait(GateState.FIRST_ROUND, settings)
-    return None if zone.blocked is None else _BLOCKS[zone.blocked]
+    return None if zone.write_block is None else _BLOCK_TEXTS[zone.write_block]
 
 
 def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
@@ -55,7 +55,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         name=zone.name,
         last_read_wall=zone.read_wall,
         last_success_wall=zone.success_wall,
-        in_flight=bool(zone.outstanding),
+        in_flight=bool(zone.plans_in_flight),
         failures=streak.failures if streak else 0,
         error=streak.error if streak else None,
         failed_wall=streak.last_wall if streak else None,
@@ -68,10 +68,10 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         unverified=provider.unverified or zone.unverified,
         provider=provider.name,
         is_verified=provider.unverified is None and not provider.guesses,
-        answered=dict(zone.answered),
+        answered=dict(zone.served_addresses),
         is_answered=zone.is_answered,
         confirmed_wall=zone.confirmed_wall,
-        vanished=zone.vanished,
+        vanished=zone.vanished_until,
         silent=zone.silent,
         unconfirmed_names=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
         proxied=zone.behind_proxy,

@@ -51,35 +51,35 @@ class WritesInFlight:
         zone, plan, changes, _, made = intent
         self._zones.changed.add(zone.name)
         is_failover = any(change.key.name in zone.quarantine.failovers for change in changes)
-        outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot, is_failover)
-        if outgoing.id in zone.outstanding:
+        write_plan = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot, is_failover)
+        if write_plan.id in zone.plans_in_flight:
             return []
-        owned = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
+        owned_names = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
         try:
-            outgoing.check(owned | self._store.deletions)
+            write_plan.check(owned_names | self._store.deletions)
         except PlanRefused as e:
             plan.problems.append(UnsafePlan(zone.name, e))
             return []
-        zone.outstanding[outgoing.id] = outgoing
+        zone.plans_in_flight[write_plan.id] = write_plan
         self._zones.pacing.record_write(zone.name)
         zone.note_write(settings.provider_of(zone.name).capabilities.pause_s, now.mono)
         # A write that omits an approved addition must not use up its approval.
-        covered = {v for c in changes for one in (c.before, c.after) if one for v in one.values}
-        self.approvals[outgoing.id] = {
-            id_: approved for id_, approved in plan.approvals.items() if approved[1] <= covered
+        addresses = {v for c in changes for one in (c.before, c.after) if one for v in one.values}
+        self.approvals[write_plan.id] = {
+            id_: approval for id_, approval in plan.approvals.items() if approval[1] <= addresses
         }
-        self._history.record_sent(outgoing, now)
-        self._listener.on_write_sent(outgoing)
-        return [ApplyPlan(outgoing)]
+        self._history.record_sent(write_plan, now)
+        self._listener.on_write_sent(write_plan)
+        return [ApplyPlan(write_plan)]
 
-    def end(self, plan: Plan) -> bool:
+    def finish_write(self, plan: Plan) -> bool:
         """Stop tracking a write, and return whether its outcome still counts."""
         if (zone := self._zones.by_name.get(plan.zone)) is None:
             return True
-        zone.outstanding.pop(plan.id, None)
-        if plan.id not in zone.abandoned:
+        zone.plans_in_flight.pop(plan.id, None)
+        if plan.id not in zone.abandoned_plan_ids:
             return True
-        zone.abandoned.remove(plan.id)
+        zone.abandoned_plan_ids.remove(plan.id)
         self._history.record_superseded(plan)
         return False
 
@@ -92,7 +92,7 @@ class WritesInFlight:
         if (zone := self._zones.by_name.get(plan.zone)) is None:
             return
         if failure.kind in ("unknown", "temporary", "unmarked"):
-            zone.record_unanswered(plan, approvals)
+            zone.record_unconfirmed(plan, approvals)
         if failure.kind == "gated":
             zone.wait_for_lease(now)
         else:
@@ -106,13 +106,13 @@ class WritesInFlight:
         self._zones.record_provider_success(plan.zone)
         if (zone := self._zones.by_name.get(plan.zone)) is not None:
             zone.record_receipt(plan, receipt, now)
-            self._verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
+            self._verification.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
         if any(view.is_test_write for view in self._history.record_applied(plan, now)):
             self._verification.test_writes[plan.zone] = plan.id
         self._remember_written(plan, receipt, () if zone is None else zone.keys_in_flight())
-        changed = {change.key for change in plan.changes}
+        changed_keys = {change.key for change in plan.changes}
         for id_, (key, addresses) in approvals.items():
-            if key in changed:
+            if key in changed_keys:
                 self._consume_approval(id_, key, addresses)
 
     def _remember_written(
@@ -126,29 +126,29 @@ class WritesInFlight:
         stored = {rrset.key: rrset for rrset in receipt.rrsets}
         decisions.remember(receipt.rrsets, receipt.proxied, receipt.attributes)
         for change in plan.changes:
-            after, known = change.after, decisions.owned.get(change.key)
-            owned = None
+            after, old_owned = change.after, decisions.owned.get(change.key)
+            new_owned = None
             if after is not None:
-                owned = owned_after_write(plan.zone, stored.get(change.key, after), after.ttl)
+                new_owned = owned_after_write(plan.zone, stored.get(change.key, after), after.ttl)
                 # Restoring an RRset that someone else deleted does not change its origin.
-                is_new = change.before is None and not (known and known.values)
+                is_new = change.before is None and not (old_owned and old_owned.values)
                 if is_new and table_of(change.key.name, decisions.settings.name_tables):
-                    owned = replace(owned, created=True)
-            if change.key in in_flight and known is not None:
+                    new_owned = replace(new_owned, created=True)
+            if change.key in in_flight and old_owned is not None:
                 # Another write to this RRset is still in flight. Store its addresses as well, so
                 # that the next leader recognizes them as written by dnslb.
-                owned = owned or OwnedRRset(plan.zone, known.ttl, ())
-                earlier = earlier_possible_values(known.intended, owned.values, known)
-                owned = replace(owned, intended=known.intended, earlier=earlier)
-            if owned is None and change.cause != "release":
+                new_owned = new_owned or OwnedRRset(plan.zone, old_owned.ttl, ())
+                earlier = earlier_possible_values(old_owned.intended, new_owned.values, old_owned)
+                new_owned = replace(new_owned, intended=old_owned.intended, earlier=earlier)
+            if new_owned is None and change.cause != "release":
                 decisions.set_absent(change.key)
             else:
-                decisions.set_owned(change.key, owned)
+                decisions.set_owned(change.key, new_owned)
 
-    def _consume_approval(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
+    def _consume_approval(self, approval_id: str, key: RRsetKey, addresses: frozenset[str]) -> None:
         """Mark the approval of a written change as used, and stop holding its addresses."""
         self._store.decisions.guard.release_held(key, addresses)
-        self._store.mark_consumed(held_ids=[approval])
+        self._store.mark_consumed(held_ids=[approval_id])
 
     def confirm_unanswered(self, zone: ZoneState, now: Now) -> None:
         """Find the writes that succeeded without a response, in a zone that was just read.
@@ -156,26 +156,26 @@ class WritesInFlight:
         Their records are recorded as owned, even if a later plan has different values by now.
         """
         decisions = self._store.decisions
-        seen = {key for key in zone.unanswered if key.name not in zone.hidden}
-        found: list[UnconfirmedWrite] = []
-        for key in sorted(seen - zone.keys_in_flight()):
-            existing, known = zone.rrsets.get(key), decisions.owned.get(key)
+        visible_keys = {key for key in zone.unanswered if key.name not in zone.hidden}
+        confirmed_writes: list[UnconfirmedWrite] = []
+        for key in sorted(visible_keys - zone.keys_in_flight()):
+            zone_rrset, known = zone.rrsets.get(key), decisions.owned.get(key)
             sent = reversed(zone.unanswered.pop(key))
-            done = next((one for one in sent if one.change.is_applied_in(existing)), None)
+            done = next((write for write in sent if write.change.is_applied_in(zone_rrset)), None)
             if done is None:
                 continue
-            after = done.change.after
-            if known is not None and existing and after and existing.ttl != after.ttl:
-                decisions.set_owned(key, owned_after_write(zone.name, existing, after.ttl))
-            elif known is not None and not matches_our_write(existing, known):
-                ttl, values = (existing.ttl, existing.values) if existing else (known.ttl, ())
+            new_rrset = done.change.after
+            if known is not None and zone_rrset and new_rrset and zone_rrset.ttl != new_rrset.ttl:
+                decisions.set_owned(key, owned_after_write(zone.name, zone_rrset, new_rrset.ttl))
+            elif known is not None and not matches_our_write(zone_rrset, known):
+                ttl, values = (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (known.ttl, ())
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
             for id_, addresses in done.approvals.items():
                 self._consume_approval(id_, key, addresses)
-            found.append(done)
-        if found:
-            plans = {one.change.key: one.plan_id for one in found}
-            self._verification.expect(zone, plans, now)
+            confirmed_writes.append(done)
+        if confirmed_writes:
+            plan_ids = {write.change.key: write.plan_id for write in confirmed_writes}
+            self._verification.start_verifying(zone, plan_ids, now)
             self._listener.on_confirmed_by_read(
-                zone.name, found, proxied_among(zone, plans, now), now
+                zone.name, confirmed_writes, proxied_among(zone, plan_ids, now), now
             )

@@ -36,22 +36,22 @@ class Intent(NamedTuple):
 
 def _effects(changes: Iterable[Change]) -> list[object]:
     """Return what ``changes`` do to DNS, without their reasons."""
-    return [(one.key, one.before, one.after) for one in changes]
+    return [(change.key, change.before, change.after) for change in changes]
 
 
-def _owned_with_intent(zone: str, change: Change, known: OwnedRRset | None) -> OwnedRRset:
+def _owned_with_intent(zone: str, change: Change, old_owned: OwnedRRset | None) -> OwnedRRset:
     """Return the ownership record of an RRset that ``change`` is about to write."""
-    before, after = change.before, change.after
-    values, intended = before.values if before else (), after.values if after else ()
-    if known is None:
+    old_rrset, after = change.before, change.after
+    values, intended = old_rrset.values if old_rrset else (), after.values if after else ()
+    if old_owned is None:
         return OwnedRRset(
-            zone, before.ttl if before else after.ttl if after else 0, values, intended
+            zone, old_rrset.ttl if old_rrset else after.ttl if after else 0, values, intended
         )
     if change.cause == "drift":
         # The addresses now in DNS are someone else's, so do not record them as written by dnslb.
-        values = known.values
-    earlier = earlier_possible_values(intended, values, known)
-    return OwnedRRset(zone, known.ttl, values, intended, earlier, asked_ttl=known.asked_ttl)
+        values = old_owned.values
+    earlier = earlier_possible_values(intended, values, old_owned)
+    return OwnedRRset(zone, old_owned.ttl, values, intended, earlier, asked_ttl=old_owned.asked_ttl)
 
 
 class WriteIntents:
@@ -68,14 +68,14 @@ class WriteIntents:
         """Record which addresses ``changes`` are about to write, for the next commit to store."""
         decisions = self._decisions
         for change in changes:
-            known = decisions.owned.get(change.key)
-            decisions.set_owned(change.key, _owned_with_intent(zone.name, change, known))
-        before = self.discarded.pop(zone.name, None)
-        if before is not None and _effects(before.changes) == _effects(changes):
+            owned_rrset = decisions.owned.get(change.key)
+            decisions.set_owned(change.key, _owned_with_intent(zone.name, change, owned_rrset))
+        discarded_intent = self.discarded.pop(zone.name, None)
+        if discarded_intent is not None and _effects(discarded_intent.changes) == _effects(changes):
             # The new plan has the same changes as the one that it replaces, so keep the earlier
             # decision time. With a later time, the write would have to wait for another Raft
             # heartbeat to confirm the lease (`safety.md` 1.8).
-            now = before.made
+            now = discarded_intent.made
         # Send the plan only when the current version of the decisions is stored. That version
         # records both the intended write and the withdrawals that it uses from the withdrawal
         # limit.
@@ -88,24 +88,24 @@ class WriteIntents:
     @property
     def has_durable(self) -> bool:
         """Whether a plan could be sent now."""
-        oldest = next(iter(self.by_zone.values()), None)
-        return oldest is not None and oldest.version <= self._decisions.committed
+        oldest_intent = next(iter(self.by_zone.values()), None)
+        return oldest_intent is not None and oldest_intent.version <= self._decisions.committed
 
     @property
     def awaits_commit(self) -> bool:
         """Whether a plan waits for a commit."""
-        newest = next(reversed(self.by_zone.values()), None)
-        return newest is not None and newest.version > self._decisions.committed
+        newest_intent = next(reversed(self.by_zone.values()), None)
+        return newest_intent is not None and newest_intent.version > self._decisions.committed
 
     def pop_durable(self, unevaluated: WorkQueue) -> list[Intent]:
         """Remove and return up to `WORK_PER_PASS` plans whose intent is durable.
 
         A plan stays if one of its names is ``unevaluated``, because it may be outdated.
         """
-        durable = [
+        durable_zones = [
             name
             for name, intent in islice(self.by_zone.items(), WORK_PER_PASS)
             if intent.version <= self._decisions.committed
             and not any(change.key.name in unevaluated for change in intent.changes)
         ]
-        return [self.by_zone.pop(name) for name in durable]
+        return [self.by_zone.pop(name) for name in durable_zones]

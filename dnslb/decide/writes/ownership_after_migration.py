@@ -14,7 +14,7 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.election.lease import NOBODYS_EPOCH
+from dnslb.model.election.lease import UNOWNED_EPOCH
 from dnslb.model.names import is_within
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import OwnedRRset
@@ -67,28 +67,28 @@ class RelocatedOwnership:
         """
         decisions, zones = self._store.decisions, self._zones
         # A dry run need not wait for a commit: it stores nothing and claims no marker.
-        settled = [
-            z
-            for z, v in self._not_owned_versions.items()
-            if decisions.committed >= v or not is_leader
+        settled_zones = [
+            zone_name
+            for zone_name, version in self._not_owned_versions.items()
+            if decisions.committed >= version or not is_leader
         ]
-        for name in settled:
+        for name in settled_zones:
             del self._not_owned_versions[name]
             zones.to_request.add(name)
-        due = []
+        due_zones = []
         for name in zones.to_request:
             if (zone := zones.by_name.get(name)) is None:
                 continue
-            unknown = name in decisions.zones_with_unknown_ownership
+            is_unknown = name in decisions.zones_with_unknown_ownership
             if not self._settings.provider_of(name).capabilities.marked:
-                zone.in_doubt = False
+                zone.is_in_doubt = False
                 continue
-            zone.in_doubt = unknown or name in self._not_owned_versions
+            zone.is_in_doubt = is_unknown or name in self._not_owned_versions
             is_reading = name in self._marker_reads_in_flight
-            if unknown and not is_reading and now.mono >= zone.not_before_mono:
-                due.append(name)
-        self._marker_reads_in_flight.update(due)
-        return [ReadMarker(name) for name in sorted(due)]
+            if is_unknown and not is_reading and now.mono >= zone.not_before_mono:
+                due_zones.append(name)
+        self._marker_reads_in_flight.update(due_zones)
+        return [ReadMarker(name) for name in sorted(due_zones)]
 
     def record_marker(self, event: MarkerRead, now: Now) -> frozenset[str]:
         """Decide a zone's ownership from its marker, and return the names to evaluate again."""
@@ -103,16 +103,16 @@ class RelocatedOwnership:
             return frozenset()
         zone.marker_errors = None
         token = event.token
-        known = self._store.decisions.set_aside_rrsets(zone.name).keys()
-        # A marker with `NOBODYS_EPOCH` does not prove that the records are ours, because an
+        set_aside_keys = self._store.decisions.set_aside_rrsets(zone.name).keys()
+        # A marker with `UNOWNED_EPOCH` does not prove that the records are ours, because an
         # operator can write one to any zone from the command line.
-        ours = (
+        is_own_marker = (
             token is not None
             and token.owner_id == self._settings.owner_id
-            and token.epoch != NOBODYS_EPOCH
+            and token.epoch != UNOWNED_EPOCH
         )
-        self._resolve_ownership(zone, known if ours else frozenset(), now)
-        if not ours:
+        self._resolve_ownership(zone, set_aside_keys if is_own_marker else frozenset(), now)
+        if not is_own_marker:
             self._not_owned_versions[zone.name] = self._store.awaited_version = (
                 self._store.decisions.version
             )
@@ -132,7 +132,7 @@ class RelocatedOwnership:
             and name not in self._zones.of_owner
             and is_within(name, zone.name)
         ]
-        if left and all(one.zone != zone.name for one in self._store.decisions.owned.values()):
+        if left and all(rrset.zone != zone.name for rrset in self._store.decisions.owned.values()):
             for name in left:
                 self.listed_names[name] = zone.name
                 self._zones.assign_name(name, zone.name)
@@ -154,25 +154,25 @@ class RelocatedOwnership:
                         decisions.set_owned(key, OwnedRRset(zone.name, rrset.ttl, rrset.values))
         if zone.name not in decisions.zones_with_unknown_ownership or capabilities.marked:
             return
-        known = decisions.set_aside_rrsets(zone.name)
-        seen = zone.names_read - zone.hidden
-        changed = {
+        set_aside_rrsets = decisions.set_aside_rrsets(zone.name)
+        visible_names = zone.names_read - zone.hidden
+        changed_keys = {
             key
-            for key, one in known.items()
-            if key.name in seen and not matches_our_write(zone.rrsets.get(key), one)
+            for key, one in set_aside_rrsets.items()
+            if key.name in visible_names and not matches_our_write(zone.rrsets.get(key), one)
         }
-        same = known.keys() - changed
+        unchanged_keys = set_aside_rrsets.keys() - changed_keys
         # An absent RRset proves nothing. One that matches an unconfirmed write of ours does.
-        has_proof = any(key in zone.rrsets for key in same if key.name in seen)
-        self._resolve_ownership(zone, same if has_proof else frozenset(), now)
+        has_proof = any(key in zone.rrsets for key in unchanged_keys if key.name in visible_names)
+        self._resolve_ownership(zone, unchanged_keys if has_proof else frozenset(), now)
 
     def _resolve_ownership(self, zone: ZoneState, ours: AbstractSet[RRsetKey], now: Now) -> None:
         """Keep the RRsets in ``ours`` as owned, forget the zone's others, and report any loss."""
         decisions = self._store.decisions
-        known = decisions.set_aside_rrsets(zone.name).keys()
+        set_aside_keys = decisions.set_aside_rrsets(zone.name).keys()
         decisions.resolve_ownership(zone.name, ours)
         for name in {key.name for key in ours}:
             if name not in self._zones.of_owner:
                 self._zones.assign_name(name, zone.name)
-        if ours != known:
+        if ours != set_aside_keys:
             self._listener.on_ownership_lost(zone.name, now, is_partial=bool(ours))

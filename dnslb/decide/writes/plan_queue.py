@@ -26,7 +26,7 @@ class PlanQueue:
     """The zones that wait to be planned, with withdrawals first.
 
     A zone is queued (``queued``) after its records, its load balancers or the shared inputs have
-    changed. It may then have to wait until all its names are evaluated (``_incomplete``), or until
+    changed. It may then have to wait until all its names are evaluated (``_incomplete_zones``), or until
     the guard has seen all withdrawals of a mass failure (``_pending_withdrawals``). Queueing a zone
     discards its unsent plan.
     """
@@ -46,16 +46,16 @@ class PlanQueue:
         self._history = history
         self.plans: dict[str, ZonePlan] = {}
         """The plans of the zones that are not in their desired state."""
-        self.held: dict[str, HeldChange] = {}
+        self.held_changes: dict[str, HeldChange] = {}
         """The held changes of all ``plans``, by id."""
         self._unsynced_names: dict[str, set[str]] = {}
         """By zone, the names that differ from their desired state or have not been compared yet."""
-        self.withdrawing: set[str] = set()
+        self.withdrawing_zones: set[str] = set()
         """The zones that may have to withdraw an address; they are planned first."""
-        self._failing: set[str] = set()
+        self._failing_names: set[str] = set()
         """The names that have, or may have, a failed or drained address to withdraw."""
-        self.queued = WorkQueue(self.withdrawing.__contains__)
-        self._incomplete: set[str] = set()
+        self.queued = WorkQueue(self.withdrawing_zones.__contains__)
+        self._incomplete_zones: set[str] = set()
         """The zones that will be planned only once all their names have been evaluated.
 
         Planning them earlier would cause several writes where one is enough.
@@ -72,42 +72,42 @@ class PlanQueue:
         """
         self._stages = (
             self.queued,
-            self._incomplete,
+            self._incomplete_zones,
             self._pending_withdrawals,
             self.limit_checked,
         )
-        self._basis: tuple[object, ...] = ()
+        self._cache_key: tuple[object, ...] = ()
         self._is_stalled = False
-        self.due = DueTimes()
+        self.due_times = DueTimes()
         """When each zone must be planned again even if nothing changes."""
 
     def retain_names(self, names: Collection[str]) -> None:
         """Stop tracking the load balancers that are not in ``names``."""
-        for unsynced in self._unsynced_names.values():
-            unsynced.intersection_update(names)
-        self._failing.intersection_update(names)
+        for unsynced_names in self._unsynced_names.values():
+            unsynced_names.intersection_update(names)
+        self._failing_names.intersection_update(names)
 
     def clear(self) -> None:
         """Drop all plans and queued work."""
-        self._forget({*self.plans, *self._unsynced_names, *self._intents.by_zone})
-        self.withdrawing.clear()
+        self._forget_zones({*self.plans, *self._unsynced_names, *self._intents.by_zone})
+        self.withdrawing_zones.clear()
         for stage in self._stages:
             stage.clear()
 
-    def _forget(self, zones: Collection[str]) -> None:
+    def _forget_zones(self, zones: Collection[str]) -> None:
         """Drop the plans and open changes of these zones."""
         for zone in zones:
             self._drop_held(self.plans.pop(zone, None))
-            for known in (self._unsynced_names, self._intents.by_zone, self._intents.discarded):
-                known.pop(zone, None)
-            self.withdrawing.discard(zone)
-            self.due.put(zone, NEVER)
+            for table in (self._unsynced_names, self._intents.by_zone, self._intents.discarded):
+                table.pop(zone, None)
+            self.withdrawing_zones.discard(zone)
+            self.due_times.put(zone, NEVER)
         self._zones.changed.update(zones)
         self._history.forget_zones(zones)
 
     def _drop_held(self, plan: ZonePlan | None) -> None:
-        for held in plan.held if plan else ():
-            self.held.pop(held.id, None)
+        for held_change in plan.held_changes if plan else ():
+            self.held_changes.pop(held_change.id, None)
 
     def has_planned(self, name: str) -> bool:
         """Return whether a load balancer was compared with DNS since its last evaluation."""
@@ -116,42 +116,42 @@ class PlanQueue:
             return False
         return name not in zone.hidden and not any(zone.name in stage for stage in self._stages)
 
-    def add_changed(
-        self, evaluated: Iterable[str], inputs: PlanningInputs, basis: tuple[object, ...]
+    def enqueue_changed_zones(
+        self, evaluated_names: Iterable[str], inputs: PlanningInputs, cache_key: tuple[object, ...]
     ) -> list[str]:
         """Queue the zones that must be planned again, and return those to expedite.
 
-        ``basis`` has the inputs that all plans share. If it has changed, all unfinished zones are
+        ``cache_key`` has the inputs that all plans share. If it has changed, all unfinished zones are
         queued.
         """
-        changed = {*self._zones.changed, *self.due.pop_due(inputs.now.mono)}
-        for name in evaluated:
+        changed_zones = {*self._zones.changed, *self.due_times.pop_due(inputs.now.mono)}
+        for name in evaluated_names:
             zone, balancer = self._zones.zone_of(name), self._balancers.by_name[name]
-            self._failing.discard(name)
+            self._failing_names.discard(name)
             if zone is None:
                 continue
             if not self._is_in_sync(balancer, zone, inputs):
                 if self._may_need_failover(balancer):
-                    self._failing.add(name)
+                    self._failing_names.add(name)
                 self._unsynced_names.setdefault(zone.name, set()).add(name)
-                changed.add(zone.name)
-                if self._published(name).difference(balancer.desired.addresses):
-                    self.withdrawing.add(zone.name)
-            elif zone.name in self._incomplete:
-                changed.add(zone.name)
+                changed_zones.add(zone.name)
+                if self._published_addresses(name).difference(balancer.desired.addresses):
+                    self.withdrawing_zones.add(zone.name)
+            elif zone.name in self._incomplete_zones:
+                changed_zones.add(zone.name)
         if inputs.blocks_withdrawals != self._is_stalled:
             self._is_stalled = inputs.blocks_withdrawals
-            changed.update(self._zones_affected_by_stall())
-        if has_new_basis := basis != self._basis:
-            self._basis = basis
-            changed.update(self.plans, self._unsynced_names, self._zones_with_deletions())
-            changed.update(self._incomplete, self._pending_withdrawals)
-        self._incomplete -= changed
-        self.queued.add(changed)
-        self._intents.discard(changed)
-        if has_new_basis:
+            changed_zones.update(self._zones_affected_by_stall())
+        if has_new_cache_key := cache_key != self._cache_key:
+            self._cache_key = cache_key
+            changed_zones.update(self.plans, self._unsynced_names, self._zones_with_deletions())
+            changed_zones.update(self._incomplete_zones, self._pending_withdrawals)
+        self._incomplete_zones -= changed_zones
+        self.queued.add(changed_zones)
+        self._intents.discard(changed_zones)
+        if has_new_cache_key:
             self._intents.discarded.clear()
-        return list(self._awaited_zones(changed))
+        return list(self._awaited_zones(changed_zones))
 
     def has_failed(self, name: str, withdrawn: Iterable[str]) -> bool:
         """Return whether any of a name's ``withdrawn`` addresses is down or drained."""
@@ -161,22 +161,22 @@ class PlanQueue:
     def _may_need_failover(self, balancer: Balancer) -> bool:
         """Return whether DNS may have an address of the load balancer that has to leave at once."""
         name = balancer.lb.name
-        read, stored = self._zones.published(name), self._store.owned_addresses(name)
-        if read is None and stored is None:
-            return bool(balancer.unhealthy or balancer.excluded)
-        known = {*(read or ()), *(stored or ())}
-        return self.has_failed(name, known.difference(balancer.desired.addresses))
+        in_zone, in_store = self._zones.published_addresses(name), self._store.owned_addresses(name)
+        if in_zone is None and in_store is None:
+            return bool(balancer.unhealthy_addresses or balancer.excluded)
+        addresses = {*(in_zone or ()), *(in_store or ())}
+        return self.has_failed(name, addresses.difference(balancer.desired.addresses))
 
-    def _awaited_zones(self, changed: set[str]) -> Iterator[str]:
+    def _awaited_zones(self, changed_zones: set[str]) -> Iterator[str]:
         """Yield the zones in which a failover waits for the claim or read in progress."""
-        for name in sorted(changed) if self._failing else ():
+        for name in sorted(changed_zones) if self._failing_names else ():
             zone = self._zones.by_name.get(name)
-            is_busy = zone is not None and (zone.reading or zone.claiming is not None)
-            if is_busy and not self._failing.isdisjoint(self._unsynced_names.get(name, ())):
+            is_busy = zone is not None and (zone.is_reading or zone.pending_claim is not None)
+            if is_busy and not self._failing_names.isdisjoint(self._unsynced_names.get(name, ())):
                 yield name
 
-    def _published(self, name: str) -> set[str]:
-        return set(self._zones.published(name) or ())
+    def _published_addresses(self, name: str) -> set[str]:
+        return set(self._zones.published_addresses(name) or ())
 
     def _is_in_sync(self, balancer: Balancer, zone: ZoneState, inputs: PlanningInputs) -> bool:
         """Return whether a load balancer needs no planning.
@@ -185,7 +185,7 @@ class PlanQueue:
         is held.
         """
         name, decisions = balancer.lb.name, inputs.decisions
-        if balancer.frozen is not None or not zone.is_current or zone.has_write_due:
+        if balancer.freeze_cause is not None or not zone.is_current or zone.has_write_due:
             return False
         if name in self._unsynced_names.get(zone.name, ()) or name not in zone.names_read:
             return False
@@ -198,12 +198,12 @@ class PlanQueue:
         if balancer.awaiting_failback or decisions.guard.outages.awaiting_failback(name):
             return False
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
-        different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
-        return not different and all(
+        differences, equal_rrsets = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
+        return not differences and all(
             decisions.guard.episode(key) is None
             and (rrset := zone.rrsets.get(key)) is not None
-            and (known := decisions.owned.get(key)) == owned_from_existing(zone.name, rrset, known)
-            for key in equal
+            and (entry := decisions.owned.get(key)) == owned_from_existing(zone.name, rrset, entry)
+            for key in equal_rrsets
         )
 
     def _zones_affected_by_stall(self) -> list[str]:
@@ -214,34 +214,34 @@ class PlanQueue:
         """
         if not self._is_stalled:
             return [name for name, plan in self.plans.items() if plan.is_stalled]
-        unsent = self._intents.by_zone.items()
-        return [name for name, one in unsent if any(change.withdrawn for change in one.changes)]
+        intents = self._intents.by_zone.items()
+        return [name for name, one in intents if any(change.withdrawn for change in one.changes)]
 
     def _zones_with_deletions(self) -> set[str]:
         """Return the zones that contain names whose records are to be deleted."""
         zone_of = self._zones.of_owner
         return {zone_of[name] for name in self._store.deletions if name in zone_of}
 
-    def take(self) -> Iterator[tuple[ZoneState, list[Balancer]]]:
+    def pop_batch(self) -> Iterator[tuple[ZoneState, list[Balancer]]]:
         """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
         deleting, budget = self._zones_with_deletions(), WORK_PER_PASS
         while budget > 0 and (self.queued or self.limit_checked):
             is_newer = self.queued.has_urgent or not self.limit_checked
-            name = (self.queued if is_newer else self.limit_checked).take()
+            name = (self.queued if is_newer else self.limit_checked).pop()
             self.limit_checked.discard(name)
             self._pending_withdrawals.pop(name, None)
             has_work = self._unsynced_names.get(name) or name in deleting or name in self.plans
             if (zone := self._zones.by_name.get(name)) is None:
-                self._forget([name])
+                self._forget_zones([name])
             elif self._zones.has_any(name, self._balancers.queue):
-                self._incomplete.add(name)
-                if name in self.withdrawing:
+                self._incomplete_zones.add(name)
+                if name in self.withdrawing_zones:
                     self._balancers.queue.mark_urgent(self._zones.names_in(name))
             elif has_work and zone.is_current:
                 balancers = [
                     balancer
-                    for one, balancer in self._unsynced_balancers(name)
-                    if self._zones.of_owner.get(one) == name and one in zone.names_read
+                    for lb_name, balancer in self._unsynced_balancers(name)
+                    if self._zones.of_owner.get(lb_name) == name and lb_name in zone.names_read
                 ]
                 budget -= 1 + len(balancers)
                 yield zone, balancers
@@ -256,7 +256,7 @@ class PlanQueue:
     def _prioritize_awaited_read(self, zone: str) -> None:
         """Exempt a zone's read from pacing if a change of addresses is waiting for it."""
         if self._zones.pacing.has_unfinished_read(zone) and any(
-            set(balancer.desired.addresses) != self._published(name)
+            set(balancer.desired.addresses) != self._published_addresses(name)
             for name, balancer in self._unsynced_balancers(zone)
         ):
             self._zones.prioritize_read(zone)
@@ -273,40 +273,40 @@ class PlanQueue:
         if self._balancers.queue.has_urgent or self.queued.has_urgent:
             pending |= {d.zone.name: d.withdrawals for d in drafts if not is_guard_result_known(d)}
             return [draft for draft in drafts if draft.zone.name not in pending], []
-        others = [withdrawal for each in pending.values() for withdrawal in each]
+        other_withdrawals = [withdrawal for group in pending.values() for withdrawal in group]
         self.limit_checked.add(pending)
         pending.clear()
-        return drafts, others
+        return drafts, other_withdrawals
 
     def record_plan(self, zone: ZoneState, plan: ZonePlan) -> None:
         """Keep a zone's plan, its out-of-sync names and its next due time for later passes."""
         name = zone.name
         self._zones.changed.add(name)
-        unread = self._unsynced_names.pop(name, set()) - zone.names_read
-        if unsynced := plan.unsynced_names | unread & self._zones.names_in(name):
+        unread_names = self._unsynced_names.pop(name, set()) - zone.names_read
+        if unsynced := plan.unsynced_names | unread_names & self._zones.names_in(name):
             self._unsynced_names[name] = unsynced
         else:
-            self.withdrawing.discard(name)
+            self.withdrawing_zones.discard(name)
         self._drop_held(self.plans.get(name))
-        self.held |= {held.id: held for held in plan.held}
-        if plan.changes or plan.waiting or plan.held or plan.problems:
+        self.held_changes |= {hold.id: hold for hold in plan.held_changes}
+        if plan.changes or plan.waiting or plan.held_changes or plan.problems:
             self.plans[name] = plan
         else:
             self.plans.pop(name, None)
-        self.due.put(name, plan.due_mono)
+        self.due_times.put(name, plan.due_mono)
 
-    def record_written(self, written: Plan) -> None:
+    def record_written(self, written_plan: Plan) -> None:
         """Mark the names whose failover was just written as in sync, to avoid planning them again.
 
         If such a name still differs from DNS, its next evaluation marks it as out of sync again.
         """
-        zone = self._zones.by_name.get(written.zone)
-        plan, names = self.plans.get(written.zone), self._unsynced_names.get(written.zone)
-        if zone is None or names is None or plan is None or zone.outstanding:
+        zone = self._zones.by_name.get(written_plan.zone)
+        plan, names = self.plans.get(written_plan.zone), self._unsynced_names.get(written_plan.zone)
+        if zone is None or names is None or plan is None or zone.plans_in_flight:
             return
-        if plan.waiting or plan.held or plan.problems:
+        if plan.waiting or plan.held_changes or plan.problems:
             return
-        names.difference_update(c.key.name for c in written.changes if c.cause == "health")
+        names.difference_update(c.key.name for c in written_plan.changes if c.cause == "health")
         if not names:
             del self._unsynced_names[zone.name]
-            self.withdrawing.discard(zone.name)
+            self.withdrawing_zones.discard(zone.name)

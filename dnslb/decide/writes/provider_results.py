@@ -56,7 +56,7 @@ class ProviderResults:
     def on_marker_claim_ended(self, event: MarkerClaimEnded, now: Now) -> None:
         self._zones.changed.add(event.zone)
         zone, failure = self._zones.by_name.get(event.zone), event.failure
-        if zone is None or zone.claiming != event.token:
+        if zone is None or zone.pending_claim != event.token:
             return
         zone.record_marker_claim(event.token, failure, now)
         if failure is None:
@@ -117,7 +117,7 @@ class ProviderResults:
     def on_write_ended(self, event: WriteEnded, now: Now) -> None:
         plan, in_flight = event.outcome.plan, self._writer.in_flight
         self._zones.changed.add(plan.zone)
-        approvals, is_relevant = in_flight.approvals.pop(plan.id, {}), in_flight.end(plan)
+        approvals, is_relevant = in_flight.approvals.pop(plan.id, {}), in_flight.finish_write(plan)
         for part in event.outcome.parts():
             self._on_part_ended(part, approvals, now, is_relevant=is_relevant)
 
@@ -129,7 +129,7 @@ class ProviderResults:
         names = {change.key.name for change in plan.changes}
         if is_relevant and (not isinstance(result, Failure) or result.kind == "conflict"):
             for change in plan.changes:
-                self._writer.planner.rewrites.note_reverted(change.key)
+                self._writer.planner.repair_backoff.note_reverted(change.key)
         if isinstance(result, Failure):
             if is_relevant:
                 in_flight.record_failure(plan, result, approvals, now)
@@ -144,6 +144,6 @@ class ProviderResults:
         if is_relevant:
             in_flight.record_receipt(plan, result, approvals, now)
             self._writer.queue.record_written(plan)
-        zone, plans = self._zones.by_name.get(plan.zone), {c.key: plan.id for c in plan.changes}
-        proxied = proxied_among(zone, plans, now) if zone and result.proxied else []
-        self._listener.on_write_ended(outcome, approvals, proxied, now)
+        zone, plan_ids = self._zones.by_name.get(plan.zone), {c.key: plan.id for c in plan.changes}
+        proxied_rrsets = proxied_among(zone, plan_ids, now) if zone and result.proxied else []
+        self._listener.on_write_ended(outcome, approvals, proxied_rrsets, now)

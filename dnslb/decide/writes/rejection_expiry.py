@@ -26,7 +26,7 @@ def lapsed_rejections(
     writer: WriteDispatcher,
     guard: WithdrawalGuard,
     unevaluated: WorkQueue,
-    undeclared: UndeclaredNames,
+    undeclared_names: UndeclaredNames,
     context: PassContext,
 ) -> list[str]:
     """Return the ids of the rejected changes that are known to be no longer held."""
@@ -36,7 +36,7 @@ def lapsed_rejections(
     def is_known(name: str, kind: str) -> bool:
         """Return whether a load balancer's list of held changes of this kind is complete."""
         if kind == "deletion":
-            return not undeclared.has(name)
+            return not undeclared_names.has_tombstone(name)
         if (balancer := context.balancers.get(name)) is None:
             return True
         is_planned = name not in unevaluated and writer.queue.has_planned(name)
@@ -44,11 +44,11 @@ def lapsed_rejections(
 
     def has_lapsed(rejection: Approval) -> bool:
         name, kind = rejection.lb, rejection.kind
-        if (name, kind) in unmanaged:
+        if (name, kind) in unmanaged_subjects:
             # Otherwise the record could be adopted, which would apply the rejected change.
             return False
         if not name:
-            return all(is_known(one, kind) for one in context.balancers)
+            return all(is_known(lb_name, kind) for lb_name in context.balancers)
         if kind == "withdrawal" and not any(
             guard.episode(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES
         ):
@@ -60,9 +60,9 @@ def lapsed_rejections(
             return False
         return is_known(name, kind)
 
-    held = writer.queue.held
-    unmanaged = _unmanaged_subjects(held.values())
-    return [id_ for id_, one in operator.dropped.items() if id_ not in held and has_lapsed(one)]
+    held = writer.queue.held_changes
+    unmanaged_subjects = _unmanaged_subjects(held.values())
+    return [id_ for id_, entry in operator.dropped.items() if id_ not in held and has_lapsed(entry)]
 
 
 def _is_settled(balancer: Balancer, kind: str) -> bool:
@@ -74,10 +74,10 @@ def _is_settled(balancer: Balancer, kind: str) -> bool:
     return not balancer.desired.mirrors_dns
 
 
-def _unmanaged_subjects(held: Iterable[HeldChange]) -> set[tuple[str, str]]:
+def _unmanaged_subjects(held_changes: Iterable[HeldChange]) -> set[tuple[str, str]]:
     """Return the name and kind of every rejection that may be about a record that is unmanaged."""
     subjects: set[tuple[str, str]] = {
-        (one.lb, one.kind) for one in held if one.kind == "first-contact"
+        (change.lb, change.kind) for change in held_changes if change.kind == "first-contact"
     }
     # Releases before 0.4.0 stored neither, so their rejections may be about any such record.
     return subjects | {("", "")} if subjects else subjects

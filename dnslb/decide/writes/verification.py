@@ -60,9 +60,9 @@ class PropagationTracker:
         self.test_writes: dict[str, str] = {}
         self._revisions: dict[str, int] = {}
         # The zones whose expected records changed since they were last sent to the verifier.
-        self._changed: set[str] = set()
+        self._changed_zones: set[str] = set()
         # The zones that the verifier is watching.
-        self._watched: set[str] = set()
+        self._watched_zones: set[str] = set()
         self._postponed_until_mono = float("-inf")
         self._written_mono = float("-inf")
         # When deferred zones are next passed to the verifier.
@@ -78,25 +78,25 @@ class PropagationTracker:
         for zone, expected in self._expected.items():
             for key in [k for k in expected if k.name not in settings.by_name]:
                 del expected[key]
-                self._changed.add(zone)
+                self._changed_zones.add(zone)
 
-    def expect(self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> None:
+    def start_verifying(self, zone: ZoneState, plan_ids: Mapping[RRsetKey, str], now: Now) -> None:
         """Start verifying RRsets that were just written, replacing earlier expectations for them.
 
-        ``plans`` maps each RRset to the id of the plan that wrote it. ``zone`` must already have
+        ``plan_ids`` maps each RRset to the id of the plan that wrote it. ``zone`` must already have
         the new records.
         """
-        if (why := self._settings.provider_of(zone.name).unverified) is not None:
-            zone.unverified = why
+        if (skip_reason := self._settings.provider_of(zone.name).unverified) is not None:
+            zone.unverified = skip_reason
             return
         self._written_mono = now.mono
         expected = self._expected.setdefault(zone.name, {})
-        for key, plan_id in plans.items():
+        for key, plan_id in plan_ids.items():
             if key.name not in zone.behind_proxy:
                 expected[key] = ExpectedRRset(
                     key, zone.rrsets.get(key), plan_id, now.mono, now.wall
                 )
-        self._changed.add(zone.name)
+        self._changed_zones.add(zone.name)
 
     def drop_outdated(self, is_leader: bool, now: Now) -> Iterator[None]:
         """Stop verifying the RRsets that have changed again since they were written.
@@ -113,7 +113,7 @@ class PropagationTracker:
             zone = zones.get(name)
             if zone is None or not is_leader:
                 self._expected[name] = {}
-                self._changed.add(name)
+                self._changed_zones.add(name)
             elif zone.revision != self._revisions.get(name):
                 self._revisions[name] = zone.revision
                 self._drop_mismatched(zone)
@@ -128,20 +128,20 @@ class PropagationTracker:
         """Store when each old TTL runs out, once the name servers have stopped serving it."""
         decisions = self._store.decisions
         old_ttls = decisions.remembered.old_ttls
-        for key, old in old_ttls.items():
-            owned = decisions.owned.get(key) if old.served_ttl else None
-            zone = None if owned is None else self._zones.by_name.get(owned.zone)
-            if zone and self._serves_less_than(old.served_ttl, key, zone):
-                old_ttls[key] = OldTtl(0, max(old.until_wall, now.wall + old.served_ttl))
-                decisions.set_owned(key, owned)
+        for key, old_ttl in old_ttls.items():
+            owned_rrset = decisions.owned.get(key) if old_ttl.served_ttl else None
+            zone = None if owned_rrset is None else self._zones.by_name.get(owned_rrset.zone)
+            if zone and self._serves_lower_ttl(old_ttl.served_ttl, key, zone):
+                old_ttls[key] = OldTtl(0, max(old_ttl.until_wall, now.wall + old_ttl.served_ttl))
+                decisions.set_owned(key, owned_rrset)
 
-    def _serves_less_than(self, ttl: int, key: RRsetKey, zone: ZoneState) -> bool:
+    def _serves_lower_ttl(self, ttl: int, key: RRsetKey, zone: ZoneState) -> bool:
         """Return whether an RRset's TTL is below ``ttl`` on all servers that dnslb can query."""
         rrset = zone.rrsets.get(key)
-        if zone.stale or key.name not in zone.names_read or (rrset and rrset.ttl >= ttl):
+        if zone.is_stale or key.name not in zone.names_read or (rrset and rrset.ttl >= ttl):
             return False
-        unverified = self._settings.provider_of(zone.name).unverified or zone.unverified
-        return unverified is not None or (zone.is_answered and not zone.lagging)
+        unverified_reason = self._settings.provider_of(zone.name).unverified or zone.unverified
+        return unverified_reason is not None or (zone.is_answered and not zone.lagging)
 
     def verify_actions(self, has_backlog: bool, now: Now) -> list[Action]:
         """Return `VerifyPropagation` actions for the zones whose expected records have changed.
@@ -150,23 +150,23 @@ class PropagationTracker:
         querying yet are then postponed.
         """
         zones, changed_zones = self._zones.by_name, self._zones.changed
-        batch = self._changed & self._watched | self._next_zones(has_backlog, now)
+        batch = self._changed_zones & self._watched_zones | self._next_zones(has_backlog, now)
         actions: list[Action] = [
             VerifyPropagation(name, dict(self._expected[name])) for name in sorted(batch)
         ]
-        self._watched |= batch
-        self._changed = self._changed - batch
-        for name in batch | (changed_zones - self._changed):
+        self._watched_zones |= batch
+        self._changed_zones = self._changed_zones - batch
+        for name in batch | (changed_zones - self._changed_zones):
             if self._expected.get(name, True):
                 continue
             del self._expected[name]
             self._revisions.pop(name, None)
             self.test_writes.pop(name, None)
-            self._watched.discard(name)
+            self._watched_zones.discard(name)
             zone = zones.get(name)
             if zone is not None and name in batch:
                 zone.lagging, zone.unasked, zone.unverified = (), (), None
-                zone.answered, zone.silent, zone.not_serving = (), False, ()
+                zone.served_addresses, zone.silent, zone.not_serving = (), False, ()
         return actions
 
     def _next_zones(self, has_backlog: bool, now: Now) -> set[str]:
@@ -175,21 +175,21 @@ class PropagationTracker:
         The batch size is limited because each zone needs its own tasks. The batch is empty while
         verification is postponed in favour of queued DNS writes.
         """
-        waiting = self._changed - self._watched
-        if not (has_backlog and waiting):
+        waiting_zones = self._changed_zones - self._watched_zones
+        if not (has_backlog and waiting_zones):
             self._postponed_until_mono = float("-inf")
         elif self._postponed_until_mono == float("-inf"):
             self._postponed_until_mono = now.mono + _UNVERIFIED_S_MAX
         self.due_mono = float("inf")
-        moved_mono = max(self._written_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
-        if now.mono < (until_mono := min(self._postponed_until_mono, moved_mono + _STUCK_S_MAX)):
+        progress_mono = max(self._written_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
+        if now.mono < (until_mono := min(self._postponed_until_mono, progress_mono + _STUCK_S_MAX)):
             self.due_mono = until_mono
             return set()
-        if len(waiting) > _ZONES_PER_BATCH:
+        if len(waiting_zones) > _ZONES_PER_BATCH:
             self.due_mono = now.mono + _BATCH_INTERVAL_S
-            return set(heapq.nsmallest(_ZONES_PER_BATCH, waiting))
+            return set(heapq.nsmallest(_ZONES_PER_BATCH, waiting_zones))
         self._postponed_until_mono = float("-inf")
-        return waiting
+        return waiting_zones
 
     def _verify_existing_records(self, now: Now) -> Iterator[None]:
         """Queue the records that are already in DNS for verification when a lease begins.
@@ -204,7 +204,7 @@ class PropagationTracker:
             if self._settings.provider_of(name).unverified is not None:
                 self._initially_queued_zones.add(name)
                 continue
-            if zone.stale or zone.read_mono is None:
+            if zone.is_stale or zone.read_mono is None:
                 continue
             self._initially_queued_zones.add(name)
             expected = self._expected.get(name, {})
@@ -215,9 +215,9 @@ class PropagationTracker:
                     continue
                 if key.name in zone.behind_proxy:
                     continue
-                if (known := owned.get(key)) is None or matches_our_write(rrset, known):
+                if (owned_rrset := owned.get(key)) is None or matches_our_write(rrset, owned_rrset):
                     expected[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
-                    self._changed.add(name)
+                    self._changed_zones.add(name)
             if expected:
                 self._expected[name] = expected
 
@@ -226,10 +226,10 @@ class PropagationTracker:
         proxy.
         """
         expected = self._expected[zone.name]
-        for key, one in list(expected.items()):
-            if zone.rrsets.get(key) != one.rrset or key.name in zone.behind_proxy:
+        for key, expectation in list(expected.items()):
+            if zone.rrsets.get(key) != expectation.rrset or key.name in zone.behind_proxy:
                 del expected[key]
-                self._changed.add(zone.name)
+                self._changed_zones.add(zone.name)
 
     def record_report(self, report: VerificationReport, now: Now) -> None:
         """Record what a zone's name servers return, and report the changes that are published."""
@@ -237,12 +237,12 @@ class PropagationTracker:
         if zone is None or not self._is_leader:
             return
         expected = self._expected.get(zone.name, {})
-        published = [s for s in report.seen if expected.get(s.expected.key) == s.expected]
-        for seen in published:
-            del expected[seen.expected.key]
-            if seen.expected.plan_id is None:
+        confirmations = [s for s in report.seen if expected.get(s.expected.key) == s.expected]
+        for confirmation in confirmations:
+            del expected[confirmation.expected.key]
+            if confirmation.expected.plan_id is None:
                 zone.confirmed_wall = now.wall
-        self._listener.on_verified(published, self.test_writes.get(zone.name), now)
+        self._listener.on_verified(confirmations, self.test_writes.get(zone.name), now)
         self._listener.on_lag_report(report, zone.overdue_servers, now)
         # An overdue server has caught up only when it lacks no change at all, even a recent one.
         zone.overdue_servers = frozenset(
@@ -251,5 +251,5 @@ class PropagationTracker:
             if lag.overdue or lag.server in zone.overdue_servers
         )
         zone.lagging, zone.unasked, zone.silent = report.lagging, report.unasked, report.silent
-        zone.unverified, zone.answered = report.unverified, report.answered
+        zone.unverified, zone.served_addresses = report.unverified, report.answered
         zone.not_serving = report.not_serving

@@ -53,7 +53,7 @@ class PassContext:
 
 def flap_history(balancers: BalancerSet, now: Now) -> FlapHistory:
     """Yield the flap history to store with a commit."""
-    for name in balancers.flapped:
+    for name in balancers.flapped_names:
         for address, damper in balancers.by_name[name].dampers.items():
             if (flaps := damper.to_flaps(now.mono)) is not None:
                 yield (name, address), flaps
@@ -70,17 +70,17 @@ def _find_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
         return "startup"
     if settings.provider_of(zone.name).capabilities.marked and zone.fence != lease.token:
         return "unclaimed"
-    if zone.outstanding:
+    if zone.plans_in_flight:
         # A failover takes the place of a queued routine plan.
-        *earlier, queued = zone.outstanding.values()
-        may_replace = bool(zone.quarantine.failovers) and not queued.is_failover
-        return "in-flight" if earlier and not may_replace else None
+        *earlier_plans, newest_plan = zone.plans_in_flight.values()
+        may_replace = bool(zone.quarantine.failovers) and not newest_plan.is_failover
+        return "in-flight" if earlier_plans and not may_replace else None
     if now.mono < zone.not_before_mono:
         return "back-off"
     return "interval" if now.mono < zone.may_write_at(settings.upload_interval_s) else None
 
 
-def _leaves_enough(
+def _leaves_enough_addresses(
     zone: ZoneState, balancers: Mapping[str, Balancer], changes: Sequence[Change]
 ) -> bool:
     """Return whether ``changes`` leave their name a healthy address, and its `min-published`."""
@@ -88,7 +88,7 @@ def _leaves_enough(
     lb, desired = balancer.lb, set(balancer.desired.addresses)
     rrsets = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
     rrsets |= {change.key.rtype: change.after for change in changes}
-    left = desired.intersection(v for one in rrsets.values() if one for v in one.values)
+    left = desired.intersection(v for rrset in rrsets.values() if rrset for v in rrset.values)
     has_healthy = not left.isdisjoint(balancer.healthy) or desired.isdisjoint(balancer.healthy)
     return has_healthy and len(left) >= min(max(lb.min_published_count, 1), len(desired))
 
@@ -149,76 +149,76 @@ class WriteDispatcher:
         return bool(self.queue.queued or self.queue.limit_checked) or self._intents.has_durable
 
     def plan(
-        self, evaluated: Iterable[str], context: PassContext
+        self, evaluated_names: Iterable[str], context: PassContext
     ) -> Generator[None, None, list[Action]]:
         """Plan the zones that need it, and return the state commits and DNS writes to start.
 
-        ``evaluated`` names the load balancers that were just evaluated, and so may differ from DNS.
+        ``evaluated_names`` names the load balancers that were just evaluated, and so may differ from DNS.
         Nothing is planned or written for those that still await evaluation.
         """
         lease, now = context.lease, context.now
-        inputs, awaited = self._queue_changed_zones(evaluated, context)
-        actions: list[Action] = [ExpediteZone(zone) for zone in awaited]
+        inputs, awaited_zones = self._queue_changed_zones(evaluated_names, context)
+        actions: list[Action] = [ExpediteZone(zone) for zone in awaited_zones]
         yield
         drafts: list[ZoneDraft] = []
-        for zone, balancers in self.queue.take():
+        for zone, balancers in self.queue.pop_batch():
             drafts.append((yield from self.planner.draft(zone, balancers, inputs)))
         drafts, others = self.queue.select_for_guard(drafts)
-        kept = yield from apply_guard(drafts, others, self._zones.by_name, inputs)
-        planned: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
+        kept_addresses = yield from apply_guard(drafts, others, self._zones.by_name, inputs)
+        zone_plans: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
-            zone, plan = draft.zone, (yield from self.planner.finish(draft, kept))
+            zone, plan = draft.zone, (yield from self.planner.finish(draft, kept_addresses))
             if changes := self._adopt_plan(zone, plan, context):
-                planned.append((zone, plan, changes))
-            elif zone.outstanding and not (plan.changes or plan.waiting):
+                zone_plans.append((zone, plan, changes))
+            elif zone.plans_in_flight and not (plan.changes or plan.waiting):
                 actions.append(CancelWrite(zone.name))
         if lease is None:
             return []
-        if (due := self.active_configuration.due) is not None:
+        if (due_config := self.active_configuration.pending_digests) is not None:
             # Store the active configuration before writing, so that the next leader knows which
             # configuration led to the write.
-            return actions + self._store.propose_configuration(due, now)
+            return actions + self._store.propose_configuration(due_config, now)
         self._store.decisions.note_guard_changes()
-        for zone, plan, changes in planned:
+        for zone, plan, changes in zone_plans:
             self._intents.record(zone, plan, changes, now)
             yield
         actions += self._propose_decisions(now)
         return actions + (yield from self._send_durable(context, lease))
 
     def _queue_changed_zones(
-        self, evaluated: Iterable[str], context: PassContext
+        self, evaluated_names: Iterable[str], context: PassContext
     ) -> tuple[PlanningInputs, list[str]]:
         """Queue the zones to plan again; return their plans' inputs, and the zones to expedite."""
         lease, gate, now = context.lease, context.gate, context.now
-        store, active = self._store, self.active_configuration
-        awaited = active.due
-        active.refresh(store.active_configuration, storable=store.can_store_configuration(now))
+        store, config = self._store, self.active_configuration
+        awaited = config.pending_digests
+        config.refresh(store.active_configuration, can_store=store.can_store_configuration(now))
         if awaited is not None and awaited == store.active_configuration and lease is not None:
             self._listener.on_configuration_activated(lease.holder, awaited.digest, now)
         decisions = store.decisions
-        revision = (active.revision, decisions.loads, decisions.names_revision)
-        store.undeclared.refresh(context.settings, decisions.owned, active.differs, revision, now)
+        revision = (config.revision, decisions.load_count, decisions.names_revision)
+        store.undeclared.refresh(context.settings, decisions.owned, config.differs, revision, now)
         inputs = PlanningInputs(
             store.decisions,
             store.operator,
             context.settings,
-            active,
+            config,
             gate.blocks_withdrawals,
             now,
             self.members_without_cname,
             store.undeclared.due,
         )
-        basis = (
+        cache_key = (
             context.settings,
-            store.decisions.loads,
+            store.decisions.load_count,
             store.operator,
             store.undeclared.due,
-            active.revision,
+            config.revision,
             self.members_without_cname,
             gate.blocks_writes,
             lease is not None and (lease.token, lease.is_valid_at(now.boot)),
         )
-        return inputs, self.queue.add_changed(evaluated, inputs, basis)
+        return inputs, self.queue.enqueue_changed_zones(evaluated_names, inputs, cache_key)
 
     def _adopt_plan(self, zone: ZoneState, plan: ZonePlan, context: PassContext) -> list[Change]:
         """Make ``plan`` the zone's current plan, and return the changes that may be sent now."""
@@ -230,8 +230,8 @@ class WriteDispatcher:
             and self.queue.has_failed(change.key.name, change.withdrawn)
         }
         zone.quarantine.set_pending(plan.changes, failovers, context.now)
-        zone.blocked = _find_block(zone, context) if plan.changes else None
-        changes = self._select_sendable(zone, plan, context) if zone.blocked is None else []
+        zone.write_block = _find_block(zone, context) if plan.changes else None
+        changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
         self._history.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)
         if not (plan.changes or plan.waiting):
@@ -244,33 +244,33 @@ class WriteDispatcher:
         self, zone: ZoneState, plan: ZonePlan, context: PassContext
     ) -> list[Change]:
         """Return the changes to send now, without those that back off or rate-limited repairs."""
-        now, is_enough = context.now, partial(_leaves_enough, zone, context.balancers)
+        now, is_enough = context.now, partial(_leaves_enough_addresses, zone, context.balancers)
         batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
         changes = zone.quarantine.select(now, is_enough, batch_max)
         if plan.changes and not changes and zone.write_errors:
-            zone.blocked = "back-off"
+            zone.write_block = "back-off"
         repairs: set[str] = set()
         if plan.repairs:
-            paced = plan.repairs - zone.keys_in_flight()
-            urgent = {change.key.name for change in changes if change.key not in paced}
-            repairs = {key.name for key in paced} - urgent
+            paced_keys = plan.repairs - zone.keys_in_flight()
+            urgent_names = {change.key.name for change in changes if change.key not in paced_keys}
+            repairs = {key.name for key in paced_keys} - urgent_names
         admitted = self._zones.pacing.admit_changes(zone.name, changes, repairs, now.mono)
         if changes and not admitted:
             # The selected changes only revert external edits, and the rate limit delays such
             # repairs. They may have taken the place of an urgent change in the batch, so select
             # again without them.
-            skipped = {key.name for key in plan.repairs}
-            skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
-            admitted = zone.quarantine.select(now, is_enough, batch_max, skipped)
+            skipped_names = {key.name for key in plan.repairs}
+            skipped_names -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
+            admitted = zone.quarantine.select(now, is_enough, batch_max, skipped_names)
             admitted = [change for change in admitted if change.key not in plan.repairs]
-            zone.blocked = None if admitted else "rate-limit"
+            zone.write_block = None if admitted else "rate-limit"
         return admitted
 
     def _propose_decisions(self, now: Now) -> list[Commit]:
         """Return the commit of the new intents and other decisions, unless it is batched."""
         queue, intents = self.queue, self._intents
         more = bool(queue.limit_checked) or queue.queued.has_urgent
-        if queue.withdrawing.isdisjoint(intents.by_zone):
+        if queue.withdrawing_zones.isdisjoint(intents.by_zone):
             more = more or bool(queue.queued) or len(self._balancers.by_name) > FEW_NAMES
         flaps = flap_history(self._balancers, now)
         return self._store.propose_decisions(flaps, now, awaited=intents.awaits_commit, more=more)
@@ -279,11 +279,11 @@ class WriteDispatcher:
         self, context: PassContext, lease: Lease
     ) -> Generator[None, None, list[Action]]:
         """Send the plans whose intent is durable, and queue again those that waited too long."""
-        durable = self._intents.pop_durable(self._balancers.queue)
-        late = {i.zone.name for i in durable if context.now.mono - i.made.mono > _INTENT_AGE_S_MAX}
+        intents = self._intents.pop_durable(self._balancers.queue)
+        late = {i.zone.name for i in intents if context.now.mono - i.made.mono > _INTENT_AGE_S_MAX}
         self.queue.queued.add(late)
         actions: list[Action] = []
-        for intent in durable:
+        for intent in intents:
             if intent.zone.name not in late:
                 actions += self.in_flight.send(intent, lease, context.settings, context.now)
                 yield
@@ -292,5 +292,5 @@ class WriteDispatcher:
     def verify(self, is_leader: bool, now: Now) -> Generator[None, None, list[Action]]:
         """Return `VerifyPropagation` actions for the zones whose expected records changed."""
         yield from self.verification.drop_outdated(is_leader, now)
-        writes = len(self.in_flight.approvals) + len(self._intents.by_zone)
-        return self.verification.verify_actions(is_leader and writes > _FEW_WRITES, now)
+        write_count = len(self.in_flight.approvals) + len(self._intents.by_zone)
+        return self.verification.verify_actions(is_leader and write_count > _FEW_WRITES, now)

@@ -13,28 +13,28 @@ BACKOFF_S_MAX = 45.0
 REFUSED_S = 30.0
 REFUSED_S_MAX = 300.0
 """The longest wait after a refusal, which needs an operator; ``dnslbctl sync`` retries at once."""
-_PROMPT_S = 2.0
+_PROMPT_RETRY_S = 2.0
 """The longest wait before the first prompt retry of a refused request."""
 
 
-def exponential_wait_s(times: int, first_s: float, most_s: float) -> float:
-    """Return the wait after ``times`` failures: ``first_s``, doubling up to ``most_s``."""
-    return min(first_s * 2.0 ** min(times - 1, 20), most_s)
+def exponential_wait_s(attempts: int, initial_s: float, max_s: float) -> float:
+    """Return the wait after ``attempts`` failures: ``initial_s``, doubling up to ``max_s``."""
+    return min(initial_s * 2.0 ** min(attempts - 1, 20), max_s)
 
 
 @dataclass(slots=True)
 class RetryBackoff:
     """Exponential back-off for one repeated operation."""
 
-    first_s: float
-    most_s: float
+    initial_s: float
+    max_s: float
     failures: int = 0
     until_mono: float = float("-inf")
     """The earliest time for the next attempt."""
 
     def record_failure(self, mono: float) -> None:
         self.failures += 1
-        self.until_mono = mono + exponential_wait_s(self.failures, self.first_s, self.most_s)
+        self.until_mono = mono + exponential_wait_s(self.failures, self.initial_s, self.max_s)
 
     def reset(self) -> None:
         """Reset the back-off, after a success or when the cause may be gone."""
@@ -48,15 +48,15 @@ def backoff_s(failures: int, failure: Failure, prompt_retries: int = 0) -> float
     single valid request.
     """
     is_refusal = failure.kind == "refused"
-    first, most = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S, BACKOFF_S_MAX)
+    initial_s, max_s = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S, BACKOFF_S_MAX)
     if is_refusal and failures <= prompt_retries:
-        first = _PROMPT_S
+        initial_s = _PROMPT_RETRY_S
     elif is_refusal:
         failures -= prompt_retries
     if is_refusal and failure.refused_s_max is not None:
-        most = failure.refused_s_max
-    waited = exponential_wait_s(failures, first, most) * (0.5 + failure.jitter / 2)
-    return max(waited, failure.retry_after_s or 0.0)
+        max_s = failure.refused_s_max
+    wait_s = exponential_wait_s(failures, initial_s, max_s) * (0.5 + failure.jitter / 2)
+    return max(wait_s, failure.retry_after_s or 0.0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,10 +75,10 @@ class FailureStreak:
     """The next step that came with the last failure, if any."""
 
 
-def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
-    """Return the streak extended by one failure, or a new streak if ``before`` is None."""
+def add_failure(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
+    """Return the streak extended by one failure, or a new streak if ``streak`` is None."""
     failures, since_wall = (
-        (1, now.wall) if before is None else (before.failures + 1, before.since_wall)
+        (1, now.wall) if streak is None else (streak.failures + 1, streak.since_wall)
     )
     return FailureStreak(
         failures,

@@ -92,8 +92,8 @@ class ZoneLookups:
         if mono < self.due_mono:
             return []
         idle = {n: one.not_before_mono for n, one in self.by_name.items() if one.pending_at is None}
-        self.due_mono = min((at for at in idle.values() if at > mono), default=NEVER)
-        if not (names := [name for name, at in idle.items() if at <= mono]):
+        self.due_mono = min((due_at for due_at in idle.values() if due_at > mono), default=NEVER)
+        if not (names := [name for name, due_at in idle.items() if due_at <= mono]):
             return []
         # Look up new names first, grouped by zone, so that each zone is read and written once.
         names.sort(key=lambda n: (n in assigned, n.split(".")[::-1]))
@@ -106,7 +106,7 @@ class ZoneLookups:
 
     def wait_until_mono(self, provider: str, zone: ZoneState) -> float:
         """Return the time until which a zone's requests wait for its provider's lookups."""
-        if not self.in_flight[provider] or (zone.stale and zone.read_mono is not None):
+        if not self.in_flight[provider] or (zone.is_stale and zone.read_mono is not None):
             return float("-inf")
         read_mono = float("-inf") if zone.read_mono is None else zone.read_mono
         return max(self._started_mono[provider], read_mono) + _LOOKUP_WAIT_S_MAX
@@ -154,5 +154,5 @@ class ZoneLookups:
 
     def failures(self) -> dict[str, FailureStreak]:
         """Return the names whose zone lookup is failing, with their failures."""
-        found = ((name, self.by_name[name].streak) for name in sorted(self._names_without_zone))
-        return {name: streak for name, streak in found if streak is not None}
+        streaks = ((name, self.by_name[name].streak) for name in sorted(self._names_without_zone))
+        return {name: streak for name, streak in streaks if streak is not None}

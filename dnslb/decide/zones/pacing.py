@@ -58,7 +58,7 @@ class _ProviderBudget:
         self.queues: dict[RoutineWork, dict[str, Cost]] = {kind: {} for kind in RoutineWork}
         self.grants: dict[tuple[str, RoutineWork], _Grant] = {}
 
-    def _first(self) -> tuple[str, RoutineWork, Cost] | None:
+    def _next_request(self) -> tuple[str, RoutineWork, Cost] | None:
         for kind, queue in self.queues.items():
             for zone, cost in queue.items():
                 return zone, kind, cost
@@ -69,20 +69,20 @@ class _ProviderBudget:
 
     @property
     def due_mono(self) -> float:
-        first = self._first()
-        return math.inf if first is None else self._ready_mono(*first[1:])
+        request = self._next_request()
+        return math.inf if request is None else self._ready_mono(*request[1:])
 
     def issue_grants(self, mono: float) -> list[str]:
         """Reserve budget for as many waiting zones as the provider's rate limit allows now, and
         return those zones.
         """
-        served = []
-        while (first := self._first()) and self._ready_mono(*first[1:]) <= mono:
-            zone, kind, cost = first
+        granted_zones = []
+        while (request := self._next_request()) and self._ready_mono(*request[1:]) <= mono:
+            zone, kind, cost = request
             del self.queues[kind][zone]
             self._grant(zone, kind, cost, mono)
-            served.append(zone)
-        return served
+            granted_zones.append(zone)
+        return granted_zones
 
     def _grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> None:
         self.budget.spend(cost, mono)
@@ -96,7 +96,7 @@ class _ProviderBudget:
         if grant is not None and mono <= grant.until_mono:
             return grant.cost
         self.queues[kind][zone] = cost
-        if self._first() != (zone, kind, cost) or self._ready_mono(kind, cost) > mono:
+        if self._next_request() != (zone, kind, cost) or self._ready_mono(kind, cost) > mono:
             return None
         del self.queues[kind][zone]
         self._grant(zone, kind, cost, mono)
@@ -121,14 +121,14 @@ class RateLimitPacer:
 
     def configure(self, settings: Settings) -> None:
         """Use new settings; a provider with unchanged limits keeps its used budget."""
-        self._settings, before = settings, self._accounts
+        self._settings, old_accounts = settings, self._accounts
         self._accounts = {}
         for provider in settings.providers:
             if (limits := provider.capabilities.call_limits) is not None:
-                known = before.get(provider.name)
-                if known is None or known.limits != limits:
-                    known = _ProviderBudget(limits)
-                self._accounts[provider.name] = known
+                account = old_accounts.get(provider.name)
+                if account is None or account.limits != limits:
+                    account = _ProviderBudget(limits)
+                self._accounts[provider.name] = account
 
     def _account(self, name: str) -> _ProviderBudget | None:
         if not self._accounts:
@@ -207,15 +207,15 @@ class RateLimitPacer:
             return list(changes)
         costs: dict[str, Cost] = {}
         read_calls, total = self._read_calls.get(zone, 1), 0
-        wanted = account.limits.write_cost(read_calls, next(iter(records.values())))
+        requested_cost = account.limits.write_cost(read_calls, next(iter(records.values())))
         for name, count in records.items():
             total += count
             costs[name] = cost = account.limits.write_cost(read_calls, total)
             if account.budget.fits_burst(cost.calls):
-                wanted = cost
-        granted = account.request_grant(zone, RoutineWork.REPAIR, wanted, mono)
-        left_out = {name for name, cost in costs.items() if granted is None or cost > granted}
-        if granted is not None and len(left_out) == len(costs):
+                requested_cost = cost
+        allowance = account.request_grant(zone, RoutineWork.REPAIR, requested_cost, mono)
+        left_out = {name for name, cost in costs.items() if allowance is None or cost > allowance}
+        if allowance is not None and len(left_out) == len(costs):
             # More changes were added while the zone waited for rate limit budget, and the budget
             # that it got is now too small for any of them. Request budget again.
             account.drop(zone, RoutineWork.REPAIR)
@@ -243,5 +243,5 @@ class RateLimitPacer:
 
 def _record_count(change: Change) -> int:
     """Return how many records a change may add, remove or rewrite."""
-    before, after = (rrset.values if rrset else () for rrset in (change.before, change.after))
-    return len({*before, *after})
+    old_values, after = (rrset.values if rrset else () for rrset in (change.before, change.after))
+    return len({*old_values, *after})

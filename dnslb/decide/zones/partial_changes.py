@@ -28,36 +28,36 @@ def reduce_changes(
     least often, and each refusal halves their number. It never deletes an RRset that ``changes``
     keep, because the clients of that IP version would get no address.
     """
-    additions = sorted((one for c in changes for one in c.added), key=refusals.__getitem__)
+    additions = sorted((address for c in changes for address in c.added), key=refusals.__getitem__)
     if not additions:
         return [_with_additions(change, ()) for change in changes]
     least = refusals[additions[0]]
-    likely = ceil(sum(refusals[one] == least for one in additions) / 2 ** min(least, 20))
+    likely = ceil(sum(refusals[address] == least for address in additions) / 2 ** min(least, 20))
     counts = range(likely, len(additions))
-    withdraws = any(change.withdrawn for change in changes)
-    for count in (0, *counts) if withdraws else counts:
+    has_withdrawals = any(change.withdrawn for change in changes)
+    for count in (0, *counts) if has_withdrawals else counts:
         parts = _nonempty_parts(changes, additions[:count])
-        if parts and (not withdraws or is_enough(parts)):
+        if parts and (not has_withdrawals or is_enough(parts)):
             return parts
     return list(changes)
 
 
-def _nonempty_parts(changes: Sequence[Change], allowed: Sequence[str]) -> list[Change]:
-    """Return ``changes`` with only the ``allowed`` additions; none if that empties an RRset."""
-    parts = [_with_additions(change, allowed) for change in changes]
+def _nonempty_parts(changes: Sequence[Change], allowed_addresses: Sequence[str]) -> list[Change]:
+    """Return ``changes`` with only the ``allowed_addresses`` additions; none if that empties an RRset."""
+    parts = [_with_additions(change, allowed_addresses) for change in changes]
     parts = [part for part in parts if part.added or part.withdrawn]
     return parts if all(part.after is None or part.after.values for part in parts) else []
 
 
-def _with_additions(change: Change, allowed: Sequence[str]) -> Change:
-    """Return ``change`` with only the ``allowed`` additions; a withdrawal also keeps its TTL."""
+def _with_additions(change: Change, allowed_addresses: Sequence[str]) -> Change:
+    """Return ``change`` with only the ``allowed_addresses`` additions; a withdrawal also keeps its TTL."""
     if change.after is None:
         return change
-    omitted = set(change.added).difference(allowed)
+    omitted = set(change.added).difference(allowed_addresses)
     ttl = change.before.ttl if change.before and change.withdrawn else change.after.ttl
-    after = RRset(change.key, ttl, tuple(v for v in change.after.values if v not in omitted))
-    if after == change.after:
+    new_rrset = RRset(change.key, ttl, tuple(v for v in change.after.values if v not in omitted))
+    if new_rrset == change.after:
         return change
-    part = replace(change, after=after)
-    _, why = split_change_reason(change.reason)
-    return replace(part, reason=change_reason(part.added, part.withdrawn, why))
+    part = replace(change, after=new_rrset)
+    _, reason = split_change_reason(change.reason)
+    return replace(part, reason=change_reason(part.added, part.withdrawn, reason))

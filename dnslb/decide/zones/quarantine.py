@@ -95,27 +95,27 @@ class _Suspect:
     def record_refusal(self, changes: Sequence[Change]) -> None:
         """Record that ``changes`` were part of a refused write."""
         self.is_refused = True
-        self.attempts.setdefault(_attempt(changes), 0)
-        self.refusals.update(one for change in changes for one in change.added)
+        self.attempts.setdefault(_attempt_key(changes), 0)
+        self.refusals.update(address for change in changes for address in change.added)
 
     def back_off(self, attempt: _Attempt, lane: _Lane, failure: Failure, now: Now) -> None:
         """Count a failure of ``attempt``, and set when it may be repeated."""
-        times = self.attempts[attempt] = self.attempts.get(attempt, 0) + 1
+        failure_count = self.attempts[attempt] = self.attempts.get(attempt, 0) + 1
         is_urgent = not (lane.is_routine or lane.blockers)
         self.has_prompt_retries = is_urgent or failure.kind != "refused"
-        wait_s = backoff_s(times, failure, _PROMPT_RETRIES if is_urgent else 0)
+        wait_s = backoff_s(failure_count, failure, _PROMPT_RETRIES if is_urgent else 0)
         # A first conflict only means that someone else changed the zone first.
-        is_outdated = times == 1 and failure.kind in ("conflict", "unmarked")
+        is_outdated = failure_count == 1 and failure.kind in ("conflict", "unmarked")
         self.not_before_mono = now.mono + (0.0 if is_outdated else wait_s)
 
-    def narrow(self, pending: AbstractSet[str]) -> None:
+    def retain_pending(self, pending: AbstractSet[str]) -> None:
         """Forget the addresses that no longer need a change."""
-        parts = {one & pending: 0 for one in self.attempts if one & pending}
-        self.attempts = parts | {one: n for one, n in self.attempts.items() if one <= pending}
+        parts = {attempt & pending: 0 for attempt in self.attempts if attempt & pending}
+        self.attempts = parts | {key: n for key, n in self.attempts.items() if key <= pending}
         self.refusals = Counter({a: n for a, n in self.refusals.items() if a in pending})
 
 
-def _attempt(changes: Sequence[Change]) -> _Attempt:
+def _attempt_key(changes: Sequence[Change]) -> _Attempt:
     ttl = ["ttl" for c in changes if c.before and c.after and c.before.ttl != c.after.ttl]
     return frozenset(ttl).union(*(change.withdrawn + change.added for change in changes))
 
@@ -156,12 +156,12 @@ class RefusalQuarantine:
         """Replace the pending changes, and forget the failures of those that are no longer due."""
         # A change that becomes a failover queues behind the failovers that are already waiting.
         new = failovers - self.failovers
-        since = {unit: at for unit, at in self._pending_since_mono.items() if unit.name not in new}
+        starts = {unit: at for unit, at in self._pending_since_mono.items() if unit.name not in new}
         self._units, self.failovers = _group_into_write_units(changes), failovers
-        self._pending_since_mono = {unit: since.get(unit, now.mono) for unit in self._units}
-        self._suspects = {u: one for u, one in self._suspects.items() if u in self._units}
+        self._pending_since_mono = {unit: starts.get(unit, now.mono) for unit in self._units}
+        self._suspects = {u: suspect for u, suspect in self._suspects.items() if u in self._units}
         for unit, suspect in self._suspects.items():
-            suspect.narrow(_attempt(self._units[unit]))
+            suspect.retain_pending(_attempt_key(self._units[unit]))
 
     def clear(self) -> None:
         """Forget all pending changes and failures."""
@@ -173,14 +173,14 @@ class RefusalQuarantine:
         If an RRset that failed the previous check passes now, all back-off ends.
         """
         if not self._blockers.keys() <= blockers.keys():
-            self.retry()
+            self.end_backoff()
         self._blockers = blockers
         if self._disproved_blockers:
             self._disproved_blockers.intersection_update(blockers.values())
 
     def _blockers_of(self, changes: Iterable[Change]) -> frozenset[Blocker]:
-        found = (self._blockers.get(change.key) for change in changes)
-        return frozenset(filter(None, found)) - self._disproved_blockers
+        blockers = (self._blockers.get(change.key) for change in changes)
+        return frozenset(filter(None, blockers)) - self._disproved_blockers
 
     def is_blocked(self, changes: Iterable[Change]) -> bool:
         """Return whether the readiness check expects one of these real changes to fail."""
@@ -189,34 +189,34 @@ class RefusalQuarantine:
     # ------------------------------------------------------------------------- the next write
 
     def select(
-        self, now: Now, is_enough: IsEnough, batch_max: int, skipped: Collection[str] = ()
+        self, now: Now, is_enough: IsEnough, batch_max: int, skipped_names: Collection[str] = ()
     ) -> list[Change]:
-        """Return the changes to send now, most urgent first, leaving out the ``skipped`` names.
+        """Return the changes to send now, most urgent first, leaving out the ``skipped_names`` names.
 
         ``batch_max`` is the provider's; overdue changes add a tenth of it to a failover.
         """
         lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
-        for unit, whole in self._units.items():
-            suspect, part = self._suspects.get(unit), whole
+        for unit, unit_changes in self._units.items():
+            suspect, part = self._suspects.get(unit), unit_changes
             if suspect and (
                 suspect.is_refused or (suspect.refusals and unit.name in self.failovers)
             ):
-                part = reduce_changes(whole, suspect.refusals, is_enough)
+                part = reduce_changes(unit_changes, suspect.refusals, is_enough)
             lane = self._lane_of(unit, part)
-            is_repeat = suspect is not None and suspect.attempts.get(_attempt(part))
+            is_repeat = suspect is not None and suspect.attempts.get(_attempt_key(part))
             due_mono = suspect.not_before_mono if suspect and is_repeat else now.mono
             due_mono = max(due_mono, self._pauses.get(lane, _Pause()).until_mono)
-            if due_mono <= now.mono and unit.name not in skipped:
+            if due_mono <= now.mono and unit.name not in skipped_names:
                 lanes.setdefault(lane, {})[unit] = part
         if not lanes:
             return []
-        lane = min(lanes, key=lambda one: (one.is_routine, one.stage))
+        lane = min(lanes, key=lambda candidate: (candidate.is_routine, candidate.stage))
         batch = self._next_batch(lane, lanes[lane])
         # Overdue changes join only a first attempt, because they may be what makes it fail.
         if lane == _Lane(False, _Stage.NEW) and (new := lanes.get(_Lane(True, _Stage.NEW))):
             # Take the last ones, which a routine write in flight is least likely to be writing.
             since = self._pending_since_mono
-            overdue = [one for unit, one in new.items() if now.mono - since[unit] >= OVERDUE_S]
+            overdue = [group for unit, group in new.items() if now.mono - since[unit] >= OVERDUE_S]
             batch += overdue[-max(1, batch_max // 10) :]
         return [change for changes in batch for change in changes]
 
@@ -226,9 +226,9 @@ class RefusalQuarantine:
             return _Lane(is_routine, _Stage.BLOCKED, blockers)
         if suspect is None:
             return _Lane(is_routine, _Stage.NEW)
-        attempt = _attempt(changes)
-        if times := suspect.attempts.get(attempt):
-            is_prompt = suspect.has_prompt_retries and times <= _PROMPT_RETRIES
+        attempt = _attempt_key(changes)
+        if failure_count := suspect.attempts.get(attempt):
+            is_prompt = suspect.has_prompt_retries and failure_count <= _PROMPT_RETRIES
             return _Lane(is_routine, _Stage.PROMPT if is_prompt else _Stage.RETRY)
         is_untried = attempt not in suspect.attempts and attempt.isdisjoint(suspect.refusals)
         return _Lane(is_routine, _Stage.DOUBTED if is_untried else _Stage.SEARCH)
@@ -241,7 +241,7 @@ class RefusalQuarantine:
                 return 1
             return self._suspects[unit].batch_max if lane.stage >= _Stage.SEARCH else maxsize
 
-        def order(unit: RRsetKey) -> tuple[object, ...]:
+        def sort_key(unit: RRsetKey) -> tuple[object, ...]:
             failed_mono = self._suspects.get(unit, _Suspect()).failed_mono if lane.stage else 0.0
             # Halving first separates new RRsets from existing ones, and AAAA from A records.
             tiebreak = (units[unit][0].before is None, unit.rtype, unit.name)
@@ -252,9 +252,9 @@ class RefusalQuarantine:
             only_adds = not any(change.withdrawn for change in units[unit])
             return only_adds and lane.is_routine, self._pending_since_mono[unit], unit
 
-        ordered = sorted(units, key=order)
-        size = batch_max(ordered[0])
-        return [units[unit] for unit in ordered if batch_max(unit) == size][:size]
+        sorted_units = sorted(units, key=sort_key)
+        size = batch_max(sorted_units[0])
+        return [units[unit] for unit in sorted_units if batch_max(unit) == size][:size]
 
     # ------------------------------------------------------------------------------- results
 
@@ -271,7 +271,7 @@ class RefusalQuarantine:
             if is_refused:
                 suspect.record_refusal(part)
             elif lane.stage is _Stage.RETRY and len(units) == 1:
-                suspect.refusals.update(one for change in part for one in change.added)
+                suspect.refusals.update(address for change in part for address in change.added)
             # A lasting error of any kind may also be caused by a single unit.
             if (is_refused or lane.stage is _Stage.RETRY) and not failure.is_isolated:
                 suspect.batch_max = (len(units) + 1) // 2
@@ -279,7 +279,7 @@ class RefusalQuarantine:
                 continue
             if is_refused or (suspect.streak and len(units) == 1):
                 suspect.streak = add_failure(suspect.streak, failure, now)
-            suspect.back_off(_attempt(part), lane, failure, now)
+            suspect.back_off(_attempt_key(part), lane, failure, now)
         return failures >= _SEARCH_STEPS if is_search else not self.is_explained
 
     def _is_refusal(self, changes: Collection[Change], failure: Failure) -> bool:
@@ -314,19 +314,19 @@ class RefusalQuarantine:
             # that the readiness check found.
             self._disproved_blockers |= self._blockers_of(c for c in changes if not c.renews)
         self._pauses = {lane: pause for lane, pause in self._pauses.items() if lane.blockers}
-        self._suspects = {unit: one for unit, one in self._suspects.items() if one.is_refused}
+        self._suspects = {unit: entry for unit, entry in self._suspects.items() if entry.is_refused}
         is_fixed = False
         for unit, part in _group_into_write_units(changes).items():
             self._pending_since_mono.pop(unit, None)
             if (suspect := self._suspects.get(unit)) is not None:
-                is_fixed |= bool(suspect.attempts.pop(_attempt(part), 0))
-                suspect.narrow(frozenset().union(*suspect.attempts) - _attempt(part))
+                is_fixed |= bool(suspect.attempts.pop(_attempt_key(part), 0))
+                suspect.retain_pending(frozenset().union(*suspect.attempts) - _attempt_key(part))
                 if not suspect.attempts:
                     del self._suspects[unit]
         if is_fixed:
-            self.retry()
+            self.end_backoff()
 
-    def retry(self) -> None:
+    def end_backoff(self) -> None:
         """End all back-off, because the cause of the failures may be gone."""
         self._pauses.clear()
         for suspect in self._suspects.values():
@@ -334,15 +334,15 @@ class RefusalQuarantine:
 
     def next_due(self, mono: float) -> float:
         """Return when the next back-off ends; infinity if there is none."""
-        due = [suspect.not_before_mono for suspect in self._suspects.values()]
-        due += (pause.until_mono for pause in self._pauses.values())
-        return min((at for at in due if at > mono), default=float("inf"))
+        due_times = [suspect.not_before_mono for suspect in self._suspects.values()]
+        due_times += (pause.until_mono for pause in self._pauses.values())
+        return min((due_mono for due_mono in due_times if due_mono > mono), default=float("inf"))
 
     # ------------------------------------------------------------------------ for the status
 
     @property
     def _streaks(self) -> dict[RRsetKey, FailureStreak]:
-        return {unit: one.streak for unit, one in self._suspects.items() if one.streak}
+        return {unit: suspect.streak for unit, suspect in self._suspects.items() if suspect.streak}
 
     @property
     def is_explained(self) -> bool:
@@ -359,16 +359,16 @@ class RefusalQuarantine:
         """Return, by name, the addresses whose withdrawal or addition was refused."""
         found: dict[str, frozenset[str]] = {}
         for unit in self._streaks:
-            failed = (one for one, times in self._suspects[unit].attempts.items() if times)
+            failed = (attempt for attempt, count in self._suspects[unit].attempts.items() if count)
             found[unit.name] = found.get(unit.name, frozenset()).union(*failed)
         return found
 
     @property
     def explaining_blocker(self) -> Blocker | None:
         """The first refused RRset's blocker if the readiness check found one for each, or None."""
-        refused = self._streaks.keys()
-        is_explained = refused and refused <= self._blockers.keys()
-        return self._blockers[min(refused)] if is_explained else None
+        refused_units = self._streaks.keys()
+        is_explained = refused_units and refused_units <= self._blockers.keys()
+        return self._blockers[min(refused_units)] if is_explained else None
 
     @property
     def oldest_failure(self) -> FailureStreak | None:
@@ -379,6 +379,6 @@ class RefusalQuarantine:
         if not (streaks := self._streaks):
             return None
         unit = min(streaks, key=lambda unit: (streaks[unit].since_wall, unit))
-        more = len(self.names) - 1
-        others = f" and {plural(more, 'other name')}" if more else ""
-        return replace(streaks[unit], error=f"{unit.name}{others}: {streaks[unit].error}")
+        other_count = len(self.names) - 1
+        suffix = f" and {plural(other_count, 'other name')}" if other_count else ""
+        return replace(streaks[unit], error=f"{unit.name}{suffix}: {streaks[unit].error}")

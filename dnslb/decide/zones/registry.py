@@ -21,7 +21,7 @@ from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
 
 
-class Unserved(NamedTuple):
+class UnservedReason(NamedTuple):
     """The reason that DNS does not serve the records that dnslb publishes at a name."""
 
     cause: Literal[
@@ -56,7 +56,7 @@ class ZoneRegistry:
         # The zones that may need a read or a marker claim.
         self.to_request: set[str] = set()
         # The names that have an address which is down and not in DNS.
-        self.with_withdrawn: set[str] = set()
+        self.names_with_withdrawn: set[str] = set()
         self.pacing = RateLimitPacer()
         self.lookups = ZoneLookups(self.pacing)
 
@@ -65,25 +65,25 @@ class ZoneRegistry:
 
         The outcome of writes in flight at the old location is ignored.
         """
-        before, self.settings = self.settings, settings
+        old_settings, self.settings = self.settings, settings
         self.pacing.configure(settings)
-        self._recheck_new_rtypes(before)
-        if before.providers == settings.providers:
+        self._recheck_new_rtypes(old_settings)
+        if old_settings.providers == settings.providers:
             return []
-        old, new = before.provider_of, settings.provider_of
-        moved = [zone for zone in self.by_name if old(zone).place != new(zone).place]
-        for zone in moved:
+        old, new = old_settings.provider_of, settings.provider_of
+        moved_zones = [zone for zone in self.by_name if old(zone).place != new(zone).place]
+        for zone in moved_zones:
             self.by_name[zone].abandon_writes_in_flight()
-        return moved
+        return moved_zones
 
-    def _recheck_new_rtypes(self, before: Settings) -> None:
+    def _recheck_new_rtypes(self, old_settings: Settings) -> None:
         """Repeat the readiness check of names that have gained or lost a record type."""
         settings = self.settings
         is_probed = any(provider.capabilities.probes_rrsets for provider in settings.providers)
         for lb in settings.loadbalancers:
             if not (is_probed or lb.policy.is_cname):
                 continue
-            old, zone = before.by_name.get(lb.name), self.of_owner.get(lb.name)
+            old, zone = old_settings.by_name.get(lb.name), self.of_owner.get(lb.name)
             if zone is None or old is lb or (old and failover_rrsets(old) == failover_rrsets(lb)):
                 continue
             if lb.policy.is_cname or settings.provider_of(zone).capabilities.probes_rrsets:
@@ -91,22 +91,22 @@ class ZoneRegistry:
 
     def note_withdrawn(self, name: str, *, has_withdrawn: bool) -> None:
         """Record whether ``name`` has a failed address that another tool could put back in DNS."""
-        if has_withdrawn != (name in self.with_withdrawn):
-            self.with_withdrawn ^= {name}
+        if has_withdrawn != (name in self.names_with_withdrawn):
+            self.names_with_withdrawn ^= {name}
             if name in self.of_owner:
                 self.changed.add(self.of_owner[name])
 
     def track_names(self, names: Iterable[str]) -> None:
         """Set the owner names to track, starting lookups for new ones and forgetting all others."""
-        wanted = set(names)
-        for name in self.with_withdrawn.difference(self.settings.by_name):
+        tracked_names = set(names)
+        for name in self.names_with_withdrawn.difference(self.settings.by_name):
             self.note_withdrawn(name, has_withdrawn=False)
-        self.lookups.retain(wanted)
-        misplaced = {n for n, zone in self.of_owner.items() if not self.may_be_in(n, zone)}
-        for name in (self.of_owner.keys() - wanted) | misplaced:
+        self.lookups.retain(tracked_names)
+        misplaced_names = {n for n, zone in self.of_owner.items() if not self.may_be_in(n, zone)}
+        for name in (self.of_owner.keys() - tracked_names) | misplaced_names:
             self.names_by_zone[self.of_owner.pop(name)].discard(name)
-        self.lookups.add(wanted - self.of_owner.keys())
-        self._drop_empty()
+        self.lookups.add(tracked_names - self.of_owner.keys())
+        self._drop_empty_zones()
 
     def may_be_in(self, name: str, zone: str) -> bool:
         """Return whether ``zone`` belongs to the provider that is responsible for ``name``.
@@ -114,7 +114,7 @@ class ZoneRegistry:
         A name that is no longer configured stays at the provider that has its records.
         """
         settings = self.settings
-        if not settings.are_zones_shared_out:
+        if not settings.are_zones_partitioned:
             return True
         owner = settings.provider_of(zone)
         if name not in settings.by_name:
@@ -136,23 +136,23 @@ class ZoneRegistry:
     def assign_name(self, name: str, zone: str) -> None:
         """Assign ``name`` to ``zone``, as a lookup or the stored state indicates."""
         self.lookups.remove(name)
-        before = self.of_owner.get(name)
-        if before is not None and before != zone:
-            self.names_by_zone[before].discard(name)
-            self.by_name[before].forget(name)
-            self.changed.add(before)
-            self._drop_empty()
+        old_zone = self.of_owner.get(name)
+        if old_zone is not None and old_zone != zone:
+            self.names_by_zone[old_zone].discard(name)
+            self.by_name[old_zone].forget_name(name)
+            self.changed.add(old_zone)
+            self._drop_empty_zones()
         self.of_owner[name] = zone
         self.names_by_zone.setdefault(zone, set()).add(name)
         if zone not in self.by_name:
             self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
-        if before is not None and before != zone:
-            self.by_name[zone].moved_from[name] = before
+        if old_zone is not None and old_zone != zone:
+            self.by_name[zone].moved_from[name] = old_zone
         self.changed.add(zone)
 
-    def _drop_empty(self) -> None:
+    def _drop_empty_zones(self) -> None:
         for zone in [z for z, owners in self.names_by_zone.items() if not owners]:
-            if not self.by_name[zone].outstanding:
+            if not self.by_name[zone].plans_in_flight:
                 del self.names_by_zone[zone], self.by_name[zone]
                 self.pacing.forget(zone)
                 self.changed.add(zone)
@@ -164,24 +164,24 @@ class ZoneRegistry:
         """
         if not isinstance(result, str):
             return result
-        queried, owner = self.settings.provider_of(name), self.settings.provider_of(result)
-        if queried is owner:
+        provider, owner = self.settings.provider_of(name), self.settings.provider_of(result)
+        if provider is owner:
             return result
-        whose = f"provider {owner.name}" if owner.name else "no provider"
+        owner_label = f"provider {owner.name}" if owner.name else "no provider"
         name, result = plain_name(name), plain_name(result)
         step = (
-            f"if provider {queried.name} should manage {result}, add that zone to the provider's "
+            f"if provider {provider.name} should manage {result}, add that zone to the provider's "
             "`zones` setting"
         )
         if owner.name:
             step = (
-                f"remove {name} from the `zones` setting of provider {queried.name}, or move "
+                f"remove {name} from the `zones` setting of provider {provider.name}, or move "
                 f"{result} to that setting"
             )
         return Failure(
             "refused",
-            f"provider {queried.name} hosts this name in zone {result}, but the configuration "
-            f"assigns that zone to {whose}: {step}",
+            f"provider {provider.name} hosts this name in zone {result}, but the configuration "
+            f"assigns that zone to {owner_label}: {step}",
         )
 
     def record_lookup_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
@@ -190,14 +190,14 @@ class ZoneRegistry:
             return False
         if not isinstance(result, Failure):
             self.lookups.logged_errors.clear()
-        before = self.of_owner.get(name)
+        old_zone = self.of_owner.get(name)
         if isinstance(result, str):
             self.assign_name(name, result)
-            if before is not None and before != result:
-                self.repeat_lookups(self.names_in(before))
-        elif before is not None:
+            if old_zone is not None and old_zone != result:
+                self.repeat_lookups(self.names_in(old_zone))
+        elif old_zone is not None:
             self.lookups.remove(name)
-            self.by_name[before].missing |= result is None
+            self.by_name[old_zone].is_missing |= result is None
         elif result is None:
             self.lookups.record_missing_zone(name, now)
         else:
@@ -259,13 +259,13 @@ class ZoneRegistry:
         is_settled = capabilities.fenced or self._is_clean_takeover
         return self._writer_since_mono + (0.0 if is_settled else capabilities.write_s_max)
 
-    def invalidate(self, zones: Collection[str], clean: bool, mono: float) -> None:
+    def invalidate(self, zones: Collection[str], is_clean_takeover: bool, mono: float) -> None:
         """Schedule a new ownership marker claim and a new read for each of ``zones``.
 
-        Call this after the leader, or a zone's server, account or owner id, has changed. ``clean``
+        Call this after the leader, or a zone's server, account or owner id, has changed. ``is_clean_takeover``
         means that no other instance had a write in flight.
         """
-        self._writer_since_mono, self._is_clean_takeover = mono, clean
+        self._writer_since_mono, self._is_clean_takeover = mono, is_clean_takeover
         self.changed.update(zones)
         for name in zones:
             # The zone is missing if its provider was removed.
@@ -291,51 +291,51 @@ class ZoneRegistry:
     def reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
         for name in {self.of_owner.get(name, name) for name in names} & self.by_name.keys():
-            self.by_name[name].stale = True
+            self.by_name[name].is_stale = True
         self.end_backoff()
 
     def end_backoff(self) -> None:
         """End all back-off and repeat all zone lookups, because a failure's cause may be gone."""
         for zone in self.by_name.values():
-            if zone.stale or zone.not_before_mono > float("-inf") or zone.current_failure:
+            if zone.is_stale or zone.not_before_mono > float("-inf") or zone.current_failure:
                 self._retry_now(zone)
         self.repeat_lookups(self.of_owner)
         self.lookups.end_backoff()
 
     def _retry_now(self, zone: ZoneState) -> None:
         zone.not_before_mono = float("-inf")
-        zone.quarantine.retry()
+        zone.quarantine.end_backoff()
         self.changed.add(zone.name)
 
-    def not_served_reason(self, name: str) -> Unserved | None:
+    def not_served_reason(self, name: str) -> UnservedReason | None:
         """Return why DNS does not serve the records published at ``name``, if a reason is known."""
         zone = self.zone_of(name)
         if zone is None:
             return self._no_zone_reason(name)
-        if zone.missing or name in zone.moved_from:
-            return Unserved("deleted" if zone.missing else "moved", zone.name)
+        if zone.is_missing or name in zone.moved_from:
+            return UnservedReason("deleted" if zone.is_missing else "moved", zone.name)
         if name in zone.hidden:
-            return Unserved("hidden", zone.name)
+            return UnservedReason("hidden", zone.name)
         lb = self.settings.by_name.get(name)
         if lb is not None and lb.policy.is_cname:
             if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
-                return Unserved("addresses")
+                return UnservedReason("addresses")
             if (name, CNAME) in zone.rrsets:
                 return None
             if (blocker := zone.blockers.get(RRsetKey(name, CNAME))) and blocker.is_conflict:
-                return Unserved("no-cname")
+                return UnservedReason("no-cname")
         if name not in zone.cnames:
             return None
         is_blocked = any((name, rtype) in zone.blockers for rtype in ADDRESS_RTYPES)
         if is_blocked and (name, CNAME) not in zone.rrsets:
             # The record may have a provider-specific type, such as ALIAS or LUA.
-            return Unserved("alias")
-        return Unserved("cname", zone.cnames[name].removesuffix("."))
+            return UnservedReason("alias")
+        return UnservedReason("cname", zone.cnames[name].removesuffix("."))
 
-    def _no_zone_reason(self, name: str) -> Unserved | None:
+    def _no_zone_reason(self, name: str) -> UnservedReason | None:
         if (lookup := self.lookups.by_name.get(name)) and lookup.streak is not None:
-            return Unserved("lookup", lookup.streak.error.rstrip("."))
-        return Unserved("no-zone") if lookup and lookup.missing else None
+            return UnservedReason("lookup", lookup.streak.error.rstrip("."))
+        return UnservedReason("no-zone") if lookup and lookup.missing else None
 
     def _keys_of(self, name: str) -> list[RRsetKey]:
         """Return the keys of the RRsets that dnslb manages at ``name``.
@@ -355,9 +355,9 @@ class ZoneRegistry:
         read yet.
         """
         zone = self.zone_of(name)
-        return zone is not None and (zone.missing or name in zone.moved_from)
+        return zone is not None and (zone.is_missing or name in zone.moved_from)
 
-    def published(self, name: str) -> tuple[str, ...] | None:
+    def published_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses at ``name`` as last read or written; None if it was never read."""
         zone = self.zone_of(name)
         if zone is None or name not in zone.names_read:
@@ -371,5 +371,5 @@ class ZoneRegistry:
         """Return the TTL of the address records at ``name`` as last read or written, or None."""
         zone = self.zone_of(name)
         keys = self._keys_of(name)
-        found = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
-        return max(found, default=None)
+        ttls = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
+        return max(ttls, default=None)

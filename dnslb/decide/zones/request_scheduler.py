@@ -35,13 +35,13 @@ class RequestScheduler:
     def __init__(self, zones: ZoneRegistry) -> None:
         self._zones = zones
         # For each provider, the zones that wait for its lookups, each with the end of its wait.
-        self._waiting: dict[str, DueTimes] = defaultdict(DueTimes)
+        self._waiting_zones: dict[str, DueTimes] = defaultdict(DueTimes)
         self._due = DueTimes()
-        self._paused: set[str] = set()
+        self._paused_zones: set[str] = set()
         """The zones whose ownership marker is not claimed yet because an operator paused their DNS
         updates.
         """
-        self._pauses: frozenset[str] = frozenset()
+        self._pause_scopes: frozenset[str] = frozenset()
         # Since when each zone has had a withdrawn address that the verifier cannot watch.
         self._watched_mono: dict[str, float] = {}
 
@@ -49,9 +49,9 @@ class RequestScheduler:
         """Start a controller pass by queueing the zones whose timers are due."""
         self._zones.changed.update(self._due.pop_due(mono), self._zones.pacing.issue_grants(mono))
         self._zones.to_request |= self._zones.changed
-        for provider, waiting in self._waiting.items():
+        for provider, due_times in self._waiting_zones.items():
             until_mono = mono if self._zones.lookups.in_flight[provider] else NEVER
-            self._zones.to_request.update(waiting.pop_due(until_mono))
+            self._zones.to_request.update(due_times.pop_due(until_mono))
 
     def end_pass(self, mono: float) -> None:
         """End a controller pass by rescheduling the zones that it processed."""
@@ -60,16 +60,16 @@ class RequestScheduler:
             zone, since_mono = self._zones.by_name.get(name), self._watched_mono.pop(name, mono)
             if zone is not None and self._must_watch(zone):
                 self._watched_mono[name] = since_mono
-            due = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
-            self._due.put(name, due)
+            due_mono = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
+            self._due.put(name, due_mono)
         self._zones.changed.clear()
 
     def next_due(self, mono: float) -> float:
-        due = [self._due.soonest, self._zones.pacing.due_mono]
-        due += [waiting.soonest for waiting in self._waiting.values()]
+        due_times = [self._due.earliest_due, self._zones.pacing.due_mono]
+        due_times += [zone_times.earliest_due for zone_times in self._waiting_zones.values()]
         if self._zones.lookups.due_mono > mono:
-            due.append(self._zones.lookups.due_mono)
-        return min(due)
+            due_times.append(self._zones.lookups.due_mono)
+        return min(due_times)
 
     def due_requests(
         self, token: FencingToken | None, now: Now, pauses: Collection[str]
@@ -79,9 +79,9 @@ class RequestScheduler:
         ``token`` is what a zone's ownership marker must hold before the zone is read, or None
         without a lease. ``pauses`` has the scopes of all pauses.
         """
-        if self._paused and (scopes := frozenset(pauses)) != self._pauses:
-            self._zones.to_request |= self._paused
-            self._paused, self._pauses = set(), scopes
+        if self._paused_zones and (scopes := frozenset(pauses)) != self._pause_scopes:
+            self._zones.to_request |= self._paused_zones
+            self._paused_zones, self._pause_scopes = set(), scopes
         settings, lookups = self._zones.settings, self._zones.lookups
         actions = lookups.start_due(settings, self._zones.of_owner, now.mono)
         for name in sorted(self._zones.to_request):
@@ -89,11 +89,11 @@ class RequestScheduler:
                 break
             self._zones.to_request.remove(name)
             zone = self._zones.by_name.get(name)
-            if zone is None or zone.in_doubt or not self._zones.names_by_zone.get(name):
+            if zone is None or zone.is_in_doubt or not self._zones.names_by_zone.get(name):
                 continue
             provider = settings.provider_of(name).name
             if (wait_until_mono := lookups.wait_until_mono(provider, zone)) > now.mono:
-                self._waiting[provider].put(name, wait_until_mono)
+                self._waiting_zones[provider].put(name, wait_until_mono)
             elif token is not None and zone.fence != token and self._may_claim_marker(name, pauses):
                 actions += self._start_claim(zone, token, now.mono)
             else:
@@ -108,20 +108,20 @@ class RequestScheduler:
         scopes = covering_scopes(provider.name, zone) if pauses else ()
         if not any(scope in pauses for scope in scopes):
             return True
-        self._paused.add(zone)
-        self._pauses = frozenset(pauses)
+        self._paused_zones.add(zone)
+        self._pause_scopes = frozenset(pauses)
         return False
 
     def _start_claim(self, zone: ZoneState, token: FencingToken, mono: float) -> list[Action]:
         """Return the request to claim the zone's ownership marker, if that is due."""
         if not zone.needs_marker_claim(token, mono):
             return []
-        zone.claiming = token
+        zone.pending_claim = token
         self._zones.changed.add(zone.name)
         # The ownership marker may not have room for all names. List the names that are no longer
         # configured first, because the configuration cannot supply them if the state is lost.
-        configured = self._zones.settings.by_name
-        names = sorted(self._zones.names_in(zone.name), key=lambda n: (n in configured, n))
+        configured_names = self._zones.settings.by_name
+        names = sorted(self._zones.names_in(zone.name), key=lambda n: (n in configured_names, n))
         return [ClaimMarker(zone.name, token, tuple(names))]
 
     def _start_read(self, zone: ZoneState, mono: float) -> list[Action]:
@@ -131,10 +131,10 @@ class RequestScheduler:
             return []
         if not self._zones.pacing.may_read(name, self._routine_read_kind(zone, members), mono):
             return []
-        scan = not (zone.touched or zone.is_unread(members))
+        is_scan = not (zone.may_have_changed or zone.is_unread(members))
         zone.begin_reading()
         self._zones.changed.add(name)
-        return [ReadZone(name, frozenset(members), scan, self._to_probe(name, members))]
+        return [ReadZone(name, frozenset(members), is_scan, self._to_probe(name, members))]
 
     def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
         """Return the RRsets whose write permission the provider should test when it reads the zone.
@@ -156,7 +156,7 @@ class RequestScheduler:
         Returns None if the read is urgent, because a DNS write may be waiting for it.
         """
         if not zone.is_unread(members):
-            return RoutineWork.RECHECK if zone.touched else RoutineWork.SCAN
+            return RoutineWork.RECHECK if zone.may_have_changed else RoutineWork.SCAN
         is_retry = zone.read_errors is not None and self._zones.pacing.has_unfinished_read(
             zone.name
         )
@@ -172,16 +172,16 @@ class RequestScheduler:
         interval_s = self._zones.settings.download_interval_s
         if zone.read_mono is not None and zone.name in self._watched_mono:
             # Count from the withdrawal, so that a failover is not followed by a read at once.
-            before_s = max(0.0, self._watched_mono[zone.name] - zone.read_mono)
-            interval_s = min(interval_s, before_s + WITHDRAWN_CHECK_S)
+            unwatched_s = max(0.0, self._watched_mono[zone.name] - zone.read_mono)
+            interval_s = min(interval_s, unwatched_s + WITHDRAWN_CHECK_S)
         if not zone.blockers:
             return interval_s
-        first_s = self._zones.settings.provider_of(zone.name).capabilities.refused_s_max
-        return exponential_wait_s(zone.blocked_readings, first_s or interval_s, interval_s)
+        initial_s = self._zones.settings.provider_of(zone.name).capabilities.refused_s_max
+        return exponential_wait_s(zone.blocked_readings, initial_s or interval_s, interval_s)
 
     def _must_watch(self, zone: ZoneState) -> bool:
         """Return whether only a read would show that a failed address is back in the zone."""
         is_verified = self._zones.settings.provider_of(zone.name).unverified is None
         is_queried = is_verified and zone.is_answered and not zone.silent
-        unverified = zone.proxied if is_queried else zone.names_read
-        return not self._zones.with_withdrawn.isdisjoint(unverified)
+        unverified_names = zone.proxied if is_queried else zone.names_read
+        return not self._zones.names_with_withdrawn.isdisjoint(unverified_names)

@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Callable, Iterable, Mapping, Set as AbstractSet
 
 NEVER = float("inf")
-_STALE_MAX = 64
+_STALE_ENTRIES_MAX = 64
 """The number of outdated heap entries that a `DueTimes` tolerates before it may compact."""
 
 
@@ -26,22 +26,22 @@ class DueTimes:
             return
         self._due_times[key] = at
         heapq.heappush(self._heap, (at, key))
-        if len(self._heap) > 2 * len(self._due_times) + _STALE_MAX:
-            self._heap = [(at, key) for key, at in self._due_times.items()]
+        if len(self._heap) > 2 * len(self._due_times) + _STALE_ENTRIES_MAX:
+            self._heap = [(due_time, key) for key, due_time in self._due_times.items()]
             heapq.heapify(self._heap)
 
-    def pop_due(self, until: float) -> list[str]:
-        """Remove and return the keys that are due at or before ``until``."""
-        due: list[str] = []
-        while self._heap and self._heap[0][0] <= until:
-            at, key = heapq.heappop(self._heap)
-            if self._due_times.get(key) == at:
+    def pop_due(self, until_mono: float) -> list[str]:
+        """Remove and return the keys that are due at or before ``until_mono``."""
+        due_keys: list[str] = []
+        while self._heap and self._heap[0][0] <= until_mono:
+            due_mono, key = heapq.heappop(self._heap)
+            if self._due_times.get(key) == due_mono:
                 del self._due_times[key]
-                due.append(key)
-        return due
+                due_keys.append(key)
+        return due_keys
 
     @property
-    def soonest(self) -> float:
+    def earliest_due(self) -> float:
         """The earliest due time; infinity if there is none."""
         while self._heap and self._due_times.get(self._heap[0][1]) != self._heap[0][0]:
             heapq.heappop(self._heap)
@@ -68,39 +68,39 @@ class WorkQueue:
         self._is_urgent = is_urgent
         self._zone_of = {} if zone_of is None else zone_of
         self._urgent: dict[str, None] = {}
-        self._others: dict[str, None] = {}
+        self._normal: dict[str, None] = {}
 
     def __len__(self) -> int:
-        return len(self._urgent) + len(self._others)
+        return len(self._urgent) + len(self._normal)
 
     def __contains__(self, name: str) -> bool:
-        return name in self._urgent or name in self._others
+        return name in self._urgent or name in self._normal
 
     @property
     def has_urgent(self) -> bool:
         return bool(self._urgent)
 
     def has_any(self, names: AbstractSet[str]) -> bool:
-        return not (self._urgent.keys().isdisjoint(names) and self._others.keys().isdisjoint(names))
+        return not (self._urgent.keys().isdisjoint(names) and self._normal.keys().isdisjoint(names))
 
     def add(self, names: Iterable[str]) -> None:
         for name in sorted(names, key=lambda n: (self._zone_of.get(n, n), n), reverse=True):
             is_urgent = name in self._urgent or self._is_urgent(name)
             self.discard(name)
-            (self._urgent if is_urgent else self._others)[name] = None
+            (self._urgent if is_urgent else self._normal)[name] = None
 
     def mark_urgent(self, names: AbstractSet[str]) -> None:
         """Mark those of ``names`` that are queued as urgent."""
-        for name in sorted(self._others.keys() & names):
-            self._urgent[name] = self._others.pop(name)
+        for name in sorted(self._normal.keys() & names):
+            self._urgent[name] = self._normal.pop(name)
 
-    def take(self) -> str:
-        return (self._urgent or self._others).popitem()[0]
+    def pop(self) -> str:
+        return (self._urgent or self._normal).popitem()[0]
 
     def discard(self, name: str) -> None:
         self._urgent.pop(name, None)
-        self._others.pop(name, None)
+        self._normal.pop(name, None)
 
     def clear(self) -> None:
         self._urgent.clear()
-        self._others.clear()
+        self._normal.clear()

@@ -61,7 +61,7 @@ class UnconfirmedWrite(NamedTuple):
 class ZoneState:
     """The last known records of one zone, and the state of its reads, writes and marker.
 
-    A zone starts out ``stale``. Under each lease its ownership marker is claimed, it is read, and
+    A zone starts out ``is_stale``. Under each lease its ownership marker is claimed, it is read, and
     then it may be written. A failed read or write makes it stale again. The whole zone backs off
     after a failed claim or read, but only the affected changes after a failed write.
 
@@ -88,19 +88,19 @@ class ZoneState:
 
     Before then, a previous leader's write may still be in flight.
     """
-    stale: bool = True
+    is_stale: bool = True
     """Whether the zone must be read again before it is written."""
-    reading: bool = False
+    is_reading: bool = False
     is_read_obsolete: bool = False
     """Whether the read in flight was requested under an earlier lease, and must be ignored."""
-    touched: bool = False
+    may_have_changed: bool = False
     """Whether someone else may have changed the zone since its last read was requested.
 
     This does not stop writes, because each write is checked against the zone's current contents.
     """
-    outstanding: dict[str, Plan] = field(default_factory=dict)
+    plans_in_flight: dict[str, Plan] = field(default_factory=dict)
     """The writes in flight, by plan id."""
-    abandoned: set[str] = field(default_factory=set)
+    abandoned_plan_ids: set[str] = field(default_factory=set)
     """The ids of writes still in flight to the zone's previous server or account.
 
     Their outcome is ignored.
@@ -112,7 +112,7 @@ class ZoneState:
     """
     fence: FencingToken | None = None
     """The fencing token that the zone's ownership marker is known to hold."""
-    claiming: FencingToken | None = None
+    pending_claim: FencingToken | None = None
     """The fencing token that is being written to the marker."""
     marker_errors: FailureStreak | None = None
     read_errors: FailureStreak | None = None
@@ -124,7 +124,7 @@ class ZoneState:
     pause_s: float = 0.0
     """The current minimum time between two writes."""
     success_wall: float | None = None
-    blocked: WriteBlock | None = None
+    write_block: WriteBlock | None = None
     """Why the zone's planned changes are not being sent; None if nothing blocks them."""
     revision: int = 0
     """Incremented whenever ``rrsets`` changes."""
@@ -137,11 +137,11 @@ class ZoneState:
     unasked: tuple[str, ...] = ()
     not_serving: tuple[str, ...] = ()
     unverified: str | None = None
-    answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
+    served_addresses: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
-    vanished: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
     """The names and addresses that a read found removed, with the time until which they may be
     cached.
     """
@@ -149,14 +149,14 @@ class ZoneState:
     """Whether every reachable name server has returned all records that dnslb manages
     in the zone.
     """
-    in_doubt: bool = False
+    is_in_doubt: bool = False
     """Whether writes to the zone wait because its provider, server or owner id has changed.
 
     They resume once `RelocatedOwnership` has determined which records dnslb still owns.
     """
     moved_from: dict[str, str] = field(default_factory=dict)
     """The previous zone of each name that moved here, until this zone has been read."""
-    missing: bool = False
+    is_missing: bool = False
     """Whether the provider has reported, since the last read, that the zone does not exist."""
     serial_fell: bool = False
     """Whether the serial must be incremented for secondaries; see `ZoneReading.serial_fell`."""
@@ -185,12 +185,12 @@ class ZoneState:
         That read may not start before ``read_after_mono``. A read that is already in flight is
         ignored, because it may have missed the previous leader's last write.
         """
-        self.stale = True
+        self.is_stale = True
         self.read_after_mono = read_after_mono
-        self.is_read_obsolete = self.reading
+        self.is_read_obsolete = self.is_reading
         self.not_before_mono = float("-inf")
-        self.quarantine.retry()
-        self.fence = self.claiming = self.marker_errors = None
+        self.quarantine.end_backoff()
+        self.fence = self.pending_claim = self.marker_errors = None
 
     def on_lease_lost(self) -> None:
         """Clear the zone's failures and lag reports after losing the lease.
@@ -198,7 +198,7 @@ class ZoneState:
         This instance no longer reads or writes the zone, so no later success would ever clear them.
         """
         self.marker_errors = self.read_errors = self.write_errors = None
-        self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
+        self.lagging, self.unasked, self.served_addresses, self.silent = (), (), (), False
         self.not_serving = ()
         self.overdue_servers = frozenset()
         self.quarantine.clear()
@@ -209,8 +209,8 @@ class ZoneState:
 
         Refused changes are retried too: they may be allowed now, as after `rndc thaw`.
         """
-        self.touched = True
-        self.quarantine.retry()
+        self.may_have_changed = True
+        self.quarantine.end_backoff()
         if self.marker_errors or self.read_errors:
             self.not_before_mono = float("-inf")
 
@@ -219,9 +219,9 @@ class ZoneState:
 
         If the zone changes after this, it needs another read.
         """
-        self.reading, self.touched = True, False
+        self.is_reading, self.may_have_changed = True, False
 
-    def forget(self, name: str) -> None:
+    def forget_name(self, name: str) -> None:
         """Drop all state for a name that has moved to another zone."""
         self.names_read -= {name}
         self.rrsets = {key: rrset for key, rrset in self.rrsets.items() if key.name != name}
@@ -230,7 +230,7 @@ class ZoneState:
         self.wildcards.pop(name, None)
         self.hidden -= {name}
         self.proxied -= {name}
-        self._note_blockers({k: one for k, one in self.blockers.items() if k.name != name})
+        self._note_blockers({k: blocker for k, blocker in self.blockers.items() if k.name != name})
         self.moved_from.pop(name, None)
         self.revision += 1
 
@@ -239,7 +239,7 @@ class ZoneState:
 
         It is claimed once per lease, and again after a write finds it missing (`safety.md` 2.2).
         """
-        return self.fence != token and self.claiming is None and mono >= self.not_before_mono
+        return self.fence != token and self.pending_claim is None and mono >= self.not_before_mono
 
     def record_marker_claim(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
         """Record the result of claiming the zone's ownership marker.
@@ -247,9 +247,9 @@ class ZoneState:
         After a successful claim the zone must be read again, because another writer may have
         changed it since the last read.
         """
-        self.claiming = None
+        self.pending_claim = None
         if failure is None:
-            self.fence, self.marker_errors, self.stale = token, None, True
+            self.fence, self.marker_errors, self.is_stale = token, None, True
         elif failure.kind == "gated":
             self.wait_for_lease(now)
         else:
@@ -279,14 +279,14 @@ class ZoneState:
         flags = (self.needs_test_write, self.is_proxy_paused)
         if flags != (reading.needs_test_write, reading.is_proxy_paused):
             return False
-        found = (reading.rrsets, reading.cnames, reading.hidden)
-        is_in_doubt = self.stale or self.missing or self.serial_fell or reading.serial_fell
-        return not (is_in_doubt or self.moved_from or self.unanswered) and known == found
+        read_contents = (reading.rrsets, reading.cnames, reading.hidden)
+        is_in_doubt = self.is_stale or self.is_missing or self.serial_fell or reading.serial_fell
+        return not (is_in_doubt or self.moved_from or self.unanswered) and known == read_contents
 
     def record_reading(self, reading: ZoneReading, now: Now) -> bool:
         """Store the result of a read; return False if it was ignored as from an earlier lease."""
         if self.is_read_obsolete:
-            self.reading = self.is_read_obsolete = False
+            self.is_reading = self.is_read_obsolete = False
             return False
         self.revision += 1
         if self.rrsets != reading.rrsets:
@@ -302,20 +302,20 @@ class ZoneState:
         self.needs_test_write = reading.needs_test_write
         self._note_blockers(reading.blockers)
         self.read_mono, self.read_wall = now.mono, now.wall
-        self.reading = False
+        self.is_reading = False
         self.moved_from.clear()
-        self.missing = False
-        self.stale = now.mono < self.read_after_mono
+        self.is_missing = False
+        self.is_stale = now.mono < self.read_after_mono
         self.read_errors = None
         return True
 
     def _note_vanished(self, reading: ZoneReading, wall: float) -> None:
-        vanished = {pair: until for pair, until in self.vanished.items() if until > wall}
-        for key, old in self.rrsets.items():
-            if key.name in reading.names and (new := reading.rrsets.get(key)) != old:
-                gone = set(old.values).difference(new.values if new else ())
-                vanished |= {(key.name, address): wall + old.ttl for address in gone}
-        self.vanished = vanished
+        expiries = {pair: expiry for pair, expiry in self.vanished_until.items() if expiry > wall}
+        for key, old_rrset in self.rrsets.items():
+            if key.name in reading.names and (new_rrset := reading.rrsets.get(key)) != old_rrset:
+                gone = set(old_rrset.values).difference(new_rrset.values if new_rrset else ())
+                expiries |= {(key.name, address): wall + old_rrset.ttl for address in gone}
+        self.vanished_until = expiries
 
     def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
         self.blocked_readings = self.blocked_readings + 1 if blockers else 0
@@ -326,12 +326,12 @@ class ZoneState:
     def record_receipt(self, plan: Plan, receipt: WriteReceipt, now: Now) -> None:
         """Update the known records after the provider accepted a plan."""
         self.revision += 1
-        new = {rrset.key: rrset for rrset in receipt.rrsets}
+        new_rrsets = {rrset.key: rrset for rrset in receipt.rrsets}
         for change in plan.changes:
             if change.after is None:
                 self.rrsets.pop(change.key, None)
             else:
-                self.rrsets[change.key] = new.get(change.key, change.after)
+                self.rrsets[change.key] = new_rrsets.get(change.key, change.after)
             if change.key.rtype == CNAME:
                 self.cnames.pop(change.key.name, None)
                 if change.after is not None:
@@ -348,40 +348,40 @@ class ZoneState:
             self.needs_test_write = False
         self.success_wall = now.wall
         # If the write contradicts the readiness check, repeat the check now to end its alert.
-        self.touched |= self.quarantine.is_blocked(plan.changes)
+        self.may_have_changed |= self.quarantine.is_blocked(plan.changes)
         self.quarantine.record_success(plan.changes)
-        if not self.outstanding:
+        if not self.plans_in_flight:
             self.write_errors = None
 
-    def _end_wildcards(self, written: list[str]) -> None:
-        """Forget the wildcards that no longer match, now that the ``written`` names exist."""
+    def _end_wildcards(self, written_names: list[str]) -> None:
+        """Forget the wildcards that no longer match, now that the ``written_names`` names exist."""
         for name, wildcard in list(self.wildcards.items()):
             branch = wildcard.branch(plain_name(name))
-            if any(is_within(one, branch) for one in written):
+            if any(is_within(written_name, branch) for written_name in written_names):
                 del self.wildcards[name]
 
-    def record_unanswered(self, plan: Plan, approvals: Approvals) -> None:
+    def record_unconfirmed(self, plan: Plan, approvals: Approvals) -> None:
         """Remember a write with an unknown outcome; the next read shows whether it was applied."""
-        used: dict[RRsetKey, dict[str, frozenset[str]]] = {}
+        approvals_by_key: dict[RRsetKey, dict[str, frozenset[str]]] = {}
         for id_, (key, addresses) in approvals.items():
-            used.setdefault(key, {})[id_] = addresses
+            approvals_by_key.setdefault(key, {})[id_] = addresses
         for change in plan.changes:
-            earlier = self.unanswered.get(change.key, [])[-_UNCONFIRMED_WRITES_MAX:]
-            newest = UnconfirmedWrite(change, plan.id, used.get(change.key, {}))
-            self.unanswered[change.key] = [*earlier, newest]
+            earlier_writes = self.unanswered.get(change.key, [])[-_UNCONFIRMED_WRITES_MAX:]
+            new_write = UnconfirmedWrite(change, plan.id, approvals_by_key.get(change.key, {}))
+            self.unanswered[change.key] = [*earlier_writes, new_write]
 
     def abandon_writes_in_flight(self) -> None:
         """Stop tracking the writes in flight, because the zone's server, account or owner id has
         changed.
         """
-        self.abandoned.update(self.outstanding)
-        self.outstanding.clear()
+        self.abandoned_plan_ids.update(self.plans_in_flight)
+        self.plans_in_flight.clear()
         self.unanswered.clear()
 
     def record_read_failure(self, failure: Failure, now: Now) -> None:
         """Record a failed read; the zone becomes stale, and is read again after a back-off."""
-        self.reading = self.is_read_obsolete = False
-        self.stale = True
+        self.is_reading = self.is_read_obsolete = False
+        self.is_stale = True
         self.read_errors = add_failure(self.read_errors, failure, now)
         self._back_off(self.read_errors, failure, now)
 
@@ -392,7 +392,7 @@ class ZoneState:
         If the ownership marker is no longer ours, it is claimed again before the read, provided
         that fencing allows it.
         """
-        self.stale = True
+        self.is_stale = True
         if failure.kind == "unmarked":
             self.fence = None
         if self.quarantine.record_failure(plan.changes, failure, now):
@@ -405,7 +405,7 @@ class ZoneState:
     def clear_write_failures(self) -> None:
         """Clear write failures, because the zone is already in its desired state."""
         self.quarantine.clear()
-        if not self.outstanding:
+        if not self.plans_in_flight:
             self.write_errors = None
 
     @property
@@ -415,10 +415,10 @@ class ZoneState:
         It dates from the oldest streak, so that a further failure never lowers an alert's severity.
         """
         streaks = (self.marker_errors, self.read_errors, self.write_errors)
-        active = [one for one in (*streaks, self.quarantine.oldest_failure) if one is not None]
-        if not active:
+        failures = [one for one in (*streaks, self.quarantine.oldest_failure) if one is not None]
+        if not failures:
             return None
-        return replace(active[0], since_wall=min(one.since_wall for one in active))
+        return replace(failures[0], since_wall=min(streak.since_wall for streak in failures))
 
     @property
     def refused_names(self) -> tuple[str, ...]:
@@ -428,9 +428,9 @@ class ZoneState:
 
     def needs_reading(self, names: AbstractSet[str], download_s: float, mono: float) -> bool:
         """Return whether a read of the zone is due now."""
-        if self.reading or self.outstanding or mono < self.read_after_mono:
+        if self.is_reading or self.plans_in_flight or mono < self.read_after_mono:
             return False
-        if self.touched:
+        if self.may_have_changed:
             return True
         return mono >= self.not_before_mono and (
             self.is_unread(names) or self.read_mono is None or mono >= self.read_mono + download_s
@@ -438,17 +438,17 @@ class ZoneState:
 
     def keys_in_flight(self) -> set[RRsetKey]:
         """Return the RRsets that have a write in flight."""
-        return {change.key for plan in self.outstanding.values() for change in plan.changes}
+        return {change.key for plan in self.plans_in_flight.values() for change in plan.changes}
 
     def unconfirmed_addresses(self) -> dict[str, set[str]]:
         """Return, by name, the addresses of the writes in flight or with an unknown outcome."""
-        changes = [change for plan in self.outstanding.values() for change in plan.changes]
-        changes += [one.change for sent in self.unanswered.values() for one in sent]
-        found: dict[str, set[str]] = {}
+        changes = [change for plan in self.plans_in_flight.values() for change in plan.changes]
+        changes += [write.change for writes in self.unanswered.values() for write in writes]
+        addresses_by_name: dict[str, set[str]] = {}
         for change in changes:
             if change.after is not None:
-                found.setdefault(change.key.name, set()).update(change.after.values)
-        return found
+                addresses_by_name.setdefault(change.key.name, set()).update(change.after.values)
+        return addresses_by_name
 
     @property
     def is_read_under_lease(self) -> bool:
@@ -462,7 +462,7 @@ class ZoneState:
         A periodic re-read in progress does not prevent planning, because a zone's reads and writes
         run in the order in which they were requested.
         """
-        return not self.stale and self.read_mono is not None
+        return not self.is_stale and self.read_mono is not None
 
     @property
     def has_write_due(self) -> bool:
@@ -494,11 +494,11 @@ class ZoneState:
 
     def next_due(self, download_s: float, upload_s: float | None, mono: float) -> float:
         """Return the next time at which a back-off or pause ends or a read is due."""
-        due = [self.not_before_mono, self.read_after_mono, self.may_write_at(upload_s)]
-        due.append(self.quarantine.next_due(mono))
-        if self.read_mono is not None and not self.reading:
-            due.append(self.read_mono + download_s)
-        return min((at for at in due if at > mono), default=float("inf"))
+        due_times = [self.not_before_mono, self.read_after_mono, self.may_write_at(upload_s)]
+        due_times.append(self.quarantine.next_due(mono))
+        if self.read_mono is not None and not self.is_reading:
+            due_times.append(self.read_mono + download_s)
+        return min((due_mono for due_mono in due_times if due_mono > mono), default=float("inf"))
 
     def all_blockers(self, settings: Settings) -> Mapping[RRsetKey, Blocker]:
         """Return all reasons why RRsets cannot fail over.

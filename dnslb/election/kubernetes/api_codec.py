@@ -62,12 +62,12 @@ class KubernetesObject:
     """The whole object as received, so that an update can preserve its other fields."""
 
 
-def version_of(found: KubernetesObject | None) -> tuple[str, str] | None:
+def version_of(k8s_object: KubernetesObject | None) -> tuple[str, str] | None:
     """Return the object's (uid, resource version), which is unique even across recreation.
 
     Returns None if there is no object.
     """
-    return None if found is None else (found.uid, found.resource_version)
+    return None if k8s_object is None else (k8s_object.uid, k8s_object.resource_version)
 
 
 Changes = AsyncIterator[KubernetesObject | None]
@@ -166,21 +166,21 @@ class ApiRequest:
     def raise_failure(self, answer: ApiResponse) -> NoReturn:
         """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
         status, message = answer.status, error_message(answer.body)
-        what = f"The API server returned {status} for the {self}: {message}"
+        description = f"The API server returned {status} for the {self}: {message}"
         if status == 409 or (status == 404 and self.verb == "update"):
-            raise KubernetesConflict(what)
+            raise KubernetesConflict(description)
         if status == 429:
-            raise KubernetesThrottled(what, parse_retry_after(answer.retry_after))
+            raise KubernetesThrottled(description, parse_retry_after(answer.retry_after))
         if status in _RETRYABLE_STATUSES or status >= 500:
             # A write that timed out in the API server's etcd has usually been applied anyway.
-            raise (KubernetesOutcomeUnknown if self.writes else KubernetesTemporary)(what)
+            raise (KubernetesOutcomeUnknown if self.writes else KubernetesTemporary)(description)
         if status == 403 and self.writes and not _is_denied_by_rbac(self, answer.body):
-            raise KubernetesAdmissionRefusal(what, status)
+            raise KubernetesAdmissionRefusal(description, status)
         if 400 <= status < 500:
-            raise KubernetesRefusal(f"{what} {_advice(self, status)}".rstrip(), status)
+            raise KubernetesRefusal(f"{description} {_advice(self, status)}".rstrip(), status)
         if self.writes:
-            raise KubernetesOutcomeUnknown(f"{what} The write may have been applied.")
-        raise KubernetesInvalidResponse(what)
+            raise KubernetesOutcomeUnknown(f"{description} The write may have been applied.")
+        raise KubernetesInvalidResponse(description)
 
     def __str__(self) -> str:
         return f"request to {self.verb} {self.kind.value} {self.namespace}/{self.name}"
@@ -218,8 +218,8 @@ def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload
     The body includes the uid, so the server refuses to overwrite a recreated object or to recreate
     a deleted one.
     """
-    held = existing.document.get("metadata")
-    metadata = dict(held) if isinstance(held, dict) else {}
+    old_metadata = existing.document.get("metadata")
+    metadata = dict(old_metadata) if isinstance(old_metadata, dict) else {}
     # The server maintains managedFields itself, and keeps them if the request omits them.
     metadata.pop("managedFields", None)
     labels = metadata.get("labels")
@@ -234,38 +234,38 @@ def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload
     return _encode_object(call.kind, existing.document, metadata, payload)
 
 
-def _encode_object(kind: ObjectKind, others: Payload, metadata: object, payload: Payload) -> bytes:
-    """Encode an object, keeping any further top-level fields of ``others``."""
+def _encode_object(kind: ObjectKind, fields: Payload, metadata: object, payload: Payload) -> bytes:
+    """Encode an object, keeping any further top-level keys in ``fields``."""
     content = {"metadata": metadata, _RESOURCES[kind].payload_key: dict(payload)}
-    return _encoder.encode({**others, **_type_fields(kind), **content})
+    return _encoder.encode({**fields, **_type_fields(kind), **content})
 
 
-def decode_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject | None:
+def decode_response(call: ApiRequest, response: ApiResponse) -> KubernetesObject | None:
     """Decode the response to a get, create or update. Return None if a get found no object.
 
     Raises the errors that `KubernetesObjects` documents.
     """
-    if answer.status in (200, 201):
+    if response.status in (200, 201):
         try:
-            return decode_object(call, parse_json_object(answer.body))
+            return decode_object(call, parse_json_object(response.body))
         except KubernetesInvalidResponse as error:
             if call.writes:
                 raise KubernetesOutcomeUnknown(
                     f"{error} The write may have been applied."
                 ) from error
             raise
-    if answer.status != 404 or call.verb != "get" or not _is_not_found(call, answer.body):
-        call.raise_failure(answer)
+    if response.status != 404 or call.verb != "get" or not _is_not_found(call, response.body):
+        call.raise_failure(response)
     return None
 
 
 def decode_list_response(
-    call: ApiRequest, answer: ApiResponse
+    call: ApiRequest, response: ApiResponse
 ) -> tuple[KubernetesObject | None, str]:
     """Decode a list response into its single object (or None) and the version to watch from."""
-    if answer.status != 200:
-        call.raise_failure(answer)
-    document = parse_json_object(answer.body)
+    if response.status != 200:
+        call.raise_failure(response)
+    document = parse_json_object(response.body)
     items, version = document.get("items"), text_field(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{call.kind.value}List" or version is None:
         raise _invalid_response(call, "it is not a list")
@@ -273,25 +273,25 @@ def decode_list_response(
     if "items" not in document or not isinstance(items, list | None):
         raise _invalid_response(call, "its items are missing or malformed")
     # List items carry neither kind nor apiVersion, so add them before decoding.
-    heading = _type_fields(call.kind)
-    found = [
-        decode_object(call, heading | item) if isinstance(item, dict) else None
+    type_fields = _type_fields(call.kind)
+    objects = [
+        decode_object(call, type_fields | item) if isinstance(item, dict) else None
         for item in items or ()
     ]
-    if len(found) > 1 or None in found:
+    if len(objects) > 1 or None in objects:
         raise _invalid_response(call, "it lists objects that were not requested")
-    return (found[0] if found else None), version
+    return (objects[0] if objects else None), version
 
 
 class WatchEvent(NamedTuple):
     """One decoded event of a watch stream."""
 
-    shown: bool
+    has_state: bool
     """Whether this watch event carries the object's state.
 
     False for a bookmark event, and for the error that the resource version has expired.
     """
-    present: KubernetesObject | None
+    k8s_object: KubernetesObject | None
     """The object after the event, or None if it was deleted or the event carries no state."""
     version: str
     """The resource version to resume from, or "" if it has expired and a new list is needed."""
@@ -303,25 +303,25 @@ def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
     An ERROR event raises like a failed response, unless it only reports an expired version.
     """
     event = parse_json_object(line)
-    what, document = event.get("type"), event.get("object")
+    event_type, document = event.get("type"), event.get("object")
     if not isinstance(document, dict):
         raise _invalid_response(call, "a watch event has no object")
-    if what == "ERROR":
+    if event_type == "ERROR":
         code = document.get("code")
         if code == 410 or document.get("reason") in ("Expired", "Gone"):
             return WatchEvent(False, None, "")
         status = code if isinstance(code, int) else 500
         call.raise_failure(ApiResponse(status, _encoder.encode(document)))
-    if what == "BOOKMARK":
+    if event_type == "BOOKMARK":
         version = text_field(document.get("metadata"), "resourceVersion")
         if version is None:
             raise _invalid_response(call, "a bookmark has no resourceVersion")
         return WatchEvent(False, None, version)
-    present = decode_object(call, document)
-    if what == "DELETED":
-        return WatchEvent(True, None, present.resource_version)
-    if what in ("ADDED", "MODIFIED"):
-        return WatchEvent(True, present, present.resource_version)
+    k8s_object = decode_object(call, document)
+    if event_type == "DELETED":
+        return WatchEvent(True, None, k8s_object.resource_version)
+    if event_type in ("ADDED", "MODIFIED"):
+        return WatchEvent(True, k8s_object, k8s_object.resource_version)
     raise _invalid_response(call, "a watch event has an unknown type")
 
 
@@ -378,14 +378,14 @@ def _advice(call: ApiRequest, status: int) -> str:
         )
     if status == 403:
         group = resource.api_version.rpartition("/")[0]
-        what = f"{resource.plural}.{group}" if group else resource.plural
+        resource_name = f"{resource.plural}.{group}" if group else resource.plural
         if call.verb != "create":
             # The Role grants this verb for one name only, so `can-i` must include the name.
-            what += f"/{call.name}"
+            resource_name += f"/{call.name}"
         return (
             f"dnslb's Role in namespace {call.namespace} must allow {call.verb} on "
             f"{resource.plural} (API group {group!r}); check with `kubectl auth can-i "
-            f"{call.verb} {what} -n {call.namespace} --as "
+            f"{call.verb} {resource_name} -n {call.namespace} --as "
             "system:serviceaccount:NAMESPACE:NAME`."
         )
     if status == 404 and call.verb == "create":

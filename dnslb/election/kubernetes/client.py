@@ -47,7 +47,7 @@ from dnslb.net.kubernetes.session import ApiSession, WatchStream
 if TYPE_CHECKING:
     from dnslb.net.kubernetes.connection import ApiServerConnection
 
-_AGAIN = Backoff(first_s=0.25, max_s=30.0)
+_RETRY_BACKOFF = Backoff(first_s=0.25, max_s=30.0)
 
 
 class KubernetesClient:
@@ -66,7 +66,7 @@ class KubernetesClient:
 
         Raises `ConfigError` if the configuration is unusable.
         """
-        return (await self._session.connected()).server
+        return (await self._session.ensure_connected()).server
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         call = ApiRequest("get", kind, self.namespace, name)
@@ -81,9 +81,9 @@ class KubernetesClient:
         return await self._write(call, encode_update(call, existing, payload))
 
     async def _write(self, call: ApiRequest, body: bytes) -> KubernetesObject:
-        written = decode_response(call, await self._session.request(call, body))
-        if written is not None:
-            return written
+        stored_object = decode_response(call, await self._session.request(call, body))
+        if stored_object is not None:
+            return stored_object
         raise KubernetesOutcomeUnknown(f"The response to the {call} does not contain the object.")
 
     def watch(self, kind: ObjectKind, name: str) -> ObjectWatch:
@@ -129,15 +129,15 @@ class ObjectWatch:
     async def __anext__(self) -> KubernetesObject | None:
         while True:
             if self._failures and self._stream is None:
-                delay_s = _AGAIN.delay_s(self._failures, random.random())
-                await trio.sleep(max(delay_s, min(self._retry_after_s, _AGAIN.max_s)))
+                delay_s = _RETRY_BACKOFF.delay_s(self._failures, random.random())
+                await trio.sleep(max(delay_s, min(self._retry_after_s, _RETRY_BACKOFF.max_s)))
             if not self._version:
                 call = replace(self._call, verb="list")
                 found, self._version = decode_list_response(call, await self._session.request(call))
                 return found
             self._retry_after_s = 0.0
             try:
-                event = await self._next()
+                event = await self._next_event()
             except (KubernetesTemporary, KubernetesInvalidResponse) as error:
                 # The watch failed, so fall back to a list request, which raises if the API server
                 # has a real problem.
@@ -150,10 +150,10 @@ class ObjectWatch:
             self._version = event.version
             if not self._version:
                 self._stop()
-            if event.shown:
-                return event.present
+            if event.has_state:
+                return event.k8s_object
 
-    async def _next(self) -> WatchEvent | None:
+    async def _next_event(self) -> WatchEvent | None:
         """Return the next watch event, or None if the stream ended and must be reopened."""
         if self._stream is None:
             self._stream = await self._session.open_watch(self._call, self._version)

@@ -31,7 +31,7 @@ class KubernetesCluster:
     clock: Clock
     lease: Callable[[], Lease | None]
     """Returns this instance's current lease, if any."""
-    takes_part: bool
+    is_participant: bool
     """False in a dry run."""
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
@@ -60,8 +60,8 @@ class KubernetesCluster:
     def view(self) -> ClusterView:
         identity, election, leader = self.identity, self.election, self.leader_name()
         role = self._role(leader)
-        me = MemberView(identity.instance_id, "", "voter", role, True, self.version)
-        members = [me]
+        own_view = MemberView(identity.instance_id, "", "voter", role, True, self.version)
+        members = [own_view]
         if leader and role != "leader":
             heard_s = self.clock.now().boot - election.changed_at
             holder = MemberView(leader, "", "voter", "leader", False, "", last_contact_s=heard_s)
@@ -73,7 +73,7 @@ class KubernetesCluster:
     def _role(self, leader: str) -> Role:
         if self.lease() is not None:
             return "leader"
-        if not self.takes_part or not self.election.is_candidate:
+        if not self.is_participant or not self.election.is_candidate:
             return "standby"
         return "follower" if leader else "candidate"
 

@@ -28,7 +28,7 @@ from dnslb.election.state_codec import (
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import Flaps
 
-STATE, ADDITIONS, CLAIM = "state.json", "additions.json", "claim"
+STATE, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
 PACKED = "state.json.xz"
 STATE_BYTES_MAX = 1024 * 1024
 """The API server's limit on the total size of a ConfigMap's values."""
@@ -50,16 +50,16 @@ class Claim(NamedTuple):
     term: int
     nonce: str
 
-    def keeps_epoch_of(self, before: Claim | None) -> bool:
+    def keeps_epoch_of(self, previous_claim: Claim | None) -> bool:
         """Return whether this claim on the state may reuse the epoch of the previous claim,
-        ``before``.
+        ``previous_claim``.
 
         Fencing tokens, ordered by (epoch, term), must only increase. A new epoch is therefore
         needed if the Lease was recreated or its term went backwards.
         """
-        if before is None or before.lease_uid != self.lease_uid:
+        if previous_claim is None or previous_claim.lease_uid != self.lease_uid:
             return False
-        return self.term > before.term or self == before
+        return self.term > previous_claim.term or self == previous_claim
 
 
 class ClaimedState(NamedTuple):
@@ -67,59 +67,59 @@ class ClaimedState(NamedTuple):
     wrote it.
     """
 
-    saved: SavedState
+    saved_state: SavedState
     claim: Claim | None
     """The leader process and term that may change the state; None until the first leader has
     claimed it.
     """
 
-    def predates(self, known: ClaimedState) -> bool:
-        """Return whether this state is an older version of ``known``, such as a restored backup.
+    def predates(self, other: ClaimedState) -> bool:
+        """Return whether this state is an older version of ``other``, such as a restored backup.
 
         That requires both an earlier save time and a term that is not higher. Neither is enough
         alone, because both clocks and terms can go backwards. Returns False for states that were
         saved under different Lease objects, which cannot be compared.
         """
-        if self.claim is None or known.claim is None:
+        if self.claim is None or other.claim is None:
             return False
         return (
-            self.claim.lease_uid == known.claim.lease_uid
-            and self.claim.term <= known.claim.term
-            and self.saved.saved_wall < known.saved.saved_wall
+            self.claim.lease_uid == other.claim.lease_uid
+            and self.claim.term <= other.claim.term
+            and self.saved_state.saved_wall < other.saved_state.saved_wall
         )
 
 
-def own_data(found: KubernetesObject) -> Payload:
+def own_data(configmap: KubernetesObject) -> Payload:
     """Return the entries of a ConfigMap that dnslb writes."""
-    keys = (STATE, ADDITIONS, PACKED, CLAIM)
-    return {key: value for key, value in found.payload.items() if key in keys}
+    keys = (STATE, ADDITIONS_KEY, PACKED, CLAIM_KEY)
+    return {key: value for key, value in configmap.payload.items() if key in keys}
 
 
-def encode_configmap(kept: ClaimedState, where: str) -> Payload:
+def encode_configmap(claimed_state: ClaimedState, description: str) -> Payload:
     """Encode the state and its claim as ConfigMap data, compressed if necessary.
 
     Raises `StoreError` if the result is too large or could not be decoded again. Takes a second or
     two for 20,000 names.
     """
-    claim = kept.claim
-    plain, additions = split_by_format(kept.saved)
-    data = {STATE: to_bytes(plain).decode()}
+    claim = claimed_state.claim
+    base_state, additions = split_by_format(claimed_state.saved_state)
+    data = {STATE: to_bytes(base_state).decode()}
     if additions != SavedState():
-        data[ADDITIONS] = to_bytes(additions).decode()
+        data[ADDITIONS_KEY] = to_bytes(additions).decode()
     if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # The compressed form has no `STATE` key. Older releases reject such a ConfigMap, so they
         # cannot misread the compressed data.
-        data = {PACKED: _compress(_in_whole_seconds(kept.saved))}
-    has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
+        data = {PACKED: _compress(_in_whole_seconds(claimed_state.saved_state))}
+    has_flaps = bool(claimed_state.saved_state.state.checkpoint.guard.flaps)
     if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # The state is still too large, so drop the flap history. The only cost is that flapping
         # endpoints are republished sooner after a leader change.
-        data = {PACKED: _compress(_in_whole_seconds(kept.saved, with_flaps=False))}
+        data = {PACKED: _compress(_in_whole_seconds(claimed_state.saved_state, with_flaps=False))}
     if claim is not None:
-        data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
+        data[CLAIM_KEY] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size(data)) > STATE_BYTES_MAX:
         raise StoreError(
-            f"{where} would be {size} bytes, over the ConfigMap limit of {STATE_BYTES_MAX}; "
+            f"{description} would be {size} bytes, over the ConfigMap limit of {STATE_BYTES_MAX}; "
             "nothing was changed. Clear some overrides (see `dnslbctl overrides`), run fewer "
             "load balancers per installation, or use --election raft."
         )
@@ -133,7 +133,7 @@ def _size(data: Mapping[str, str]) -> int:
     return sum(len(value.encode()) for value in data.values())
 
 
-def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
+def decode_configmap(found: KubernetesObject, location: str, namespace: str) -> ClaimedState:
     """Decode the ConfigMap. Raises `StoreError` if it is corrupt or has a newer format."""
     target = f"-n {namespace} configmap {found.name}"
     recovery_step = (
@@ -141,68 +141,68 @@ def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> Cla
         "start with an empty state instead, stop all instances and run `kubectl delete "
         f"{target}`"
     )
-    state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
+    state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM_KEY)
     packed = _payload_text(found.payload, PACKED)
     if packed is not None and state is None:
-        saved = from_bytes(_decompress(packed, where, recovery_step), where, recovery_step)
+        saved = from_bytes(_decompress(packed, location, recovery_step), location, recovery_step)
     elif state is None:
         raise StoreError(
-            f"{where} has no {STATE}, so dnslb cannot load its state. dnslb never resets its "
+            f"{location} has no {STATE}, so dnslb cannot load its state. dnslb never resets its "
             f"state automatically; {recovery_step}."
         )
     else:
-        saved = from_bytes(state.encode(), where, recovery_step)
-        if (additions := _payload_text(found.payload, ADDITIONS)) is not None:
-            rest = from_bytes(additions.encode(), f"{ADDITIONS} in {where}", recovery_step)
+        saved = from_bytes(state.encode(), location, recovery_step)
+        if (additions := _payload_text(found.payload, ADDITIONS_KEY)) is not None:
+            rest = from_bytes(additions.encode(), f"{ADDITIONS_KEY} in {location}", recovery_step)
             saved = join_formats(saved, rest)
-    return ClaimedState(saved, _parse_claim(claim, where, recovery_step))
+    return ClaimedState(saved, _parse_claim(claim, location, recovery_step))
 
 
-def _in_whole_seconds(saved: SavedState, *, with_flaps: bool = True) -> SavedState:
-    """Return ``saved`` with the ages in the withdrawal guard's state rounded to whole seconds.
+def _in_whole_seconds(saved_state: SavedState, *, with_flaps: bool = True) -> SavedState:
+    """Return ``saved_state`` with the withdrawal guard's ages rounded to whole seconds.
 
     Fractional digits make up most of the encoded size, and the guard does not need that precision.
     """
-    checkpoint = saved.state.checkpoint
+    checkpoint = saved_state.state.checkpoint
     guard = checkpoint.guard
     flaps = {
         member: Flaps(
-            one.count,
-            None if one.returned_age_s is None else round(one.returned_age_s),
-            round(one.changed_age_s),
-            one.failures,
+            history.count,
+            None if history.returned_age_s is None else round(history.returned_age_s),
+            round(history.changed_age_s),
+            history.failures,
         )
-        for member, one in guard.flaps.items()
+        for member, history in guard.flaps.items()
         if with_flaps
     }
-    lost = {member: float(round(age_s)) for member, age_s in guard.lost.items()}
-    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps, lost=lost))
-    return replace(saved, state=replace(saved.state, checkpoint=checkpoint))
+    loss_ages = {member: float(round(age_s)) for member, age_s in guard.lost.items()}
+    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps, lost=loss_ages))
+    return replace(saved_state, state=replace(saved_state.state, checkpoint=checkpoint))
 
 
-def _compress(saved: SavedState) -> str:
-    return base64.b64encode(lzma.compress(to_bytes(saved), filters=_XZ_FILTERS)).decode()
+def _compress(saved_state: SavedState) -> str:
+    return base64.b64encode(lzma.compress(to_bytes(saved_state), filters=_XZ_FILTERS)).decode()
 
 
-def _decompress(text: str, where: str, recovery_step: str) -> bytes:
+def _decompress(text: str, location: str, recovery_step: str) -> bytes:
     try:
         stream = lzma.LZMADecompressor(lzma.FORMAT_XZ)
         data = stream.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
     except (binascii.Error, ValueError, lzma.LZMAError) as e:
-        raise StoreError(f"{PACKED} in {where} is damaged: {e}; {recovery_step}.") from e
+        raise StoreError(f"{PACKED} in {location} is damaged: {e}; {recovery_step}.") from e
     if not stream.eof:
-        raise StoreError(f"{PACKED} in {where} is truncated or too large; {recovery_step}.")
+        raise StoreError(f"{PACKED} in {location} is truncated or too large; {recovery_step}.")
     return data
 
 
-def _parse_claim(text: str | None, where: str, recovery_step: str) -> Claim | None:
+def _parse_claim(text: str | None, location: str, recovery_step: str) -> Claim | None:
     if text is None:
         return None
     match text.split(" "):
         case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
             return Claim(uid, int(term), nonce)
     raise StoreError(
-        f"The record of the current leader (the claim) in {where} is malformed; {recovery_step}."
+        f"The record of the current leader (the claim) in {location} is malformed; {recovery_step}."
     )
 
 

@@ -130,23 +130,23 @@ class KubernetesElector:
         self._context = context
         self._clock = clock
         self._publish: PublishLease | None = None
-        self._published: Lease | None = None
-        self._claimed: tuple[str, int] | None = None
+        self._current_lease: Lease | None = None
+        self._claimed_term: tuple[str, int] | None = None
         self._epoch = 0
         self._wakeup = trio.Event()
         self._claim_needed = trio.Event()
         self._step_done = trio.Event()
         self._failures = 0
         self._call: trio.CancelScope | None = None
-        self._last: Now | None = None
+        self._last_clock_reading: Now | None = None
         self._resignations = ResignationBackoff()
-        self.seen: Watchable[KubernetesObject | None] = Watchable(None)
+        self.watched_lease: Watchable[KubernetesObject | None] = Watchable(None)
         """The Lease as last reported by the watch."""
 
     @property
     def lease(self) -> Lease | None:
         """The lease most recently published to the daemon, or None."""
-        return self._published
+        return self._current_lease
 
     # ------------------------------------------------------------------------------ its life
 
@@ -160,29 +160,29 @@ class KubernetesElector:
                 next_call = self._election.next_call(self._now())
                 self._update_stuck_alert()
                 if isinstance(next_call, Wait):
-                    await self._wait(next_call.until)
+                    await self._wait(next_call.until_boot)
                 else:
                     await self._call_api(next_call)
                 self._step_done.set()
                 self._step_done = trio.Event()
 
     def _update_stuck_alert(self) -> None:
-        where, problem = self._identity.subject, self._election.problem
+        subject, problem = self._identity.subject, self._election.problem
         if problem is None:
             self._context.alerts.clear(Kind.LEASE_STUCK)
             return
         sentence = (
-            f"no instance can acquire the Lease {where}, so there is no leader and no failover: "
+            f"no instance can acquire the Lease {subject}, so there is no leader and no failover: "
             f"{problem}"
         )
         step = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
-        self._context.alerts.put("critical", Kind.LEASE_STUCK, where, sentence, step)
+        self._context.alerts.put("critical", Kind.LEASE_STUCK, subject, sentence, step)
 
     async def _wait(self, until_boot: float) -> None:
         """Sleep until ``until_boot``, or until a watch event arrives or our lease expires."""
         now = self._clock.now()
         tenure = self._election.tenure_at(now.boot)
-        ends_at = math.inf if tenure is None else tenure.good_until
+        ends_at = math.inf if tenure is None else tenure.valid_until
         wait_s = min(until_boot - now.boot, ends_at - now.boot, SLEEP_S_MAX)
         with trio.move_on_after(max(wait_s, STEP_S)):
             await self._wakeup.wait()
@@ -191,9 +191,9 @@ class KubernetesElector:
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self._clock.now()
-        if self._last is not None and was_clock_set(self._last, now):
+        if self._last_clock_reading is not None and was_clock_set(self._last_clock_reading, now):
             self._election.invalidate_tenure(now)
-        self._last = now
+        self._last_clock_reading = now
         return now
 
     # ------------------------------------------------------------------------ what is public
@@ -201,21 +201,21 @@ class KubernetesElector:
     def _publish_lease(self) -> None:
         """Publish the current lease, or None, to the daemon if it has changed."""
         tenure = self._election.tenure_at(self._now().boot)
-        claimed = tenure is not None and self._claimed == (tenure.uid, tenure.term)
-        if not claimed and self._claimed is not None:
-            self._claimed = None
+        is_claimed = tenure is not None and self._claimed_term == (tenure.uid, tenure.term)
+        if not is_claimed and self._claimed_term is not None:
+            self._claimed_term = None
             self._context.term_store.end_term()
-        if tenure is not None and not claimed:
+        if tenure is not None and not is_claimed:
             self._claim_needed.set()
-        lease = self._to_lease(tenure) if tenure is not None and claimed else None
-        if self._publish is not None and lease != self._published:
-            self._published = lease
+        lease = self._to_lease(tenure) if tenure is not None and is_claimed else None
+        if self._publish is not None and lease != self._current_lease:
+            self._current_lease = lease
             self._publish(lease)
 
     def _to_lease(self, tenure: LeaseTenure) -> Lease:
         identity = self._identity
         token = FencingToken(identity.owner_id, self._epoch, tenure.term, identity.nonce)
-        return Lease(identity.instance_id, token, tenure.good_until)
+        return Lease(identity.instance_id, token, tenure.valid_until)
 
     async def _claim_state_loop(self) -> None:
         """Claim the stored state after each acquisition, before any write happens in that term."""
@@ -223,7 +223,7 @@ class KubernetesElector:
             await self._claim_needed.wait()
             self._claim_needed = trio.Event()
             tenure = self._election.tenure_at(self._clock.now().boot)
-            if tenure is None or self._claimed == (tenure.uid, tenure.term):
+            if tenure is None or self._claimed_term == (tenure.uid, tenure.term):
                 continue
             deadline = self._clock.now().mono + self._election.timing.deadline_s
             while not await self._claim_once(tenure):
@@ -237,16 +237,16 @@ class KubernetesElector:
 
     async def _claim_once(self, tenure: LeaseTenure) -> bool:
         """Try once to claim the stored state. Return False if the attempt should be retried."""
-        within_s = max(self._election.timing.deadline_s, CLAIM_S_MIN)
+        timeout_s = max(self._election.timing.deadline_s, CLAIM_S_MIN)
         try:
-            with trio.move_on_after(within_s) as scope:
+            with trio.move_on_after(timeout_s) as scope:
                 epoch = await self._context.term_store.begin_term(
                     tenure.uid, tenure.term, self._identity.nonce
                 )
             if scope.cancelled_caught:
                 raise KubernetesOutcomeUnknown(
                     "Registering as the leader in the state ConfigMap timed out after "
-                    f"{within_s:g} s."
+                    f"{timeout_s:g} s."
                 )
         except (StoreError, KubernetesOutcomeUnknown) as error:
             if not self._still_holds(tenure):
@@ -260,7 +260,7 @@ class KubernetesElector:
         self._context.alerts.clear(Kind.LEASE_STATE)
         # This instance may have lost the Lease while it was claiming the stored state. That is
         # safe, because `_publish_lease` checks the Lease again before it allows any DNS write.
-        self._epoch, self._claimed = epoch, (tenure.uid, tenure.term)
+        self._epoch, self._claimed_term = epoch, (tenure.uid, tenure.term)
         return True
 
     def _still_holds(self, tenure: LeaseTenure) -> bool:
@@ -296,14 +296,14 @@ class KubernetesElector:
             election.on_read(await objects.read(ObjectKind.LEASE, self._identity.name), self._now())
             return
         now = self._now()
-        held_before = election.tenure_at(now.boot) is not None
+        was_holder = election.tenure_at(now.boot) is not None
         election.on_write_sent(next_call, now)
         if next_call.existing is None:
             answer = await objects.create(ObjectKind.LEASE, self._identity.name, next_call.payload)
         else:
             answer = await objects.replace(next_call.existing, next_call.payload)
         election.on_write_succeeded(answer, self._now())
-        if next_call.step != "renew" or not held_before:
+        if next_call.step != "renew" or not was_holder:
             self._context.note("lease", _DONE[next_call.step].format(where=self._identity.subject))
 
     def _on_call_succeeded(self) -> None:
@@ -320,12 +320,12 @@ class KubernetesElector:
         retry_after_s = error.retry_after_s if isinstance(error, KubernetesThrottled) else None
         unknown = isinstance(error, KubernetesOutcomeUnknown | KubernetesInvalidResponse)
         self._election.on_failure(self._now(), unknown=unknown, retry_after_s=retry_after_s or 0.0)
-        refused = isinstance(error, KubernetesRefusal)
-        if self._failures >= FAILURES_BEFORE_ALERT or refused:
-            where = self._identity.subject
-            sentence = f"the Lease {where} cannot be read or written. {error}"
-            step = f"{next_step(error, self._identity.namespace)}; {_WITHOUT_LEASE}"
-            self._context.alerts.put("critical", Kind.KUBERNETES, where, sentence, step)
+        is_refused = isinstance(error, KubernetesRefusal)
+        if self._failures >= FAILURES_BEFORE_ALERT or is_refused:
+            subject = self._identity.subject
+            sentence = f"the Lease {subject} cannot be read or written. {error}"
+            step = f"{next_step(error, self._identity.namespace)}; {_NO_LEASE_TEXT}"
+            self._context.alerts.put("critical", Kind.KUBERNETES, subject, sentence, step)
 
     # ------------------------------------------------------------------------------ watching
 
@@ -336,8 +336,8 @@ class KubernetesElector:
             pause_s = self._election.timing.retry_s
             try:
                 async with context.objects.watch(ObjectKind.LEASE, identity.name) as changes:
-                    async for found in changes:
-                        self._on_watch_event(found)
+                    async for lease_object in changes:
+                        self._on_watch_event(lease_object)
                         context.alerts.clear(Kind.KUBERNETES_WATCH)
             except KubernetesError as error:
                 context.on_error()
@@ -346,21 +346,21 @@ class KubernetesElector:
                         "the Lease cannot be watched, so this instance polls it and takes "
                         f"over more slowly when the leader stops. {error}"
                     )
-                    where, step = identity.subject, next_step(error, identity.namespace)
-                    context.alerts.put("warning", Kind.KUBERNETES_WATCH, where, sentence, step)
+                    subject, step = identity.subject, next_step(error, identity.namespace)
+                    context.alerts.put("warning", Kind.KUBERNETES_WATCH, subject, sentence, step)
                 if isinstance(error, KubernetesThrottled):
                     pause_s = max(pause_s, min(error.retry_after_s or 0.0, PAUSE_S_MAX))
             await trio.sleep(pause_s)
 
-    def _on_watch_event(self, found: KubernetesObject | None) -> None:
-        before = self._election.holder
+    def _on_watch_event(self, lease_object: KubernetesObject | None) -> None:
+        old_holder = self._election.holder
         try:
-            self._election.on_watch_event(found, self._now())
+            self._election.on_watch_event(lease_object, self._now())
         except InvalidValue:
             # Ignore a malformed Lease here; the next direct read reports it.
             return
-        self.seen.set(found)
-        if self._election.holder != before:
+        self.watched_lease.set(lease_object)
+        if self._election.holder != old_holder:
             self._log_holder_change()
         self._wakeup.set()
 
@@ -370,14 +370,14 @@ class KubernetesElector:
             return
         if holder:
             self._context.alerts.clear(Kind.LEASE_STATE)
-        who = f"{holder} holds" if holder else "no instance holds"
-        self._context.note("lease", f"{who} the Lease {self._identity.subject}")
+        holder_text = f"{holder} holds" if holder else "no instance holds"
+        self._context.note("lease", f"{holder_text} the Lease {self._identity.subject}")
 
     # ---------------------------------------------------------------------------- giving it up
 
     async def resign(self, reason: str) -> None:
         """Release the Lease to let another instance lead; compete again after a backoff."""
-        await self._give_up(reason, backs_off=True)
+        await self._release_lease(reason, backs_off=True)
 
     async def step_down(self, reason: str) -> None:
         """Release the Lease because the state cannot be stored, and try to acquire it again
@@ -386,9 +386,9 @@ class KubernetesElector:
         The delay does not grow with repeated attempts, because they put no load on the DNS
         provider, and failover must resume soon after the cause is fixed.
         """
-        await self._give_up(reason, backs_off=False)
+        await self._release_lease(reason, backs_off=False)
 
-    async def _give_up(self, reason: str, *, backs_off: bool) -> None:
+    async def _release_lease(self, reason: str, *, backs_off: bool) -> None:
         await trio.lowlevel.checkpoint()
         now = self._clock.now()
         election = self._election
@@ -403,7 +403,7 @@ class KubernetesElector:
                 f"this instance will not try to reacquire it for {pause_s:g} s"
             )
         self._context.note("resigned", text)
-        token = None if self._published is None else self._published.token
+        token = None if self._current_lease is None else self._current_lease.token
         self._election.give_up(now.boot + pause_s)
         self._publish_lease()
         if token is not None:
@@ -416,10 +416,10 @@ class KubernetesElector:
 
         ``successor`` is a ``holderIdentity``. Raises `CommandRefused` if the handover fails.
         """
-        lease, election = self._published, self._election
+        lease, election = self._current_lease, self._election
         if lease is not None:
             await self._context.workers.quiesce(lease.token)
-        if lease is None or self._published is None or self._published.token != lease.token:
+        if lease is None or self._current_lease is None or self._current_lease.token != lease.token:
             if lease is not None:
                 # Unblock the writers: a late renewal may still continue this term with the same
                 # fencing token.
@@ -444,14 +444,14 @@ class KubernetesElector:
 
         If a DNS write may still be in flight, the Lease is left to expire instead.
         """
-        at_rest = self._published is None
-        if self._published is not None:
+        is_quiescent = self._current_lease is None
+        if self._current_lease is not None:
             with trio.move_on_after(QUIESCE_S_MAX):
-                await self._context.workers.quiesce(self._published.token)
-                at_rest = True
+                await self._context.workers.quiesce(self._current_lease.token)
+                is_quiescent = True
         self._election.give_up(math.inf)
         self._publish_lease()
-        if not at_rest:
+        if not is_quiescent:
             return
         self._election.allow_release()
         if self._call is not None:
@@ -462,7 +462,7 @@ class KubernetesElector:
                 await self._step_done.wait()
 
 
-_WITHOUT_LEASE = (
+_NO_LEASE_TEXT = (
     "this instance cannot update DNS without the Lease, so failover works only if another "
     "instance holds it"
 )

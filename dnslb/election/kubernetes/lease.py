@@ -28,7 +28,7 @@ from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, Pay
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
 
-RELEASED_S = 1
+RELEASED_DURATION_S = 1
 """The lease duration that a release writes, because the API server rejects 0."""
 TRANSITIONS_MAX = 2**31 - 1
 """The largest leaseTransitions value: the API server stores it as an int32."""
@@ -47,7 +47,7 @@ class LeaseRecord:
     """How long other instances must wait after they observe a change; 1 after a release."""
     acquired: str = ""
     """The acquireTime by the holder's wall clock. Never used to compute expiry."""
-    renewed: str = ""
+    renew_time: str = ""
     """The renewTime by the holder's wall clock. Used only to distinguish two writes."""
     transitions: int = 0
     """The leaseTransitions counter, which serves as the holder's term."""
@@ -59,8 +59,8 @@ class LeaseRecord:
         A release sets both times to the same value. An empty holder alone is not a release: an
         operator may have cleared it, or the Lease may just have been created.
         """
-        times_agree = self.acquired != "" and self.acquired == self.renewed
-        return not self.holder and self.duration_s == RELEASED_S and times_agree
+        times_agree = self.acquired != "" and self.acquired == self.renew_time
+        return not self.holder and self.duration_s == RELEASED_DURATION_S and times_agree
 
 
 def from_spec(spec: Payload) -> LeaseRecord:
@@ -70,24 +70,24 @@ def from_spec(spec: Payload) -> LeaseRecord:
     """
     record = LeaseRecord(
         holder=_spec_text(spec, "holderIdentity"),
-        duration_s=_number(spec, "leaseDurationSeconds"),
+        duration_s=_spec_int(spec, "leaseDurationSeconds"),
         acquired=_spec_text(spec, "acquireTime"),
-        renewed=_spec_text(spec, "renewTime"),
-        transitions=_number(spec, "leaseTransitions"),
+        renew_time=_spec_text(spec, "renewTime"),
+        transitions=_spec_int(spec, "leaseTransitions"),
     )
     if record.duration_s < 0 or not 0 <= record.transitions <= TRANSITIONS_MAX:
         raise InvalidValue("the Lease has a negative duration or an out-of-range leaseTransitions")
     return record
 
 
-def to_spec(record: LeaseRecord, over: Payload) -> dict[str, JsonValue]:
-    """Return ``record`` as a Lease ``spec``, keeping the other keys of the old spec ``over``."""
+def to_spec(record: LeaseRecord, base_spec: Payload) -> dict[str, JsonValue]:
+    """Return ``record`` as a Lease ``spec``, keeping the other keys of ``base_spec``."""
     return {
-        **over,
+        **base_spec,
         "holderIdentity": record.holder,
         "leaseDurationSeconds": record.duration_s,
         "acquireTime": record.acquired or None,
-        "renewTime": record.renewed or None,
+        "renewTime": record.renew_time or None,
         "leaseTransitions": record.transitions,
     }
 
@@ -106,7 +106,7 @@ def _spec_text(spec: Payload, key: str) -> str:
     return value
 
 
-def _number(spec: Payload, key: str) -> int:
+def _spec_int(spec: Payload, key: str) -> int:
     value = spec.get(key)
     if value is None:
         return 0
@@ -150,7 +150,7 @@ class LeaseTenure:
 
     uid: str
     term: int
-    good_until: float
+    valid_until: float
     """When this instance's right to write DNS expires, on the boot clock."""
 
 
@@ -177,9 +177,9 @@ class WriteLease:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """An instruction to wait for a watch event, or until ``until`` on the boot clock."""
+    """An instruction to wait for a watch event, or until ``until_boot`` on the boot clock."""
 
-    until: float
+    until_boot: float
 
 
 NextCall = ReadLease | WriteLease | Wait
@@ -203,7 +203,7 @@ class _OwnLeaseUpdate:
 @dataclass(frozen=True, slots=True)
 class _SentWrite:
     write: WriteLease
-    at: float
+    sent_boot: float
 
 
 class LeaseElection:
@@ -232,7 +232,7 @@ class LeaseElection:
         # Why no instance can acquire the Lease, if that is the case.
         self.problem: str | None = None
         self._jitter = jitter
-        self._object: KubernetesObject | None = None
+        self._lease_object: KubernetesObject | None = None
         self._must_read = True
         # When the Lease's current version was first observed, on the boot clock.
         self.changed_at = -math.inf
@@ -243,7 +243,7 @@ class LeaseElection:
         self._renew_at = -math.inf
         self._conflicts = 0
         self._own_writes: tuple[_OwnLeaseUpdate, ...] = ()
-        self._sent: _SentWrite | None = None
+        self._sent_write: _SentWrite | None = None
         self._tenure: LeaseTenure | None = None
         # The boot time of the last clock jump. Lease renewals sent before it grant no right to
         # write.
@@ -256,21 +256,21 @@ class LeaseElection:
 
     # ------------------------------------------------------------------------ what it comes to
 
-    def tenure_at(self, at: float) -> LeaseTenure | None:
-        """Return this instance's right to write at boot time ``at``, or None if it has none."""
-        holding = self._tenure
-        return holding if holding is not None and at < holding.good_until else None
+    def tenure_at(self, now_boot: float) -> LeaseTenure | None:
+        """Return this instance's right to write at ``now_boot``, or None if it has none."""
+        tenure = self._tenure
+        return tenure if tenure is not None and now_boot < tenure.valid_until else None
 
     @property
     def holder(self) -> str:
         """The holderIdentity as last observed; "" if the Lease is unheld or not yet read."""
         return "" if self.record is None else self.record.holder
 
-    def leader(self, at: float) -> str:
-        """Return the identity of the holder at boot time ``at``, or "" if the Lease has expired."""
+    def leader(self, now_boot: float) -> str:
+        """Return the holder's identity at ``now_boot``, or "" if the Lease has expired."""
         if self.is_ours:
-            return self.holder if self.tenure_at(at) is not None else ""
-        return self.holder if at < self._free_at else ""
+            return self.holder if self.tenure_at(now_boot) is not None else ""
+        return self.holder if now_boot < self._free_at else ""
 
     @property
     def is_candidate(self) -> bool:
@@ -280,7 +280,7 @@ class LeaseElection:
     @property
     def is_ours(self) -> bool:
         """Whether this process wrote the last observed version of the Lease."""
-        return self._is_ours(self._object, self.record)
+        return self._is_ours(self._lease_object, self.record)
 
     def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         if found is None or record is None:
@@ -289,87 +289,87 @@ class LeaseElection:
 
     # --------------------------------------------------------------------------- what is heard
 
-    def on_watch_event(self, found: KubernetesObject | None, now: Now) -> None:
+    def on_watch_event(self, lease_object: KubernetesObject | None, now: Now) -> None:
         """Process a watch event for the Lease. Raises `InvalidValue` if the Lease is malformed.
 
         Watch events can be stale. If an event suggests that this instance no longer holds the
         Lease, the instance reads the Lease to find out, instead of trusting the event.
         """
-        record = None if found is None else from_spec(found.payload)
+        record = None if lease_object is None else from_spec(lease_object.payload)
         if self._tenure is None:
-            self._observe(found, record, now.boot)
-        elif not self._is_own_term(found, record):
+            self._observe(lease_object, record, now.boot)
+        elif not self._is_own_term(lease_object, record):
             self._must_read = True
 
-    def _is_own_term(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
-        """Return whether ``found`` is the Lease of the term that this instance holds.
+    def _is_own_term(self, lease: KubernetesObject | None, record: LeaseRecord | None) -> bool:
+        """Return whether ``lease`` is the Lease of the term that this instance holds.
 
         Its renewal time and duration may differ, so a version from an earlier renewal also matches.
         """
-        ours = self.record
-        if found is None or record is None or ours is None or self._tenure is None:
+        own_record = self.record
+        if lease is None or record is None or own_record is None or self._tenure is None:
             return False
-        return found.uid == self._tenure.uid and record == replace(
-            ours, renewed=record.renewed, duration_s=record.duration_s
+        return lease.uid == self._tenure.uid and record == replace(
+            own_record, renew_time=record.renew_time, duration_s=record.duration_s
         )
 
-    def on_read(self, found: KubernetesObject | None, now: Now) -> None:
+    def on_read(self, lease: KubernetesObject | None, now: Now) -> None:
         """Process the response to a `ReadLease`.
 
         Raises `InvalidValue` if the Lease is malformed.
         """
-        record = None if found is None else from_spec(found.payload)
+        record = None if lease is None else from_spec(lease.payload)
         self._must_read = False
-        if not self._is_ours(found, record) or self._may_be_restored(found, record, now.boot):
+        if not self._is_ours(lease, record) or self._may_be_restored(lease, record, now.boot):
             self._tenure = None
             # Forget our unconfirmed writes that were based on another version of the Lease: they
             # can no longer succeed.
             self._own_writes = tuple(
-                m for m in self._own_writes if (m.uid, m.basis) == version_of(found)
+                write for write in self._own_writes if (write.uid, write.basis) == version_of(lease)
             )
-        self._observe(found, record, now.boot)
+        self._observe(lease, record, now.boot)
 
     def _may_be_restored(
-        self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
+        self, lease_object: KubernetesObject | None, record: LeaseRecord | None, now_boot: float
     ) -> bool:
         """Return whether our last renewal reappears in a new version after our tenure has ended.
 
         Another instance may have acquired the Lease meanwhile, before a backup overwrote it.
         """
-        if self._tenure is None or at < self._tenure.good_until or record is None:
+        if self._tenure is None or now_boot < self._tenure.valid_until or record is None:
             return False
-        if at - self.changed_at < self.timing.deadline_s:
+        if now_boot - self.changed_at < self.timing.deadline_s:
             return False  # Each new version restarts the candidates' wait, so none has acquired it.
-        is_same_renewal = self.record is not None and record.renewed == self.record.renewed
-        return is_same_renewal and version_of(found) != version_of(self._object)
+        is_same_renewal = self.record is not None and record.renew_time == self.record.renew_time
+        return is_same_renewal and version_of(lease_object) != version_of(self._lease_object)
 
     def _observe(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> None:
         # Compare versions, not content: a holder with a frozen wall clock renews with identical
         # content.
-        if version_of(found) != version_of(self._object):
+        if version_of(found) != version_of(self._lease_object):
             self.changed_at, self._free_at = at, self._expiry_of(found, record, at)
-        self._object, self.record = found, record
+        self._lease_object, self.record = found, record
 
     def _expiry_of(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> float:
         """Return when a Lease version that was first observed at ``at`` may be taken over."""
         spread_s = self._jitter() * SPREAD_S
-        own_s = self.timing.duration_s
+        own_duration_s = self.timing.duration_s
         if found is None or record is None:
             return self._free_at
         if record.is_released and record == self.record:
             return self._free_at  # Only the metadata has changed.
-        if self._is_released_by_holder(found, record, at) and own_s > RELEASED_S:
+        if self._is_released_by_holder(found, record, at) and own_duration_s > RELEASED_DURATION_S:
             return at + spread_s
         if self._is_handed_to_us(found, record):
             return at
-        return max(self._free_at, at + max(record.duration_s, own_s) + spread_s)
+        return max(self._free_at, at + max(record.duration_s, own_duration_s) + spread_s)
 
     def _is_released_by_holder(
-        self, found: KubernetesObject, record: LeaseRecord, at: float
+        self, found: KubernetesObject, record: LeaseRecord, now_boot: float
     ) -> bool:
         """Return whether this version is a release, as far as the preceding one can confirm it.
 
@@ -377,49 +377,49 @@ class LeaseElection:
         keeps the term, unlike a restored backup of an earlier release.
         """
         before = self.record
-        if before is None or self._object is None or self._object.uid != found.uid:
+        if before is None or self._lease_object is None or self._lease_object.uid != found.uid:
             # The holder of a deleted Lease may still be writing, and cannot have released this one.
-            return record.is_released and at >= self._free_at
+            return record.is_released and now_boot >= self._free_at
         is_new = record.acquired != before.acquired and record.transitions >= before.transitions
         return record.is_released and is_new
 
-    def _is_handed_to_us(self, found: KubernetesObject, record: LeaseRecord) -> bool:
+    def _is_handed_to_us(self, lease_object: KubernetesObject, record: LeaseRecord) -> bool:
         """Return whether the previous holder has handed the Lease over to this process.
 
         Returns False if someone edited ``holderIdentity`` by hand, which leaves the timestamps
         unchanged. Also returns False for a Lease restored from a backup, which has an older term.
         """
-        before = self.record
+        old_record = self.record
         return (
-            before is not None
-            and self._object is not None
-            and self._object.uid == found.uid
-            and record.holder == self.identity != before.holder
-            and record.transitions == before.transitions
-            and record.acquired == record.renewed != before.acquired
+            old_record is not None
+            and self._lease_object is not None
+            and self._lease_object.uid == lease_object.uid
+            and record.holder == self.identity != old_record.holder
+            and record.transitions == old_record.transitions
+            and record.acquired == record.renew_time != old_record.acquired
         )
 
     # ---------------------------------------------------------------------------- what is asked
 
     def next_call(self, now: Now) -> NextCall:
         """Return the next request to send, or a `Wait`. Call again after every event or timeout."""
-        at, self.problem = now.boot, None
-        if at < self._retry_at:
+        now_boot, self.problem = now.boot, None
+        if now_boot < self._retry_at:
             return Wait(self._retry_at)
         if self._candidate_from is not None:
-            if at < self._candidate_from:
+            if now_boot < self._candidate_from:
                 return self._next_call_leaving(now)
             self._candidate_from, self._own_writes, self._may_release = None, (), False
         if self._must_read:
-            return ReadLease(self._request_timeout_s(at))
+            return ReadLease(self._request_timeout_s(now_boot))
         record = self.record
         if record is None:
             return self._write("create", now, LeaseRecord(duration_s=self.timing.duration_s))
         if self.is_ours:
-            if at < self._renew_at:
+            if now_boot < self._renew_at:
                 return Wait(self._renew_at)
             return self._write("renew", now, record)
-        if at < self._free_at:
+        if now_boot < self._free_at:
             return Wait(self._free_at)
         if record.transitions >= TRANSITIONS_MAX:
             self.problem = "its leaseTransitions counter has reached the maximum"
@@ -440,67 +440,67 @@ class LeaseElection:
         time, duration_s = micro_time(now.wall), self.timing.duration_s
         match step:
             case "renew":
-                record = replace(record, renewed=time, duration_s=duration_s)
+                record = replace(record, renew_time=time, duration_s=duration_s)
             case "release" if self._successor:
                 record = LeaseRecord(self._successor, duration_s, time, time, record.transitions)
             case "release":
-                record = LeaseRecord("", RELEASED_S, time, time, record.transitions)
+                record = LeaseRecord("", RELEASED_DURATION_S, time, time, record.transitions)
             case "acquire":
                 record = LeaseRecord(self.identity, duration_s, time, time, record.transitions)
             case "create":
                 # client-go before 0.17 panics if acquireTime or renewTime is missing, so set both.
                 # Use different values, because a Lease with equal times and a duration of 1 s looks
                 # released.
-                record = replace(record, acquired=micro_time(0), renewed=time)
-        if step != "release" and record.acquired == record.renewed:
+                record = replace(record, acquired=micro_time(0), renew_time=time)
+        if step != "release" and record.acquired == record.renew_time:
             # Equal times are reserved for releases, so that no edit of other fields resembles one.
-            record = replace(record, renewed=micro_time(now.wall + 2e-6))
-        return WriteLease(step, self._object, record, self._request_timeout_s(now.boot))
+            record = replace(record, renew_time=micro_time(now.wall + 2e-6))
+        return WriteLease(step, self._lease_object, record, self._request_timeout_s(now.boot))
 
-    def _request_timeout_s(self, at: float) -> float:
+    def _request_timeout_s(self, now_boot: float) -> float:
         """Return the timeout for a request, short enough to leave time for a retry if it hangs."""
-        holding = self.tenure_at(at)
-        if holding is None:
+        tenure = self.tenure_at(now_boot)
+        if tenure is None:
             return max(self.timing.deadline_s / 2, CALL_S_MIN)
-        left_s = holding.good_until - at
-        return max(left_s / 2, min(left_s, CALL_S_MIN))
+        remaining_s = tenure.valid_until - now_boot
+        return max(remaining_s / 2, min(remaining_s, CALL_S_MIN))
 
     # -------------------------------------------------------------------------- what came of it
 
     def on_write_sent(self, write: WriteLease, now: Now) -> None:
         """Record that ``write`` is about to be sent. The renew deadline counts from this moment."""
-        self._sent = _SentWrite(write, now.boot)
+        self._sent_write = _SentWrite(write, now.boot)
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         """Process a successful write. Raises `InvalidValue` if the returned Lease is malformed."""
-        sent, record = self._sent, from_spec(answer.payload)
-        assert sent is not None
-        self._sent, self._conflicts, existing = None, 0, sent.write.existing
-        if existing is not None and (answer.uid != existing.uid or record != sent.write.record):
+        request, record = self._sent_write, from_spec(answer.payload)
+        assert request is not None
+        self._sent_write, self._conflicts, existing = None, 0, request.write.existing
+        if existing is not None and (answer.uid != existing.uid or record != request.write.record):
             # The API server's response differs from the Lease that we sent, so do not count the
             # update as a renewal. Read the Lease again.
             self._must_read = True
             return
         self._observe(answer, record, now.boot)
-        match sent.write.step:
+        match request.write.step:
             case "acquire" | "renew":
                 assert existing is not None
                 self._own_writes = (_OwnLeaseUpdate(answer.uid, existing.resource_version, record),)
-                self._renew_at = sent.at + self.timing.retry_s
+                self._renew_at = request.sent_boot + self.timing.retry_s
                 if self._candidate_from is None:
-                    until = self._good_until(sent.at)
-                    self._tenure = LeaseTenure(answer.uid, record.transitions, until)
+                    valid_until = self._valid_until(request.sent_boot)
+                    self._tenure = LeaseTenure(answer.uid, record.transitions, valid_until)
             case "release":
                 self._own_writes = ()
             case _:
                 pass
 
-    def _good_until(self, sent_at: float) -> float:
+    def _valid_until(self, sent_at: float) -> float:
         return sent_at + self.timing.deadline_s if sent_at >= self._clock_jump_boot else -math.inf
 
     def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""
-        self._sent, self._must_read = None, True
+        self._sent_write, self._must_read = None, True
         # Reread at once after the first conflict, and back off if conflicts repeat.
         pause_s = PAUSE_S_MIN * self._conflicts
         self._conflicts += 1
@@ -512,18 +512,18 @@ class LeaseElection:
         ``unknown`` means that the write may have been applied anyway. ``retry_after_s`` is the
         delay that the server asked for.
         """
-        sent, self._sent = self._sent, None
+        sent, self._sent_write = self._sent_write, None
         self._must_read = True
         if sent is not None and unknown and sent.write.step in ("acquire", "renew"):
             existing = sent.write.existing
             assert existing is not None
             own_write = _OwnLeaseUpdate(existing.uid, existing.resource_version, sent.write.record)
             self._own_writes = (*self._own_writes, own_write)[-OWN_WRITES_MAX:]
-        holding = self.tenure_at(now.boot)
-        if holding is None:
+        tenure = self.tenure_at(now.boot)
+        if tenure is None:
             pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER * self._jitter())
         else:
-            pause_s = min(self.timing.retry_s, (holding.good_until - now.boot) / 4)
+            pause_s = min(self.timing.retry_s, (tenure.valid_until - now.boot) / 4)
         if self._candidate_from is not None and self._may_release:
             pause_s = 0.0
         pause_s = max(pause_s, PAUSE_S_MIN, min(retry_after_s, PAUSE_S_MAX))
@@ -535,7 +535,7 @@ class LeaseElection:
         """Revoke the right to write, as after a clock jump, until a new renewal succeeds."""
         self._clock_jump_boot = now.boot
         if self._tenure is not None:
-            self._tenure = replace(self._tenure, good_until=-math.inf)
+            self._tenure = replace(self._tenure, valid_until=-math.inf)
         self._renew_at = self._retry_at = -math.inf
 
     def give_up(self, candidate_from: float, successor: str = "") -> None:
@@ -557,4 +557,4 @@ class LeaseElection:
     @property
     def has_left(self) -> bool:
         """Whether this instance has no Lease left to release and no Lease update in flight."""
-        return self._tenure is None and not self._own_writes and self._sent is None
+        return self._tenure is None and not self._own_writes and self._sent_write is None

@@ -63,12 +63,12 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PublishState
 
 CONFLICTS_MAX = 5
-ENCODED_HERE_MAX = 500
+INLINE_ENCODE_RRSETS_MAX = 500
 """A state with more RRsets than this is encoded in a thread, so as not to block the event loop."""
 READ_BACK_S_MAX = 5.0
 """The timeout of the read that checks whether an unconfirmed write was applied."""
 CHECK_S_MAX = 10.0
-PROBE_EVERY_S = 30.0
+PROBE_INTERVAL_S = 30.0
 """How often the holder tests that it can still update the ConfigMap."""
 RETRY_S = 2.0
 """The polling interval after a failure, and while the watch is down."""
@@ -80,16 +80,16 @@ HAND_OVER_AFTER_S = 10.0
 """How long the holder retries failing updates of an intact ConfigMap before it steps down."""
 LOST_ALERT_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
-NOTICE, LOST = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
+STATE_ALERT, LOST = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
 _DNS_NOT_UPDATED = "DNS is not updated"
 _RETRY_BACKOFF = Backoff(first_s=0.5, max_s=30.0)
 
-_Loss = Literal["deleted", "emptied", "damaged", "replaced"]
+_LossCause = Literal["deleted", "emptied", "damaged", "replaced"]
 _Alert = tuple[Severity, str, str]
 """The severity, message and next step of an alert."""
 
 
-class _Superseded(StoreError):
+class _TermSuperseded(StoreError):
     """A write was abandoned because this instance no longer holds the Lease in the claimed term."""
 
 
@@ -98,24 +98,22 @@ class _LastSeen:
     """The newest known state, and the ConfigMap as it was last read or written."""
 
     kept: ClaimedState
-    found: KubernetesObject | None
+    configmap: KubernetesObject | None
     """The ConfigMap object, or None if it does not exist."""
-    loss: _Loss | None = None
+    loss: _LossCause | None = None
     """Why the ConfigMap no longer contains the newest known state, such as "damaged" or "replaced".
 
     None if it does, or if nothing was ever stored.
     """
 
-    def is_intact_in(self, found: KubernetesObject) -> bool:
-        """Return whether the ConfigMap ``found`` still has the data that was last read
-        or written.
-        """
-        if self.loss is not None or self.found is None or self.kept.claim is None:
+    def is_intact_in(self, configmap: KubernetesObject) -> bool:
+        """Return whether ``configmap`` still has the data that was last read or written."""
+        if self.loss is not None or self.configmap is None or self.kept.claim is None:
             return False
-        return own_data(found) == own_data(self.found)
+        return own_data(configmap) == own_data(self.configmap)
 
 
-def _no_note(kind: str, message: str, **fields: object) -> None:
+def _ignore_event(kind: str, message: str, **fields: object) -> None:
     """Discard an event, for a store that has no event log."""
 
 
@@ -138,7 +136,7 @@ class KubernetesStateStore:
         lease: Callable[[], Lease | None],
         newest_epoch: NewestEpoch,
         *,
-        note: EventRecorder = _no_note,
+        record_event: EventRecorder = _ignore_event,
         hand_over: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
         self._objects = objects
@@ -148,7 +146,7 @@ class KubernetesStateStore:
         self._alerts = alerts
         self._lease = lease
         self._newest_epoch = newest_epoch
-        self._note = note
+        self._record_event = record_event
         self._hand_over = hand_over
         self._description = f"The ConfigMap {namespace}/{name}"
         self._lock = trio.Lock()
@@ -156,7 +154,7 @@ class KubernetesStateStore:
         self._wakeup = trio.Event()
         self._began_without_state = trio.Event()
         self._publish: PublishState | None = None
-        self._published: StoredState | None = None
+        self._published_state: StoredState | None = None
         self._claim: Claim | None = None
         self._last_seen: _LastSeen | None = None
         self._must_read = True
@@ -178,7 +176,7 @@ class KubernetesStateStore:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch)
             nursery.start_soon(self._report_lost_state)
-            await self._keep_checking()
+            await self._check_loop()
 
     async def _load(self) -> None:
         """Retry until the ConfigMap has been read.
@@ -206,14 +204,14 @@ class KubernetesStateStore:
         while True:
             try:
                 async with self._objects.watch(ObjectKind.CONFIG_MAP, self._name) as changes:
-                    async for found in changes:
+                    async for configmap in changes:
                         failures, self._watch_alert = 0, None
                         self._set_alert(self._alert)
                         # Wait for any write in progress, so that the event for that write is
                         # recognized as ours.
                         async with self._lock:
-                            known = (version_of(self._seen.found), *self._own_versions)
-                            if version_of(found) not in known:
+                            known = (version_of(self._snapshot.configmap), *self._own_versions)
+                            if version_of(configmap) not in known:
                                 self._check_soon()
             except KubernetesError as error:
                 failures += 1
@@ -231,26 +229,26 @@ class KubernetesStateStore:
         self._wakeup.set()
 
     @property
-    def _seen(self) -> _LastSeen:
+    def _snapshot(self) -> _LastSeen:
         assert self._last_seen is not None
         return self._last_seen
 
     def _publish_if_changed(self) -> None:
-        saved = self._seen.kept.saved
-        if self._publish is not None and saved.state != self._published:
-            self._published = saved.state
-            self._publish(saved.state, saved.guard_age_s(self._clock.now().wall))
+        saved_state = self._snapshot.kept.saved_state
+        if self._publish is not None and saved_state.state != self._published_state:
+            self._published_state = saved_state.state
+            self._publish(saved_state.state, saved_state.guard_age_s(self._clock.now().wall))
 
     # ---------------------------------------------------------------------------------- checking
 
-    async def _keep_checking(self) -> None:
+    async def _check_loop(self) -> None:
         """Verify the state ConfigMap whenever it changes, after a failure, and at each periodic
         write test.
         """
         while True:
             is_polling = self._failing_since is not None or self._watch_alert is not None
-            due = self._clock.now().mono + RETRY_S if is_polling else self._probe_at
-            with trio.move_on_at(due):
+            due_mono = self._clock.now().mono + RETRY_S if is_polling else self._probe_at
+            with trio.move_on_at(due_mono):
                 await self._wakeup.wait()
             self._wakeup = trio.Event()
             is_probe_due = self._clock.now().mono >= self._probe_at
@@ -262,12 +260,12 @@ class KubernetesStateStore:
             try:
                 async with self._lock:
                     was_rewritten = await self._check()
-            except _Superseded:
+            except _TermSuperseded:
                 # This instance has lost the Lease. The elector will notice that too, and end the
                 # term.
                 self._probe_at = self._clock.now().mono + RETRY_S
             except (StoreError, KubernetesError) as error:
-                await self._check_failed(error)
+                await self._on_check_failed(error)
             else:
                 self._failing_since = None
                 self._set_alert(None)
@@ -281,31 +279,31 @@ class KubernetesStateStore:
         """
         with trio.move_on_after(CHECK_S_MAX):
             for _ in range(CONFLICTS_MAX):
-                seen = await self._read()
+                snapshot = await self._read()
                 self._publish_if_changed()
                 if self._claim is None:
                     return False
                 try:
-                    if seen.loss is None:
-                        await self._probe_write_access(seen)
+                    if snapshot.loss is None:
+                        await self._probe_write_access(snapshot)
                     else:
-                        await self._write(seen, seen.kept)
+                        await self._write(snapshot, snapshot.kept)
                 except KubernetesConflict:
                     continue
-                return seen.loss is not None
+                return snapshot.loss is not None
             raise StoreError("Another Kubernetes client keeps changing the ConfigMap.")
         raise KubernetesTemporary(f"No response from the API server within {CHECK_S_MAX:g} s.")
 
-    async def _probe_write_access(self, seen: _LastSeen) -> None:
+    async def _probe_write_access(self, snapshot: _LastSeen) -> None:
         """Send a no-op update, to detect a missing permission before a failover depends on it.
 
         The API server runs authorization and admission for such an update, but does not store it.
         """
-        assert seen.found is not None
-        self._refuse_immutable(seen.found)
+        assert snapshot.configmap is not None
+        self._refuse_immutable(snapshot.configmap)
         if self._failing_since is not None or self._clock.now().mono >= self._probe_at:
-            found = await self._objects.replace(seen.found, seen.found.payload)
-            self._last_seen = replace(seen, found=found)
+            configmap = await self._objects.replace(snapshot.configmap, snapshot.configmap.payload)
+            self._last_seen = replace(snapshot, configmap=configmap)
             self._postpone_probe()
 
     def _probe_soon(self) -> None:
@@ -313,10 +311,10 @@ class KubernetesStateStore:
         self._wakeup.set()
 
     def _postpone_probe(self) -> None:
-        self._probe_at = self._clock.now().mono + PROBE_EVERY_S if self._claim else math.inf
+        self._probe_at = self._clock.now().mono + PROBE_INTERVAL_S if self._claim else math.inf
 
-    async def _check_failed(self, error: StoreError | KubernetesError) -> None:
-        now, loss = self._clock.now().mono, self._seen.loss
+    async def _on_check_failed(self, error: StoreError | KubernetesError) -> None:
+        now, loss = self._clock.now().mono, self._snapshot.loss
         is_first = self._failing_since is None
         if self._failing_since is None:
             self._failing_since = now
@@ -348,8 +346,8 @@ class KubernetesStateStore:
         self._set_alert(("critical", sentence, self._next_step(error, consequence)))
         # Hand over only if that can help. No successor can write an immutable ConfigMap, and if the
         # stored state was lost, this instance may have the only copy.
-        may_help = loss is None and not isinstance(error, StoreImmutable)
-        if may_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
+        may_handover_help = loss is None and not isinstance(error, StoreImmutable)
+        if may_handover_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
             await self._hand_over("this instance cannot update the ConfigMap")
 
     # ----------------------------------------------------------------------------------- reading
@@ -359,47 +357,47 @@ class KubernetesStateStore:
 
         Raises `KubernetesError`, and `StoreError` if its content cannot be trusted.
         """
-        found = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
-        before = self._last_seen
-        if found is None or not found.payload:
-            kept = ClaimedState(SavedState(), None) if before is None else before.kept
-            loss: _Loss = "deleted" if found is None else "emptied"
-            seen = _LastSeen(kept, found, None if kept.claim is None else loss)
-        elif before is not None and before.is_intact_in(found):
-            seen = replace(before, found=found)
+        configmap = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
+        old_snapshot = self._last_seen
+        if configmap is None or not configmap.payload:
+            kept = ClaimedState(SavedState(), None) if old_snapshot is None else old_snapshot.kept
+            loss: _LossCause = "deleted" if configmap is None else "emptied"
+            snapshot = _LastSeen(kept, configmap, None if kept.claim is None else loss)
+        elif old_snapshot is not None and old_snapshot.is_intact_in(configmap):
+            snapshot = replace(old_snapshot, configmap=configmap)
         else:
-            seen = self._reconcile(found, before)
-        self._last_seen, self._must_read = seen, False
-        return seen
+            snapshot = self._reconcile(configmap, old_snapshot)
+        self._last_seen, self._must_read = snapshot, False
+        return snapshot
 
-    def _reconcile(self, found: KubernetesObject, before: _LastSeen | None) -> _LastSeen:
+    def _reconcile(self, found: KubernetesObject, old_snapshot: _LastSeen | None) -> _LastSeen:
         """Choose between the changed ConfigMap and the state in memory.
 
         Raises `StoreError` if the ConfigMap is unreadable and this instance must not overwrite it.
         """
         try:
-            stored = decode_configmap(found, self._description, self._namespace)
+            stored_state = decode_configmap(found, self._description, self._namespace)
         except StoreError:
             # Overwrite an unreadable ConfigMap only as the leader that claimed it; otherwise its
             # data may be newer than ours. If it has none of our keys, it belongs to another
             # application.
-            if before is None or self._claim is None or not own_data(found):
+            if old_snapshot is None or self._claim is None or not own_data(found):
                 raise
-            return _LastSeen(before.kept, found, "damaged")
-        if before is None:
-            return _LastSeen(stored, found)
-        known = before.kept
+            return _LastSeen(old_snapshot.kept, found, "damaged")
+        if old_snapshot is None:
+            return _LastSeen(stored_state, found)
+        known = old_snapshot.kept
         if self._claim is None:
-            is_current = not stored.predates(known)
+            is_current = not stored_state.predates(known)
         else:
             # If the ConfigMap still has our claim but a newer state, we wrote that state and the
             # response was lost.
-            is_late = stored.saved.saved_wall > known.saved.saved_wall
-            is_current = stored == known or (stored.claim == self._claim and is_late)
-        return _LastSeen(stored, found) if is_current else _LastSeen(known, found, "replaced")
+            is_late = stored_state.saved_state.saved_wall > known.saved_state.saved_wall
+            is_current = stored_state == known or (stored_state.claim == self._claim and is_late)
+        return _LastSeen(stored_state, found) if is_current else _LastSeen(known, found, "replaced")
 
     async def _confirm_lease(self, claim: Claim) -> None:
-        """Read the Lease, and raise `_Superseded` unless it still matches ``claim``."""
+        """Read the Lease, and raise `_TermSuperseded` unless it still matches ``claim``."""
         lease = await self._objects.read(ObjectKind.LEASE, self._name)
         if (
             lease is None
@@ -407,7 +405,7 @@ class KubernetesStateStore:
             or lease.payload.get("leaseTransitions") != claim.term
             or not str(lease.payload.get("holderIdentity")).endswith(f"_{claim.nonce}")
         ):
-            raise _Superseded(
+            raise _TermSuperseded(
                 f"{self._description} was not updated: this instance no longer holds the "
                 "Lease; `dnslbctl status` shows the leader."
             )
@@ -416,33 +414,33 @@ class KubernetesStateStore:
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
         await self._loaded.wait()
-        claim, newest = Claim(lease_uid, term, nonce), None
+        claim, max_epoch = Claim(lease_uid, term, nonce), None
         async with self._lock:
             with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
-                    seen = await self._read()
-                    saved, before = seen.kept
-                    if not claim.keeps_epoch_of(before):
-                        if before is not None:
+                    snapshot = await self._read()
+                    saved_state, previous_claim = snapshot.kept
+                    if not claim.keeps_epoch_of(previous_claim):
+                        if previous_claim is not None:
                             # The existing claim on the ConfigMap is either from a newer leader, or
                             # from before the Lease was recreated or restored. Read the Lease to
                             # make sure that we still hold it.
                             await self._confirm_lease(claim)
-                        newest = await self._newest_epoch() if newest is None else newest
-                        epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
-                        saved = replace(saved, epoch=epoch)
+                        max_epoch = await self._newest_epoch() if max_epoch is None else max_epoch
+                        epoch = next_epoch(self._clock.now().wall, saved_state.epoch, max_epoch)
+                        saved_state = replace(saved_state, epoch=epoch)
                     try:
-                        await self._write(seen, ClaimedState(saved, claim))
+                        await self._write(snapshot, ClaimedState(saved_state, claim))
                     except KubernetesConflict:
                         continue
-                    if before is None and newest:
+                    if previous_claim is None and max_epoch:
                         self._began_without_state.set()
                     self._claim, self._failing_since = claim, None
                     self._postpone_probe()
                     self._wakeup.set()
                     self._set_alert(None)
                     self._publish_if_changed()
-                    return saved.epoch
+                    return saved_state.epoch
         raise StoreError(
             f"{self._description} cannot be claimed: another client keeps changing it."
         )
@@ -459,20 +457,20 @@ class KubernetesStateStore:
             claim, remaining_s = self._require_claim()
             with trio.move_on_after(remaining_s), self._as_store_error("is unchanged"):
                 for _ in range(CONFLICTS_MAX):
-                    seen = await self._read() if self._must_read else self._seen
-                    if seen.kept.claim != claim:
+                    snapshot = await self._read() if self._must_read else self._snapshot
+                    if snapshot.kept.claim != claim:
                         # Another instance may have become leader and claimed the ConfigMap while we
                         # waited, so check that we still hold the Lease.
                         await self._confirm_lease(claim)
-                    saved = seen.kept.saved.with_changes(changes, self._clock.now().wall)
+                    saved = snapshot.kept.saved_state.with_changes(changes, self._clock.now().wall)
                     try:
-                        await self._write(seen, ClaimedState(saved, claim))
+                        await self._write(snapshot, ClaimedState(saved, claim))
                     except KubernetesConflict:
                         continue
                     except (KubernetesError, StoreUncertain):
                         self._probe_soon()
                         raise
-                    self._published = saved.state
+                    self._published_state = saved.state
                     self._failing_since = None
                     self._set_alert(None)
                     return saved.state
@@ -499,47 +497,47 @@ class KubernetesStateStore:
 
     # ----------------------------------------------------------------------------------- writing
 
-    async def _write(self, seen: _LastSeen, kept: ClaimedState) -> None:
-        """Write ``kept`` to the ConfigMap by compare-and-swap on the version in ``seen``.
+    async def _write(self, snapshot: _LastSeen, claimed_state: ClaimedState) -> None:
+        """Write ``claimed_state`` to the ConfigMap by compare-and-swap against ``snapshot``.
 
         If there is no response, a read determines the outcome. The write may still arrive later,
         but will conflict once anything else has been written.
         """
-        claim = kept.claim
+        claim = claimed_state.claim
         assert claim is not None
         # Keep the save time strictly increasing even if the clock goes back, so that copies can be
         # ordered.
-        wall = max(self._clock.now().wall, seen.kept.saved.saved_wall + 0.001)
-        kept = ClaimedState(replace(kept.saved, saved_wall=wall), claim)
-        data = await self._encoded(kept)
+        wall = max(self._clock.now().wall, snapshot.kept.saved_state.saved_wall + 0.001)
+        claimed_state = ClaimedState(replace(claimed_state.saved_state, saved_wall=wall), claim)
+        data = await self._encode_state(claimed_state)
         self._must_read = True
-        if seen.loss is not None:
+        if snapshot.loss is not None:
             await self._confirm_lease(claim)
         try:
-            if seen.found is None:
-                found = await self._objects.create(ObjectKind.CONFIG_MAP, self._name, data)
+            if snapshot.configmap is None:
+                configmap = await self._objects.create(ObjectKind.CONFIG_MAP, self._name, data)
             else:
-                self._refuse_immutable(seen.found)
-                found = await self._objects.replace(seen.found, data)
+                self._refuse_immutable(snapshot.configmap)
+                configmap = await self._objects.replace(snapshot.configmap, data)
         except KubernetesOutcomeUnknown as error:
-            found = await self._read_back(data, error)
-        self._last_seen, self._must_read = _LastSeen(kept, found), False
-        self._own_versions.append(version_of(found))
+            configmap = await self._read_back(data, error)
+        self._last_seen, self._must_read = _LastSeen(claimed_state, configmap), False
+        self._own_versions.append(version_of(configmap))
         self._postpone_probe()
-        if seen.loss is not None:
-            self._note(
-                "state-rewritten", f"{self._description} was {seen.loss}; rewritten from memory"
+        if snapshot.loss is not None:
+            self._record_event(
+                "state-rewritten", f"{self._description} was {snapshot.loss}; rewritten from memory"
             )
 
-    def _refuse_immutable(self, found: KubernetesObject) -> None:
-        if found.document.get("immutable") is True:
+    def _refuse_immutable(self, configmap: KubernetesObject) -> None:
+        if configmap.document.get("immutable") is True:
             raise StoreImmutable(f"{self._description} is immutable.", self._name)
 
-    async def _encoded(self, kept: ClaimedState) -> Payload:
-        if len(kept.saved.state.checkpoint.owned) <= ENCODED_HERE_MAX:
-            return encode_configmap(kept, self._description)
+    async def _encode_state(self, claimed_state: ClaimedState) -> Payload:
+        if len(claimed_state.saved_state.state.checkpoint.owned) <= INLINE_ENCODE_RRSETS_MAX:
+            return encode_configmap(claimed_state, self._description)
         return await trio.to_thread.run_sync(
-            encode_configmap, kept, self._description, abandon_on_cancel=True
+            encode_configmap, claimed_state, self._description, abandon_on_cancel=True
         )
 
     async def _read_back(self, data: object, error: KubernetesOutcomeUnknown) -> KubernetesObject:
@@ -547,11 +545,11 @@ class KubernetesStateStore:
         sentence = f"{self._description} may or may not have been updated. {error}"
         with trio.move_on_after(READ_BACK_S_MAX):
             try:
-                found = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
-            except KubernetesError as again:
-                raise StoreUncertain(sentence) from again
-            if found is not None and found.payload == data:
-                return found
+                configmap = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
+            except KubernetesError as read_error:
+                raise StoreUncertain(sentence) from read_error
+            if configmap is not None and configmap.payload == data:
+                return configmap
         raise StoreUncertain(sentence) from error
 
     @contextmanager
@@ -594,10 +592,10 @@ class KubernetesStateStore:
         clear the alert.
         """
         self._alert = alert
-        if (shown := alert or self._watch_alert) is None:
-            self._alerts.clear(NOTICE)
+        if (active_alert := alert or self._watch_alert) is None:
+            self._alerts.clear(STATE_ALERT)
         else:
-            severity, sentence, step = shown
+            severity, sentence, step = active_alert
             subject = f"{self._namespace}/{self._name}"
             facts = AlertFacts(causes=((Kind.KUBERNETES, subject),))
-            self._alerts.put(severity, NOTICE, subject, sentence, step, facts)
+            self._alerts.put(severity, STATE_ALERT, subject, sentence, step, facts)

@@ -45,7 +45,7 @@ providers.
 
 Each replica replies in an annotation with this key plus a dash and the replica's nonce.
 """
-_WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
+_REPLY_WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
 _EDIT_S_MAX = 2.0
 
 Annotations = Mapping[str, JsonValue]
@@ -80,27 +80,27 @@ class LeaseSuccessors:
     objects: KubernetesObjects
     elector: KubernetesElector
     probe: Probe
-    _numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
+    _request_numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
-        probe = _Request(self.identity.identity, next(self._numbers), request)
-        found: list[_Reply | None] = []
+        probe = _Request(self.identity.identity, next(self._request_numbers), request)
+        decoded_replies: list[_Reply | None] = []
 
-        def post(lease: KubernetesObject) -> Annotations | None:
-            is_ours = _holder(lease) == probe.holder
-            return {**_other_annotations(lease), REQUEST: _encode(probe)} if is_ours else None
+        def post_request(lease: KubernetesObject) -> Annotations | None:
+            is_holder = _holder(lease) == probe.holder
+            return {**_other_annotations(lease), REQUEST: _encode(probe)} if is_holder else None
 
-        def collect(lease: KubernetesObject) -> Annotations | None:
+        def collect_replies(lease: KubernetesObject) -> Annotations | None:
             if _request_in(lease) != probe:
                 return None
             keys = (key for key in _annotations(lease) if key.startswith(f"{REQUEST}-"))
-            found[:] = [_decode(lease, key, _Reply) for key in keys]
+            decoded_replies[:] = [_decode(lease, key, _Reply) for key in keys]
             return _other_annotations(lease)
 
-        await self._edit(post)
-        await trio.sleep(_WAIT_S)
-        await self._edit(collect)
-        replies = {one.identity: one.reply for one in found if one is not None}
+        await self._edit(post_request)
+        await trio.sleep(_REPLY_WAIT_S)
+        await self._edit(collect_replies)
+        replies = {entry.identity: entry.reply for entry in decoded_replies if entry is not None}
         return dict(sorted(replies.items()))
 
     async def hand_over(self, member: str) -> str:
@@ -109,14 +109,14 @@ class LeaseSuccessors:
 
     async def serve(self) -> None:
         """Reply to probe requests from the Lease holder, until cancelled."""
-        seen, answered = self.elector.seen, None
+        watched_lease, last_probe = self.elector.watched_lease, None
         while True:
-            revision = seen.revision
-            probe = None if seen.value is None else _request_in(seen.value)
-            if probe is not None and probe != answered and probe.holder != self.identity.identity:
-                answered = probe
+            revision = watched_lease.revision
+            probe = None if watched_lease.value is None else _request_in(watched_lease.value)
+            if probe is not None and probe != last_probe and probe.holder != self.identity.identity:
+                last_probe = probe
                 await self._reply(probe)
-            await seen.wait_changed(revision)
+            await watched_lease.wait_changed(revision)
 
     async def _reply(self, probe: _Request) -> None:
         reply = await self.probe(probe.request)

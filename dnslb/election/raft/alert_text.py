@@ -17,11 +17,11 @@ from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 
 LISTED_MAX = 4
 RAFT = "dnslbctl raft"
-_RESET = (
+_RESET_STEP = (
     "move its state directory away, and start it without --raft-bootstrap; dnslbctl status then "
     "shows how to add it"
 )
-OTHER_CLUSTER = f"stop the member whose cluster is outdated or unwanted, {_RESET}"
+OTHER_CLUSTER_STEP = f"stop the member whose cluster is outdated or unwanted, {_RESET_STEP}"
 
 
 class AlertText(NamedTuple):
@@ -42,9 +42,9 @@ def add_voter_command(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str
     return f"{RAFT} add-voter {member_id} {address}"
 
 
-def replace_member_commands(old: str, new: str, address: str = ADDRESS_PLACEHOLDER) -> str:
+def replace_member_commands(old_id: str, new_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the commands that replace a member whose directory or id has changed."""
-    return f"{RAFT} remove-server {old}; then {add_voter_command(new, address)}"
+    return f"{RAFT} remove-server {old_id}; then {add_voter_command(new_id, address)}"
 
 
 def issue_certificate_step(member_id: str) -> str:
@@ -60,9 +60,9 @@ def check_certificates_step(*member_ids: str) -> str:
     )
 
 
-def left_behind_step(me: str, peer: str) -> str:
+def left_behind_step(local_id: str, peer: str) -> str:
     """Return the next step for a member without a leader whose peer is in another cluster."""
-    return f"if {peer} was recovered with dnslb raft recover, stop {me}, {_RESET}"
+    return f"if {peer} was recovered with dnslb raft recover, stop {local_id}, {_RESET_STEP}"
 
 
 def enable_local_tls_step(member_id: str) -> str:
@@ -86,16 +86,16 @@ def check_member_step(member_id: str) -> str:
 def unreachable_member_alert(
     member_id: str,
     address: str,
-    why: str,
+    reason: str,
     leader: str,
     *,
-    heard_by: Sequence[str],
-    copy_runs: bool,
+    reachable_from: Sequence[str],
+    is_clone_running: bool,
     known_step: str = "",
 ) -> AlertText:
     """Return the alert for a member that does not respond to the leader.
 
-    ``why`` is the network error, if any. ``heard_by`` lists the members that do reach it.
+    ``reason`` is the network error, if any. ``reachable_from`` lists the members that do reach it.
     ``known_step`` is the next step for the connection failure seen at its address, if any.
     """
     step = (
@@ -106,56 +106,56 @@ def unreachable_member_alert(
         # The specific advice may be wrong, so append the general advice. For example, a connection
         # that is accepted and then closed may only mean a proxy whose backend is down.
         step = f"{known_step}; otherwise {step}"
-    if heard_by:
+    if reachable_from:
         step = (
             f"fix the network between {member_id} and {leader}; {member_id} is running and "
-            f"still connected to {_join_truncated(heard_by, ', ')}"
+            f"still connected to {_join_truncated(reachable_from, ', ')}"
         )
-    if copy_runs:
+    if is_clone_running:
         step = (
             f"the running process is a clone of {member_id}, started from a copy of its state "
             f"directory; stop it, and start {member_id} on its original state directory"
         )
     sentence = f"{member_id} at {address} is not responding to the leader"
-    return AlertText("warning", f"{sentence} ({why})" if why else sentence, step)
+    return AlertText("warning", f"{sentence} ({reason})" if reason else sentence, step)
 
 
 def no_leader_alert(
     me: str,
-    reached: int,
+    reachable_count: int,
     voters: int,
     needed: int,
     missing: Collection[str],
     *,
     causes: Sequence[str] = (),
-    replaced: Collection[str] = (),
+    replaced_ids: Collection[str] = (),
     is_wan: bool = False,
 ) -> AlertText:
     """Return the alert for a member that knows of no leader.
 
-    ``reached`` counts the reachable voters, including this member. ``missing`` lists the other
-    voters, and ``causes`` says why they are not connected. ``replaced`` lists those whose address
-    now has a different member or directory, so that starting them would not help. ``is_wan`` is
-    whether this member uses the "wan" timing profile.
+    ``reachable_count`` counts the reachable voters, including this member. ``missing`` lists the
+    other voters, and ``causes`` says why they are not connected. ``replaced_ids`` lists those whose
+    address now has a different member or directory, so that starting them would not help.
+    ``is_wan`` is whether this member uses the "wan" timing profile.
     """
     # The missing voters may have a leader of their own, which goes on updating DNS.
     effect = "it cannot update DNS" if missing and voters > needed else "DNS updates have stopped"
-    count, quorum = f"{reached} of {voters} voters", f"reachable (quorum {needed})"
-    verb = "is" if reached == 1 else "are"
-    head = f"{me} cannot find a leader, so {effect}. Only {count} {verb} {quorum}"
-    if reached >= needed:
-        head = f"{me} cannot find a leader although {count} {verb} {quorum}, so {effect}"
-    sentence = "; ".join([head, *causes[:LISTED_MAX]])
-    if reached < needed:
-        intact = [one for one in missing if one not in replaced]
-        more = needed - reached
+    count, quorum_text = f"{reachable_count} of {voters} voters", f"reachable (quorum {needed})"
+    verb = "is" if reachable_count == 1 else "are"
+    headline = f"{me} cannot find a leader, so {effect}. Only {count} {verb} {quorum_text}"
+    if reachable_count >= needed:
+        headline = f"{me} cannot find a leader although {count} {verb} {quorum_text}, so {effect}"
+    sentence = "; ".join([headline, *causes[:LISTED_MAX]])
+    if reachable_count < needed:
+        intact = [member_id for member_id in missing if member_id not in replaced_ids]
+        more = needed - reachable_count
         them = "it" if len(intact) == 1 else "them"
         step = f"start {_format_choice(intact, more)}, or fix the network between {them} and {me}"
         if len(intact) < more:
-            own = (
+            directory_text = (
                 "its original state directory" if more == 1 else "their original state directories"
             )
-            step = f"start {_format_choice(list(missing), more)} with {own}"
+            step = f"start {_format_choice(list(missing), more)} with {directory_text}"
         too_many = voters - needed + 1
         step += (
             f"; only if {too_many} voter{'s are' if too_many > 1 else ' is'} permanently lost, "
@@ -174,21 +174,21 @@ def no_leader_alert(
     return AlertText("critical", sentence, step)
 
 
-def unstable_lease_alert(me: str, lease_s: float, *, is_wan: bool) -> AlertText:
+def unstable_lease_alert(leader: str, lease_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
     return AlertText(
         "critical",
-        f"the leader {me} keeps losing its lease, because a majority of voters does not answer "
+        f"the leader {leader} keeps losing its lease, because a majority of voters does not answer "
         f"its heartbeats within {lease_s:g} s. DNS updates are delayed or blocked",
         f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
 
 
-def frequent_elections_alert(elections: int, within_s: float, *, is_wan: bool) -> AlertText:
+def frequent_elections_alert(election_count: int, window_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a cluster that keeps electing new leaders."""
     return AlertText(
         "critical",
-        f"{elections} leader elections within {within_s:g} s, so DNS updates are delayed or "
+        f"{election_count} leader elections within {window_s:g} s, so DNS updates are delayed or "
         "blocked",
         f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
@@ -204,21 +204,21 @@ def no_failure_tolerance_alert(
     needed: Sequence[str],
     voters: int,
     majority: int,
-    unreached: Collection[frozenset[str]],
-    rejected: Sequence[str] = (),
+    broken_links: Collection[frozenset[str]],
+    rejected_ids: Sequence[str] = (),
 ) -> AlertText:
     """Return the alert for a cluster that could not survive the failure of certain voters.
 
-    ``needed`` lists the voters without which no leader could be elected. ``unreached`` holds
-    the pairs of voters that are not connected. ``rejected`` lists the voters that are running but
-    cannot connect, each of which has its own alert.
+    ``needed`` lists the voters without which no leader could be elected. ``broken_links`` holds
+    the pairs of voters that are not connected. ``rejected_ids`` lists the voters that are running
+    but cannot connect, each of which has its own alert.
     """
     step = "start any member that is down, or fix the network between them; see dnslbctl members"
-    if rejected:
-        step = f"resolve the raft-refused alert for {join_words(rejected)}"
+    if rejected_ids:
+        step = f"resolve the raft-refused alert for {join_words(rejected_ids)}"
     return AlertText(
         "warning",
-        f"failure tolerance 0: {_join_truncated(_describe_disconnections(unreached), '; ')}. "
+        f"failure tolerance 0: {_join_truncated(_describe_disconnections(broken_links), '; ')}. "
         f"If {' or '.join(needed)} fails, the cluster loses its quorum ({majority} of {voters} "
         "voters) and DNS updates stop",
         step,
@@ -229,44 +229,44 @@ def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
     """Describe the disconnected pairs by voter, starting with the most isolated voter."""
     texts, left = [], list(pairs)
     while left:
-        [(one, _)] = Counter(sorted(name for pair in left for name in pair)).most_common(1)
-        others = sorted(name for pair in left if one in pair for name in pair - {one})
-        texts.append(f"{one} is unreachable from {join_words(others)}")
-        left = [pair for pair in left if one not in pair]
+        [(member_id, _)] = Counter(sorted(name for pair in left for name in pair)).most_common(1)
+        peers = sorted(name for pair in left if member_id in pair for name in pair - {member_id})
+        texts.append(f"{member_id} is unreachable from {join_words(peers)}")
+        left = [pair for pair in left if member_id not in pair]
     return texts
 
 
 def bootstrap_unreachable_alert(
-    me: str, missing: Collection[str], causes: Sequence[str], known_step: str = ""
+    local_id: str, missing_ids: Collection[str], causes: Sequence[str], known_step: str = ""
 ) -> AlertText:
     """Return the alert for a bootstrap that is waiting to reach other initial members.
 
-    ``missing`` lists them, and ``causes`` says why they were not reached. ``known_step`` replaces
-    the general advice if one of those failures has a known fix.
+    ``missing_ids`` lists them, and ``causes`` says why they were not reached. ``known_step``
+    replaces the general advice if one of those failures has a known fix.
     """
-    names = join_words(sorted(missing))
+    names = join_words(sorted(missing_ids))
     sentence = f"bootstrap is waiting for {names}, so DNS is not updated yet"
-    they, their = ("it is", "its Raft address")
-    if len(missing) > 1:
-        they, their = ("they are", "their Raft addresses")
-    step = f"start dnslb on {names}; if {they} running, check that {me} can reach {their}"
+    subject, their = ("it is", "its Raft address")
+    if len(missing_ids) > 1:
+        subject, their = ("they are", "their Raft addresses")
+    step = f"start dnslb on {names}; if {subject} running, check that {local_id} can reach {their}"
     return AlertText("info", f"{sentence}: {'; '.join(causes[:LISTED_MAX])}", known_step or step)
 
 
-def missed_bootstrap_alert(me: str, address: str, peer: str, cluster_id: str) -> AlertText:
+def missed_bootstrap_alert(local_id: str, address: str, peer: str, cluster_id: str) -> AlertText:
     """Return the alert for an empty initial member whose peers have already formed a cluster."""
     return AlertText(
         "warning",
-        f"{me} has an empty state directory and is waiting to be added to the cluster "
+        f"{local_id} has an empty state directory and is waiting to be added to the cluster "
         f"{cluster_id}, to which {peer} already belongs",
-        f"run on {peer}: {replace_member_commands(me, me, address)}",
-        AlertFacts(command=add_voter_command(me, address)),
+        f"run on {peer}: {replace_member_commands(local_id, local_id, address)}",
+        AlertFacts(command=add_voter_command(local_id, address)),
     )
 
 
-def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
+def bootstrap_incomplete_alert(nonvoters: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names, command = join_words(without_vote), f"{RAFT} remove-server {without_vote[0]}"
+    names, command = join_words(nonvoters), f"{RAFT} remove-server {nonvoters[0]}"
     return AlertText(
         "info",
         f"bootstrap is waiting for {names} to catch up with the leader, so DNS is not updated yet",
@@ -284,7 +284,7 @@ def _format_choice(names: Sequence[str], count: int) -> str:
     return f"{count} of {', '.join(names)}"
 
 
-def _join_truncated(texts: Sequence[str], between: str) -> str:
-    more = len(texts) - LISTED_MAX
-    noun = " member" if more == 1 else " members"
-    return between.join(texts[:LISTED_MAX]) + and_more(more, between, noun)
+def _join_truncated(texts: Sequence[str], separator: str) -> str:
+    omitted_count = len(texts) - LISTED_MAX
+    noun = " member" if omitted_count == 1 else " members"
+    return separator.join(texts[:LISTED_MAX]) + and_more(omitted_count, separator, noun)

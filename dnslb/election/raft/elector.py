@@ -22,12 +22,12 @@ from dnslb.net.clock import move_deadline
 from dnslb.ports import PublishLease
 
 CATCH_UP_S = 2.0
-PREFERRED_S = 0.5
+PREFERRED_WAIT_S = 0.5
 """How long a transfer waits for the best successor to catch up before it also tries the others."""
 LEAVE_S_MAX = 1.2
-UNSTABLE_LOSSES, UNSTABLE_S = 8, 10.0
+UNSTABLE_LOSSES, UNSTABLE_WINDOW_S = 8, 10.0
 """The lease counts as unstable if a leader loses it this many times within this many seconds."""
-LACKING_S = 5.0
+NO_LEASE_S_MAX = 5.0
 """If a leader has had no lease for this long, its lease counts as unstable.
 
 A newly elected leader normally gets its lease sooner.
@@ -54,7 +54,7 @@ class RaftElector:
         *,
         owner_id: str,
         nonce: str,
-        note: EventRecorder,
+        record_event: EventRecorder,
         rank_successors: Callable[[], Awaitable[list[str]]],
     ) -> None:
         self.rank_successors = rank_successors
@@ -62,9 +62,9 @@ class RaftElector:
         self._workers = workers
         self._owner_id = owner_id
         self._nonce = nonce
-        self._note = note
+        self._note = record_event
         self._publish: PublishLease | None = None
-        self._published: Lease | None = None
+        self._published_lease: Lease | None = None
         self._lease_loss_times: deque[float] = deque(maxlen=UNSTABLE_LOSSES)
         self._no_lease_since_mono = math.inf
         self._last_token: FencingToken | None = None
@@ -84,7 +84,7 @@ class RaftElector:
     @property
     def stable_lease(self) -> Lease | None:
         """The lease, unless it has expired or the leadership is being transferred."""
-        lease = None if self._transfer_lock.locked() else self._published
+        lease = None if self._transfer_lock.locked() else self._published_lease
         return lease if lease and lease.is_valid_at(self._node.clock.now().boot) else None
 
     @property
@@ -94,12 +94,12 @@ class RaftElector:
     def after_event(self) -> None:
         """Publish the lease to the daemon if it has changed."""
         lease = self._lease()
-        if self._publish is not None and lease != self._published:
+        if self._publish is not None and lease != self._published_lease:
             is_planned = self._transfer_lock.locked()
             if lease is None and not is_planned and self._is_leader_in(self._member.term):
                 self._lease_loss_times.append(self._node.clock.now().mono)
             self.interruptions += lease is None
-            self._published = lease
+            self._published_lease = lease
             self._publish(lease)
         if self._resigned_term >= 0 and self._member.term != self._resigned_term:
             self._resigned_term, self._step_down_at = -1, math.inf
@@ -111,24 +111,24 @@ class RaftElector:
     def is_lease_unstable(self) -> bool:
         """Return whether this leader often lacks a lease because its quorum is too slow."""
         now, losses = self._node.clock.now().mono, self._lease_loss_times
-        is_frequent = len(losses) == UNSTABLE_LOSSES and now - losses[0] < UNSTABLE_S
+        is_frequent = len(losses) == UNSTABLE_LOSSES and now - losses[0] < UNSTABLE_WINDOW_S
         return self._member.role == "leader" and (
-            is_frequent or now - self._no_lease_since_mono > LACKING_S
+            is_frequent or now - self._no_lease_since_mono > NO_LEASE_S_MAX
         )
 
     def _lease(self) -> Lease | None:
         """Return the current lease, and schedule a wake-up for when it starts or expires."""
         member = self._member
-        span = member.lease()
+        interval = member.lease()
         due_mono = math.inf
         lease = None
-        if span is not None and member.term != self._resigned_term:
+        if interval is not None and member.term != self._resigned_term:
             now = self._node.clock.now()
-            if span.holds(now.boot):
-                lease = Lease(member.id, self._token(member), span.ends_at)
-                due_mono = now.mono + (span.ends_at - now.boot)
-            elif now.boot < span.begins_at:
-                due_mono = now.mono + (span.begins_at - now.boot)
+            if interval.contains(now.boot):
+                lease = Lease(member.id, self._token(member), interval.ends_at)
+                due_mono = now.mono + (interval.ends_at - now.boot)
+            elif now.boot < interval.begins_at:
+                due_mono = now.mono + (interval.begins_at - now.boot)
         move_deadline(self._sleep_scope, min(due_mono, self._step_down_at))
         return lease
 
@@ -159,7 +159,7 @@ class RaftElector:
         """Wait until this leader has a lease, or clearly will not get one soon."""
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(LEASE_WAIT_S_MAX):
-            while self._published is None and self._is_leader_in(self._member.term):
+            while self._published_lease is None and self._is_leader_in(self._member.term):
                 if self._member.term == self._resigned_term:
                     return
                 await self._node.wait_event()
@@ -192,8 +192,8 @@ class RaftElector:
         try:
             if await self._node.verify_leader(member.settings.timings.lease_s):
                 return None
-        except CommandRefused as refused:
-            return f"not sent: {refused}"
+        except CommandRefused as refusal:
+            return f"not sent: {refusal}"
         return (
             f"not sent: a majority of voters did not confirm in time that {member.id} is still the "
             "leader"
@@ -212,10 +212,10 @@ class RaftElector:
             self.interruptions += 1
             return await self._hand_over(targets)
 
-    async def hand_over_because(self, target: str | None, why: str) -> None:
+    async def hand_over_with_reason(self, target: str | None, reason: str) -> None:
         """Transfer the leadership as `hand_over` does, and log the transfer with its reason."""
         successor, term = await self.hand_over(target)
-        self._note("transfer", f"leadership transferred to {successor} (term {term}): {why}")
+        self._note("transfer", f"leadership transferred to {successor} (term {term}): {reason}")
 
     async def _hand_over(self, targets: Sequence[str]) -> tuple[str, int]:
         member, timings = self._member, self._member.settings.timings
@@ -223,7 +223,7 @@ class RaftElector:
             raise CommandRefused(f"{member.id} is no longer the leader.")
         if member.configuration.voters == {member.id}:
             raise CommandRefused(f"{member.id} is the only voter, so no member can take over.")
-        term, lease = member.term, self._published
+        term, lease = member.term, self._published_lease
         try:
             if lease is not None:
                 await self._workers.quiesce(lease.token)
@@ -262,10 +262,10 @@ class RaftElector:
                 )
             member.transfer.freeze_reason = "A leadership transfer is in progress; try again."
             now = self._node.clock.now().mono
-            tried = targets[:1] if now < began_mono + PREFERRED_S else targets
-            ready = (one for one in tried if member.match_of(one) == member.log.last)
+            tried = targets[:1] if now < began_mono + PREFERRED_WAIT_S else targets
+            up_to_date = (peer for peer in tried if member.match_of(peer) == member.log.last)
             try:
-                return self._node.transfer_leadership(next(ready, tried[0] if tried else None))
+                return self._node.transfer_leadership(next(up_to_date, tried[0] if tried else None))
             except CommandRefused:
                 if now >= deadline:
                     raise
@@ -280,11 +280,11 @@ class RaftElector:
     async def leave(self) -> None:
         """Transfer the leadership before shutdown, within about a second, or else step down."""
         member = self._member
-        others = member.configuration.voters & self._node.transport.peers
-        if member.role == "leader" and others:
+        connected_voters = member.configuration.voters & self._node.transport.peers
+        if member.role == "leader" and connected_voters:
             with trio.move_on_after(LEAVE_S_MAX):
                 try:
-                    await self.hand_over_because(None, "this member is shutting down")
+                    await self.hand_over_with_reason(None, "this member is shutting down")
                     return
                 except CommandRefused as error:
                     self._note("transfer", f"shutting down without a leadership transfer: {error}")

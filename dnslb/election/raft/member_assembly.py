@@ -28,7 +28,7 @@ from dnslb.election.raft.network import peer_messages as peers
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.transport import Dial, VerifyPeer
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers.command_routing import STAMP, CommandRouter
+from dnslb.election.raft.peers.command_routing import STAMP_PATH, CommandRouter
 from dnslb.election.raft.peers.forwarding import LeaderForwarding
 from dnslb.election.raft.peers.peer_clocks import CLOCK
 from dnslb.election.raft.peers.peer_queries import (
@@ -84,7 +84,7 @@ class MemberOptions:
     profile: str
     bootstrap: bool
     """Whether to bootstrap a new cluster, unless the directory has ever belonged to one."""
-    first_members: Mapping[str, str] = field(default_factory=dict)
+    initial_members: Mapping[str, str] = field(default_factory=dict)
     """The addresses of the initial members, by id; see `ClusterBootstrap`."""
     dry_run: bool = False
     """Whether to only report what the state directory contains, without ever voting or becoming the
@@ -138,13 +138,13 @@ class RaftElection:
     ) -> None:
         self._daemon = daemon
         self._dry_run = options.dry_run
-        self._connected: frozenset[str] = frozenset()
-        self._agreed: tuple[str, tuple[str, ...]] = ("", ())
+        self._connected_peers: frozenset[str] = frozenset()
+        self._agreed_config: tuple[str, tuple[str, ...]] = ("", ())
         self.own_alerts = OwnAlerts(daemon.alerts)
-        me, note = options.me, daemon.note
+        local_member, record_event = options.me, daemon.record_event
         with ExitStack() as resources:
             # Storage and consensus.
-            self._storage = storage = _MemberStorage(options, clock, note, resources)
+            self._storage = storage = _MemberStorage(options, clock, record_event, resources)
             self.machine = machine = ReplicatedStateMachine()
             self.node = node = self._make_node(options, clock, rng, dial, verify_peer)
 
@@ -155,17 +155,17 @@ class RaftElection:
                 daemon.workers,
                 owner_id=options.owner_id,
                 nonce=storage.nonce,
-                note=note,
+                record_event=record_event,
                 rank_successors=self._rank_successors,
             )
             files = MemberFiles(storage.directory, storage.database, node)
             self.watch = StateDirectoryMonitor(
-                storage.directory, files, self.own_alerts, note, RESTART_ADVICE
+                storage.directory, files, self.own_alerts, record_event, RESTART_ADVICE
             )
             self.watched_elector = DirectoryGuardedElector(elector, self.watch)
 
             # Requests and reports between members.
-            self.forwarding = forwarding = LeaderForwarding(node, self, note)
+            self.forwarding = forwarding = LeaderForwarding(node, self, record_event)
             self.successors = RaftSuccessors(node, forwarding, elector, daemon.probe)
             self.router = CommandRouter(node, machine, elector, forwarding, self._perform_durably)
             self.source = ReportRelay(clock, forwarding.send)
@@ -173,17 +173,17 @@ class RaftElection:
             # Membership and status.
             self._membership = membership = MembershipChanges(node)
             self._cluster_bootstrap = ClusterBootstrap(
-                node, membership, options.first_members, may_bootstrap=not storage.sibling
+                node, membership, options.initial_members, may_bootstrap=not storage.sibling
             )
-            self._removals = removals = RemovalNotices(node, note, forwarding.send)
+            self._removals = removals = RemovalNotices(node, record_event, forwarding.send)
             self._commands = RaftCommands(
-                node, elector, membership, forwarding, removals, note, daemon.stop
+                node, elector, membership, forwarding, removals, record_event, daemon.stop
             )
             self.status = ClusterStatus(
-                me,
+                local_member,
                 node,
                 membership,
-                note,
+                record_event,
                 forwarding,
                 removals,
                 self._cluster_bootstrap,
@@ -218,7 +218,7 @@ class RaftElection:
             dial=dial,
             verify_peer=verify_peer,
             address=me.address,
-            moved=options.moved,
+            moved_addresses=options.moved,
         )
 
     @property
@@ -227,9 +227,9 @@ class RaftElection:
         return tuple(sorted(self._committed.voters))
 
     async def _rank_successors(self) -> list[str]:
-        active = self.machine.state.checkpoint.precedent.digest
+        active_digest = self.machine.state.checkpoint.precedent.digest
         digests = self.status.members.peer_digests()
-        with_active_config = {peer for peer, digest in digests.items() if digest == active}
+        with_active_config = {peer for peer, digest in digests.items() if digest == active_digest}
         return await rank_successors(self.node, self.status.poller, with_active_config)
 
     def close(self) -> None:
@@ -262,32 +262,32 @@ class RaftElection:
         self.elector.after_event()
         self.status.leader_changes.after_event()
         self.forwarding.after_event()
-        if (connected := self.node.transport.peers) != self._connected:
-            self._update_connections(connected)
+        if (connected_peers := self.node.transport.peers) != self._connected_peers:
+            self._update_connections(connected_peers)
             self._check_agreement()
-        before, self._committed = self._committed, self.node.member.committed_configuration
-        if self._committed is not before and self._committed.voters != before.voters:
+        old_config, self._committed = self._committed, self.node.member.committed_configuration
+        if self._committed is not old_config and self._committed.voters != old_config.voters:
             self._daemon.voters(self.voters)
             self._check_agreement()
 
     def _check_agreement(self) -> None:
         without_cname = tuple(self.node.members_lacking_version(CNAME_SINCE))
-        agreed = self.status.members.agreed_digest(self.voters), without_cname
-        if agreed != self._agreed:
-            self._agreed = agreed
-            self._daemon.agreed(*agreed)
+        agreement = self.status.members.agreed_digest(self.voters), without_cname
+        if agreement != self._agreed_config:
+            self._agreed_config = agreement
+            self._daemon.agreed(*agreement)
 
-    def _update_connections(self, connected: frozenset[str]) -> None:
-        before, self._connected = self._connected, connected
-        for gone in before - connected:
-            self.source.disconnected(gone)
-            self.status.liveness.disconnected(gone)
-            self.status.poller.disconnected(gone)
-            self.forwarding.disconnected(gone)
-        for new in sorted(connected - before):
-            self.status.connected(new)
-            self.forwarding.send(new, self.status.members.own_software)
-            self.source.connected(new)
+    def _update_connections(self, connected_peers: frozenset[str]) -> None:
+        old_peers, self._connected_peers = self._connected_peers, connected_peers
+        for disconnected_peer in old_peers - connected_peers:
+            self.source.disconnected(disconnected_peer)
+            self.status.liveness.disconnected(disconnected_peer)
+            self.status.poller.disconnected(disconnected_peer)
+            self.forwarding.disconnected(disconnected_peer)
+        for new_peer in sorted(connected_peers - old_peers):
+            self.status.connected(new_peer)
+            self.forwarding.send(new_peer, self.status.members.own_software)
+            self.source.connected(new_peer)
 
     # ------------------------------------------------------------------ messages of other members
 
@@ -321,7 +321,7 @@ class RaftElection:
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
         self.status.failures.record(peer, failure)
-        if failure.removed:
+        if failure.is_removed:
             self._removals.on_handshake_refused(failure)
 
     def announce_config_digest(self, digest: str, parts: Callable[[], Parts] = dict) -> None:
@@ -349,10 +349,10 @@ class RaftElection:
             others = self.status.members.voters_with_other_config()
             if member.role != "leader" or not others:
                 continue
-            ranked = (one for one in await self.elector.rank_successors() if one in others)
-            why = f"the configuration of {member.id} has an error"
+            successors = (peer for peer in await self.elector.rank_successors() if peer in others)
+            reason = f"the configuration of {member.id} has an error"
             with suppress(CommandRefused):
-                await self.elector.hand_over_because(next(ranked, others[0]), why)
+                await self.elector.hand_over_with_reason(next(successors, others[0]), reason)
                 return
 
     # ----------------------------------------------------------------------- commands and reads
@@ -376,11 +376,11 @@ class RaftElection:
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
         """Execute an operator command on this leader, after waiting for its lease to start."""
-        return await self.router.perform_here(command, timeout_s)
+        return await self.router.execute_locally(command, timeout_s)
 
     async def _perform_durably(self, command: Command, timeout_s: float) -> CommandReply:
         await self.watch.require_durable()
-        return await self._daemon.perform(command, timeout_s)
+        return await self._daemon.execute_command(command, timeout_s)
 
     async def read_here(self, path: str, parameters: Mapping[str, str]) -> bytes:
         """Serve a query from another member.
@@ -388,20 +388,20 @@ class RaftElection:
         Queries about this member's own alerts, configuration or provider access work on any member.
         All others are control API queries, which this member serves as the leader.
         """
-        if path == STAMP:
-            return await self.router.answer_stamp_query(parameters)
+        if path == STAMP_PATH:
+            return await self.router.handle_stamp_query(parameters)
         if path == REVISION:
-            return self.router.answer_revision_query(parameters)
+            return self.router.handle_revision_query(parameters)
         if path == NAMED:
             self.elector.named_term = int(parameters["term"])
             return b""
         if path == CLOCK:
-            return self.status.clocks.answer()
+            return self.status.clocks.handle_query()
         if path == PROBE:
-            return await self.successors.answer(parameters)
+            return await self.successors.handle_probe_request(parameters)
         if path in LOCAL_QUERY_PATHS:
-            return await self.status.poller.answer(path, self.own_alerts)
-        return await self._daemon.read(path, parameters)
+            return await self.status.poller.handle_query(path, self.own_alerts)
+        return await self._daemon.handle_query(path, parameters)
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
         """Forward a query to the leader and return its response, or None if this is the leader.
@@ -430,7 +430,7 @@ class RaftElection:
         """Return whether this cluster has ever written its fencing token to the zone's ownership
         marker.
         """
-        return zone in self.machine.marked
+        return zone in self.machine.marked_zones
 
     def sole_voter_since(self) -> int | None:
         """Return the term since which this process is the only one that can have been the leader.
@@ -455,23 +455,23 @@ class RaftElection:
         member then steps down, because its pending plans use the old epoch. Raises `StoreError` on
         failure.
         """
-        wanted = next_epoch(self.node.clock.now().wall, epoch)
-        if wanted > EPOCH_MAX:
+        new_epoch = next_epoch(self.node.clock.now().wall, epoch)
+        if new_epoch > EPOCH_MAX:
             raise StoreError(
                 f"cannot take over {zone}: the epoch in its ownership marker ({epoch}) is at "
                 "or above the maximum that dnslb supports. Remove the marker with 'dnslb "
                 f"fence reset {zone} --config FILE'"
             )
         try:
-            await self._membership.raise_epoch(wanted)
+            await self._membership.raise_epoch(new_epoch)
             await self.record_marker(zone)
-        except CommandRefused as refused:
-            raise StoreError(str(refused)) from refused
+        except CommandRefused as refusal:
+            raise StoreError(str(refusal)) from refusal
         text = (
-            f"raised the cluster's epoch to {wanted} to take over zone {zone}; a takeover "
+            f"raised the cluster's epoch to {new_epoch} to take over zone {zone}; a takeover "
             "needs a higher epoch than the one in the zone's ownership marker"
         )
-        self._daemon.note("fence", text, epoch=wanted)
+        self._daemon.record_event("fence", text, epoch=new_epoch)
         self.node.step_down()
 
 
@@ -480,9 +480,9 @@ def _find_stopped_sibling(options: MemberOptions, log: RaftLog) -> StoppedSiblin
 
     This instance may be that same member under a new name, so it must not bootstrap a cluster.
     """
-    stopped = None if log.hard_state.cluster_id else last_stopped_sibling(options.directory)
-    would_bootstrap = options.bootstrap or options.me.id == min(options.first_members, default="")
-    return stopped and StoppedSibling(stopped, would_bootstrap)
+    sibling = None if log.hard_state.cluster_id else last_stopped_sibling(options.directory)
+    would_bootstrap = options.bootstrap or options.me.id == min(options.initial_members, default="")
+    return sibling and StoppedSibling(sibling, would_bootstrap)
 
 
 def _bootstrap(options: MemberOptions, log: RaftLog, clock: Clock, note: EventRecorder) -> None:

@@ -30,7 +30,7 @@ from dnslb.election.raft.consensus.messages import (
 from dnslb.election.raft.consensus.proposals import ProposalResult
 from dnslb.election.raft.network.handshake import (
     RENEWAL_S,
-    RUNS_SINCE,
+    RUN_IDS_SINCE,
     ConnectionFailure,
     Hello,
     LocalIdentity,
@@ -55,7 +55,7 @@ TICK_DELAY_S = 0.001
 IDLE_S_MAX = 1.0
 """The maximum interval between ticks, so that a wall clock jump is noticed promptly."""
 
-Changed = Callable[[], None]
+ChangeCallback = Callable[[], None]
 
 
 @dataclass(eq=False)
@@ -66,19 +66,19 @@ class _Proposal:
     ticket: int = 0
     """The ticket of the last command, or 0 until the commands are appended to the log."""
     outcome: ProposalResult | CommandRefused | StoreError | None = None
-    over: trio.Event = field(default_factory=trio.Event)
+    done_event: trio.Event = field(default_factory=trio.Event)
 
-    def end(self, outcome: ProposalResult | CommandRefused | StoreError) -> None:
+    def set_outcome(self, outcome: ProposalResult | CommandRefused | StoreError) -> None:
         self.outcome = outcome
-        self.over.set()
+        self.done_event.set()
 
 
 class RaftNode:
     """The async runtime around a `RaftMember`: timers, connections, proposals and snapshots.
 
-    ``address`` is this member's configured address, which it announces to its peers. ``moved`` maps
-    addresses in the cluster configuration to new ones; without it, members that have all moved
-    could not elect the leader that must record the new addresses.
+    ``address`` is this member's configured address, which it announces to its peers.
+    ``moved_addresses`` maps addresses in the cluster configuration to new ones; without it, members
+    that have all moved could not elect the leader that must record the new addresses.
 
     ``on_change`` is called after every event, in the same turn of the event loop, so that a lost
     lease is published before anything else runs. It must not block or start another event.
@@ -89,17 +89,17 @@ class RaftNode:
         member: RaftMember,
         clock: Clock,
         *,
-        on_change: Changed,
+        on_change: ChangeCallback,
         on_refusal: Callable[[str, ConnectionFailure], None],
         on_peer_message: Callable[[str, bytes], None] = lambda peer, data: None,
         rng: random.Random,
         dial: Dial = dial_tcp,
         verify_peer: VerifyPeer = accept_any_peer,
         address: str = "",
-        moved: Mapping[str, str] = {},
+        moved_addresses: Mapping[str, str] = {},
     ) -> None:
         self.member = member
-        self._moved = moved
+        self._moved_addresses = moved_addresses
         self._address = address
         self.transport = Transport(self, dial=dial, verify_peer=verify_peer, rng=rng)
         self.clock = clock
@@ -108,18 +108,18 @@ class RaftNode:
         self._on_peer_message = on_peer_message
         self._proposals: list[_Proposal] = []
         self._proposals_ready = trio.Event()
-        self._waiting: dict[int, _Proposal] = {}
+        self._proposals_by_ticket: dict[int, _Proposal] = {}
         self._versions: dict[str, int] = {}
         self._last_seen_mono: dict[str, float] = {}
-        self._disconnecting: dict[str, float] = {}
+        self._linger_since: dict[str, float] = {}
         # For each removed member's id, who removed it and when. Quoted if that member reconnects.
         self.removed_members: dict[str, str] = {}
         self._dialled_configuration: RaftConfiguration | None = None
-        self._awaited: trio.Event | None = None
+        self._next_event: trio.Event | None = None
         self._snapshot_wanted = trio.lowlevel.ParkingLot()
         self._sleep_scope = trio.CancelScope()
-        self._last = clock.now()
-        self._renewal_at = self._last.mono + RENEWAL_S
+        self._last_now = clock.now()
+        self._renewal_at = self._last_now.mono + RENEWAL_S
         self._renewed_at_index = member.log.last
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -141,11 +141,11 @@ class RaftNode:
         while True:
             with self._sleep_scope:
                 await trio.sleep_forever()
-            due, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
-            if self.clock.now().mono >= due:
+            due_mono, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
+            if self.clock.now().mono >= due_mono:
                 self._execute_effects(self.member.tick(self._now()))
-            if self._last.mono >= self._renewal_at:
-                self._renewal_at = self._last.mono + RENEWAL_S
+            if self._last_now.mono >= self._renewal_at:
+                self._renewal_at = self._last_now.mono + RENEWAL_S
                 if self.member.log.last != self._renewed_at_index:
                     self.renew_run()
             self._schedule_tick()
@@ -164,31 +164,31 @@ class RaftNode:
         return self.member.settings.compacts_in_background and self.member.compaction.is_due()
 
     def _schedule_tick(self) -> None:
-        due, latest = self.member.deadline() + TICK_DELAY_S, self._last.mono + IDLE_S_MAX
-        move_deadline(self._sleep_scope, min(due, latest))
+        due_mono, latest = self.member.deadline() + TICK_DELAY_S, self._last_now.mono + IDLE_S_MAX
+        move_deadline(self._sleep_scope, min(due_mono, latest))
 
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self.clock.now()
-        if was_clock_set(self._last, now):
+        if was_clock_set(self._last_now, now):
             self.member.drop_lease()
-        self._last = now
+        self._last_now = now
         return now
 
     def _execute_effects(self, effects: Effects) -> None:
         for peer, message in effects.messages:
             self.transport.send(peer, message)
-        for finished in effects.finished:
-            proposal = self._waiting.pop(finished.ticket, None)
+        for result in effects.proposal_results:
+            proposal = self._proposals_by_ticket.pop(result.ticket, None)
             if proposal is not None:
-                proposal.end(finished)
+                proposal.set_outcome(result)
         if self._dialled_configuration is not None:
             if self._dialled_configuration is not self.member.configuration:
                 self._dial_members()
             self._disconnect_removed()
-        if self._awaited is not None:
-            self._awaited.set()
-            self._awaited = None
+        if self._next_event is not None:
+            self._next_event.set()
+            self._next_event = None
         if self._is_snapshot_due:
             self._snapshot_wanted.unpark()
         self._schedule_tick()
@@ -204,7 +204,7 @@ class RaftNode:
         self._execute_effects(self.member.begin_run(run, self._now()))
         self._renewed_at_index = self.member.log.last
         for peer in self.transport.peers:
-            if self.peer_command_version(peer) >= RUNS_SINCE:
+            if self.peer_command_version(peer) >= RUN_IDS_SINCE:
                 self.transport.send(peer, RunIdRenewedMessage(run))
 
     def _dial_members(self) -> None:
@@ -213,22 +213,22 @@ class RaftNode:
         members = self._dialled_configuration.members
         self.transport.set_peers(
             {
-                one.id: self._moved.get(one.address, one.address)
-                for one in members
-                if one.id != self.member.id
+                server.id: self._moved_addresses.get(server.address, server.address)
+                for server in members
+                if server.id != self.member.id
             }
         )
 
     def _disconnect_removed(self) -> None:
         """Disconnect the leader's peers that are not members, after `LINGER_S`."""
         leads = self.member.role == "leader"
-        non_members = self.transport.peers.difference(self._others()) if leads else frozenset()
-        if not non_members and not self._disconnecting:
+        non_members = self.transport.peers.difference(self._peer_ids()) if leads else frozenset()
+        if not non_members and not self._linger_since:
             return
-        now = self._last.mono
-        self._disconnecting = {peer: self._disconnecting.get(peer, now) for peer in non_members}
-        for peer, since in self._disconnecting.items():
-            if now >= since + LINGER_S:
+        now = self._last_now.mono
+        self._linger_since = {peer: self._linger_since.get(peer, now) for peer in non_members}
+        for peer, since_mono in self._linger_since.items():
+            if now >= since_mono + LINGER_S:
                 self.transport.disconnect(peer)
 
     # ------------------------------------------------------------------------------- commands
@@ -240,25 +240,26 @@ class RaftNode:
         unless the cluster has already used that version (``in_use`` is the highest one used). A
         cancelled caller does not learn the result.
         """
-        if behind := self.members_lacking_version(version, in_use):
+        if old_members := self.members_lacking_version(version, in_use):
             raise CommandRefused(
-                f"{', '.join(behind)} may be running a dnslb version too old for this change "
+                f"{', '.join(old_members)} may be running a dnslb version too old for this change "
                 f"(command version {version}): upgrade dnslb on all members first."
             )
-        return await self._propose(*(regular_command(one, version) for one in parts))
+        return await self._propose(*(regular_command(part, version) for part in parts))
 
-    def members_lacking_version(self, version: int, in_use: int = 0) -> list[str]:
+    def members_lacking_version(self, version: int, version_in_use: int = 0) -> list[str]:
         """Return the members that have announced a version lower than ``version``, or none yet.
 
-        There are none if the cluster has used that version (``in_use`` is the highest one used).
+        There are none if the cluster has used that version (``version_in_use`` is the highest one
+        used).
         """
-        if version <= in_use:
+        if version <= version_in_use:
             return []
-        return [one for one in self._others() if self.peer_command_version(one) < version]
+        return [peer for peer in self._peer_ids() if self.peer_command_version(peer) < version]
 
     def members_older_than(self, version: int) -> list[str]:
         """Return the members that have announced a command version lower than ``version``."""
-        return [one for one in self._others() if self._versions.get(one, version) < version]
+        return [peer for peer in self._peer_ids() if self._versions.get(peer, version) < version]
 
     async def propose_opaque(self, data: bytes) -> ProposalResult:
         """Propose a log entry that the state machine ignores.
@@ -271,8 +272,8 @@ class RaftNode:
     async def _propose(self, *commands: bytes) -> ProposalResult:
         # Check the size and queue limits before batching this proposal. If it were rejected later,
         # all other proposals in the same batch would fail too.
-        queued = sum(len(one.commands) for one in self._proposals)
-        self.member.proposals.check_limits(commands, queued=queued)
+        queued_count = sum(len(entry.commands) for entry in self._proposals)
+        self.member.proposals.check_limits(commands, queued_count=queued_count)
         proposal = _Proposal(commands)
         self._proposals.append(proposal)
         self._proposals_ready.set()
@@ -284,34 +285,34 @@ class RaftNode:
             await self._proposals_ready.wait()
             self._proposals_ready = trio.Event()
             proposals, self._proposals = self._proposals, []
-            commands = [command for one in proposals for command in one.commands]
+            commands = [command for proposal in proposals for command in proposal.commands]
             try:
                 tickets, effects = self.member.propose_all(commands, self._now())
             except (CommandRefused, StoreError) as error:
-                for one in proposals:
-                    one.end(error)
+                for proposal in proposals:
+                    proposal.set_outcome(error)
                 if isinstance(error, StoreError):
                     raise
                 continue
-            ends = accumulate(len(one.commands) for one in proposals)
-            for one, end in zip(proposals, ends, strict=True):
-                one.ticket = tickets[end - 1]
-                self._waiting[one.ticket] = one
+            end_offsets = accumulate(len(proposal.commands) for proposal in proposals)
+            for proposal, end_offset in zip(proposals, end_offsets, strict=True):
+                proposal.ticket = tickets[end_offset - 1]
+                self._proposals_by_ticket[proposal.ticket] = proposal
             self._execute_effects(effects)
 
-    async def propose_configuration(self, new: RaftConfiguration) -> ProposalResult:
+    async def propose_configuration(self, configuration: RaftConfiguration) -> ProposalResult:
         """Propose a new cluster configuration, and wait for the result."""
         proposal = _Proposal(())
-        proposal.ticket, effects = self.member.propose_configuration(new, self._now())
-        self._waiting[proposal.ticket] = proposal
+        proposal.ticket, effects = self.member.propose_configuration(configuration, self._now())
+        self._proposals_by_ticket[proposal.ticket] = proposal
         self._execute_effects(effects)
         return await self._outcome(proposal)
 
     async def _outcome(self, proposal: _Proposal) -> ProposalResult:
         try:
-            await proposal.over.wait()
+            await proposal.done_event.wait()
         finally:
-            self._waiting.pop(proposal.ticket, None)
+            self._proposals_by_ticket.pop(proposal.ticket, None)
         outcome = proposal.outcome
         assert outcome is not None
         if isinstance(outcome, CommandRefused | StoreError):
@@ -324,16 +325,16 @@ class RaftNode:
         round_, effects = self.member.begin_round(self._now())
         self._execute_effects(effects)
         with trio.move_on_after(timeout_s):
-            while (confirmed := self.member.is_round_confirmed(round_)) is None:
+            while (is_confirmed := self.member.is_round_confirmed(round_)) is None:
                 await self.wait_event()
-            return confirmed
+            return is_confirmed
         return False
 
     async def wait_event(self) -> None:
         """Wait for the next Raft event. Spurious wake-ups are possible."""
-        if self._awaited is None:
-            self._awaited = trio.Event()
-        await self._awaited.wait()
+        if self._next_event is None:
+            self._next_event = trio.Event()
+        await self._next_event.wait()
 
     def transfer_leadership(self, target: str | None) -> str:
         """Start a leadership transfer, and return the successor's id; see
@@ -343,9 +344,9 @@ class RaftNode:
         self._execute_effects(effects)
         return successor
 
-    def bootstrap(self, first: RaftConfiguration) -> None:
-        """Bootstrap a cluster with the configuration ``first``; see `RaftMember.bootstrap`."""
-        self._execute_effects(self.member.bootstrap(first, self._now()))
+    def bootstrap(self, configuration: RaftConfiguration) -> None:
+        """Bootstrap a cluster with ``configuration``; see `RaftMember.bootstrap`."""
+        self._execute_effects(self.member.bootstrap(configuration, self._now()))
 
     def step_down(self) -> None:
         """Give up the leadership and become a follower."""
@@ -355,15 +356,15 @@ class RaftNode:
         """Take a snapshot now."""
         self._execute_effects(self.member.snapshot(self._now()))
 
-    def _others(self) -> list[str]:
-        ids = (one.id for one in self.member.configuration.members)
-        return [one for one in ids if one != self.member.id]
+    def _peer_ids(self) -> list[str]:
+        ids = (server.id for server in self.member.configuration.members)
+        return [member_id for member_id in ids if member_id != self.member.id]
 
     def peer_command_version(self, peer: str) -> int:
         """Return the command version that the peer announced in its last handshake."""
         return self._versions.get(peer, 1)
 
-    def heard_at(self, peer: str) -> float | None:
+    def last_seen_at(self, peer: str) -> float | None:
         """Return when the peer last sent a message on the current connection, on trio's clock."""
         return self._last_seen_mono.get(peer)
 
@@ -390,8 +391,8 @@ class RaftNode:
 
     def connected(self, peer: str, hello: Hello, run: str) -> None:
         self._versions[peer] = hello.command_version
-        accepted = AcceptedRun(hello.incarnation, run) if run else None
-        self._execute_effects(self.member.connected(peer, self._now(), run=accepted))
+        accepted_run = AcceptedRun(hello.incarnation, run) if run else None
+        self._execute_effects(self.member.connected(peer, self._now(), run=accepted_run))
 
     def disconnected(self, peer: str) -> None:
         self._last_seen_mono.pop(peer, None)
@@ -407,22 +408,22 @@ class RaftNode:
             return
         if isinstance(message, RunIdRenewedMessage):
             self._execute_effects(self.member.accept_run(peer, message.run, self._now()))
-            self.transport.runs.wake()
+            self.transport.clone_detector.wake()
             return
         cluster_id = self.member.log.hard_state.cluster_id
         effects = self.member.receive(peer, message, self._now())
         if self.member.log.hard_state.cluster_id != cluster_id:
             # This member has just joined a cluster. Close its other connections, because they may
             # be from members of other clusters.
-            for other in self.transport.peers - {peer}:
-                self.transport.disconnect(other)
+            for other_peer in self.transport.peers - {peer}:
+                self.transport.disconnect(other_peer)
         self._execute_effects(effects)
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None:
         self._on_refusal(peer, failure)
 
 
-UNDECIDED_S = 5.0
+UNDECIDED_TIMEOUT_S = 5.0
 """How long to keep waiting for a proposal's result after losing the leadership."""
 POLL_INTERVAL_S = 1.0
 
@@ -439,19 +440,19 @@ async def await_outcome(
     results: list[ProposalResult | CommandRefused | StoreError] = []
     async with trio.open_nursery() as nursery:
 
-        async def wait() -> None:
+        async def await_result() -> None:
             try:
                 results.append(await propose())
             except (CommandRefused, StoreError) as error:
                 results.append(error)
             nursery.cancel_scope.cancel()
 
-        nursery.start_soon(wait)
-        left_s = UNDECIDED_S
-        while left_s > 0:
+        nursery.start_soon(await_result)
+        remaining_s = UNDECIDED_TIMEOUT_S
+        while remaining_s > 0:
             await trio.sleep(POLL_INTERVAL_S)
             if node.member.role != "leader" or node.member.term != term:
-                left_s -= POLL_INTERVAL_S
+                remaining_s -= POLL_INTERVAL_S
         nursery.cancel_scope.cancel()
     if not results:
         return None

@@ -85,12 +85,12 @@ log = logging.getLogger("dnslb.journal.inputs")
 
 _TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
 _FROM_LETTERS = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
-_DIFFERENT = re.compile(rb"[^\0]")
+_NONZERO_BYTE = re.compile(rb"[^\0]")
 _CHANGED_SHARE_MAX = 0.1
-_LISTS_MAX = 200
+_MONITOR_LISTS_MAX = 200
 
 T = TypeVar("T")
-Rows = list[tuple[str, str, int, tuple[str, ...]]]
+RRsetRows = list[tuple[str, str, int, tuple[str, ...]]]
 
 
 class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
@@ -98,7 +98,7 @@ class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
 
     zone: str
     names: list[str] = []
-    rrsets: Rows = []
+    rrsets: RRsetRows = []
     cnames: dict[str, str] = {}
     hidden: list[str] = []
     shows_marker: bool = False
@@ -121,7 +121,7 @@ class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
     plan: str
     """The id of the plan that was written."""
     took_s: float
-    rrsets: Rows = []
+    rrsets: RRsetRows = []
     notices: tuple[str, ...] = ()
     failure: Failure | None = None
     proxied: list[str] = []
@@ -135,7 +135,7 @@ class _StoredPropagation(msgspec.Struct, omit_defaults=True):
     applied_mono: float
     applied_wall: float
     took_s: float
-    rrsets: Rows = []
+    rrsets: RRsetRows = []
 
 
 class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
@@ -151,7 +151,7 @@ class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
     not_serving: tuple[str, ...] = ()
 
 
-_PLAIN: Mapping[str, type[Any]] = {
+_PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
     "answered": ZoneLookupEnded,
     "command": CommandReceived,
     "commit-failed": CommitFailed,
@@ -164,21 +164,21 @@ _PLAIN: Mapping[str, type[Any]] = {
     "touched": ZonesPossiblyChanged,
 }
 """The event classes that are stored without conversion, by their name in the journal."""
-_NAMES = {kind: name for name, kind in _PLAIN.items()}
+_NAMES = {kind: name for name, kind in _PLAIN_EVENT_TYPES.items()}
 
 FindPlan = Callable[[str, str], Plan]
 """Looks up one of the controller's plans by zone and plan id."""
 
 
-def _rows(rrsets: tuple[RRset, ...]) -> Rows:
+def _to_rows(rrsets: tuple[RRset, ...]) -> RRsetRows:
     return [(*r.key, r.ttl, r.values) for r in rrsets]
 
 
-def _rrsets(rows: Rows) -> tuple[RRset, ...]:
+def _rrsets(rows: RRsetRows) -> tuple[RRset, ...]:
     return tuple(RRset(RRsetKey(name, rtype), ttl, values) for name, rtype, ttl, values in rows)
 
 
-def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[RRsetKey]]]:
+def _group_by_blocker(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[RRsetKey]]]:
     """Group RRsets by the problem that blocks their failover, since thousands may have the same
     problem.
     """
@@ -188,9 +188,9 @@ def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[R
     return list(groups.items())
 
 
-def _plain(failure: Failure) -> Failure:
+def _base_failure(failure: Failure) -> Failure:
     """Return a failure without the fields of a subclass, which are not journaled."""
-    return Failure(**{one.name: getattr(failure, one.name) for one in fields(Failure)})
+    return Failure(**{field.name: getattr(failure, field.name) for field in fields(Failure)})
 
 
 def _encode_write(outcome: WriteOutcome) -> _StoredWriteResult:
@@ -200,30 +200,30 @@ def _encode_write(outcome: WriteOutcome) -> _StoredWriteResult:
         plan.zone,
         plan.id,
         outcome.took_s,
-        _rows(receipt.rrsets),
+        _to_rows(receipt.rrsets),
         receipt.notices,
-        _plain(result) if isinstance(result, Failure) else None,
+        _base_failure(result) if isinstance(result, Failure) else None,
         sorted(receipt.proxied),
         list(receipt.attributes.items()),
-        tuple((_plain(failure), keys) for failure, keys in outcome.exceptions),
+        tuple((_base_failure(failure), keys) for failure, keys in outcome.exceptions),
     )
 
 
 def _encode_event(event: Event) -> tuple[str, object]:
     match event:
         case ZoneRead(ReadOutcome(zone, Failure() as failure)):
-            return "read", _StoredZoneRead(zone, failure=_plain(failure))
+            return "read", _StoredZoneRead(zone, failure=_base_failure(failure))
         case ZoneRead(ReadOutcome(zone, ZoneReading() as reading)):
             return "read", _StoredZoneRead(
                 zone,
                 sorted(reading.names),
-                _rows(tuple(reading.rrsets.values())),
+                _to_rows(tuple(reading.rrsets.values())),
                 dict(reading.cnames),
                 sorted(reading.hidden),
                 reading.shows_marker,
                 reading.marker,
                 reading.serial_fell,
-                blockers=_grouped(reading.blockers),
+                blockers=_group_by_blocker(reading.blockers),
                 proxied=sorted(reading.proxied),
                 is_proxy_paused=reading.is_proxy_paused,
                 wildcards=dict(reading.wildcards),
@@ -233,27 +233,27 @@ def _encode_event(event: Event) -> tuple[str, object]:
             )
         case WriteEnded(outcome):
             return "written", _encode_write(outcome)
-        case PublicationChecked(sighting):
-            seen = [
+        case PublicationChecked(report):
+            confirmations = [
                 _StoredPropagation(
-                    e.key,
-                    e.plan_id,
-                    e.applied_mono,
-                    e.applied_wall,
+                    expected.key,
+                    expected.plan_id,
+                    expected.applied_mono,
+                    expected.applied_wall,
                     took_s,
-                    _rows((e.rrset,)) if e.rrset else [],
+                    _to_rows((expected.rrset,)) if expected.rrset else [],
                 )
-                for e, took_s in sighting.seen
+                for expected, took_s in report.seen
             ]
             return "sighted", _StoredPropagationCheck(
-                sighting.zone,
-                seen,
-                sighting.lagging,
-                sighting.unverified,
-                sighting.unasked,
-                sighting.answered,
-                sighting.silent,
-                sighting.not_serving,
+                report.zone,
+                confirmations,
+                report.lagging,
+                report.unverified,
+                report.unasked,
+                report.answered,
+                report.silent,
+                report.not_serving,
             )
         case LeaseChanged(Lease() as lease):
             # The controller does not use the lease's expiry, and JSON cannot encode infinity.
@@ -262,58 +262,58 @@ def _encode_event(event: Event) -> tuple[str, object]:
             return _NAMES[type(event)], event
 
 
-def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResult | Event:
+def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> ZoneResult | Event:
     if name == "read":
-        read = msgspec.json.decode(raw, type=_StoredZoneRead)
-        if read.failure is not None:
-            return ZoneRead(ReadOutcome(read.zone, read.failure))
+        stored_read = msgspec.json.decode(raw_json, type=_StoredZoneRead)
+        if stored_read.failure is not None:
+            return ZoneRead(ReadOutcome(stored_read.zone, stored_read.failure))
         reading = ZoneReading(
-            read.zone,
-            frozenset(read.names),
-            {one.key: one for one in _rrsets(read.rrsets)},
-            read.cnames,
-            hidden=frozenset(read.hidden),
-            proxied=frozenset(read.proxied),
-            is_proxy_paused=read.is_proxy_paused,
-            shows_marker=read.shows_marker,
-            marker=read.marker,
-            serial_fell=read.serial_fell,
-            blockers={key: blocker for blocker, keys in read.blockers for key in keys},
-            wildcards=read.wildcards,
-            calls=read.calls,
-            needs_test_write=read.needs_test_write,
-            attributes=dict(read.attributes),
+            stored_read.zone,
+            frozenset(stored_read.names),
+            {rrset.key: rrset for rrset in _rrsets(stored_read.rrsets)},
+            stored_read.cnames,
+            hidden=frozenset(stored_read.hidden),
+            proxied=frozenset(stored_read.proxied),
+            is_proxy_paused=stored_read.is_proxy_paused,
+            shows_marker=stored_read.shows_marker,
+            marker=stored_read.marker,
+            serial_fell=stored_read.serial_fell,
+            blockers={key: blocker for blocker, keys in stored_read.blockers for key in keys},
+            wildcards=stored_read.wildcards,
+            calls=stored_read.calls,
+            needs_test_write=stored_read.needs_test_write,
+            attributes=dict(stored_read.attributes),
         )
-        return ZoneRead(ReadOutcome(read.zone, reading))
+        return ZoneRead(ReadOutcome(stored_read.zone, reading))
     if name == "written":
-        written = msgspec.json.decode(raw, type=_StoredWriteResult)
-        result = written.failure or WriteReceipt(
-            _rrsets(written.rrsets),
-            notices=written.notices,
-            proxied=frozenset(written.proxied),
-            attributes=dict(written.attributes),
+        stored_write = msgspec.json.decode(raw_json, type=_StoredWriteResult)
+        result = stored_write.failure or WriteReceipt(
+            _rrsets(stored_write.rrsets),
+            notices=stored_write.notices,
+            proxied=frozenset(stored_write.proxied),
+            attributes=dict(stored_write.attributes),
         )
-        plan = find_plan(written.zone, written.plan)
-        return WriteEnded(WriteOutcome(plan, result, written.took_s, written.exceptions))
+        plan = find_plan(stored_write.zone, stored_write.plan)
+        return WriteEnded(WriteOutcome(plan, result, stored_write.took_s, stored_write.exceptions))
     if name == "sighted":
-        check = msgspec.json.decode(raw, type=_StoredPropagationCheck)
-        seen = tuple(
+        check = msgspec.json.decode(raw_json, type=_StoredPropagationCheck)
+        confirmations = tuple(
             ConfirmedRRset(
                 ExpectedRRset(
-                    one.key,
-                    next(iter(_rrsets(one.rrsets)), None),
-                    one.plan,
-                    one.applied_mono,
-                    one.applied_wall,
+                    entry.key,
+                    next(iter(_rrsets(entry.rrsets)), None),
+                    entry.plan,
+                    entry.applied_mono,
+                    entry.applied_wall,
                 ),
-                one.took_s,
+                entry.took_s,
             )
-            for one in check.seen
+            for entry in check.seen
         )
         return PublicationChecked(
             VerificationReport(
                 check.zone,
-                seen,
+                confirmations,
                 check.lagging,
                 check.unverified,
                 check.unasked,
@@ -322,12 +322,12 @@ def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResul
                 check.not_serving,
             )
         )
-    if (kind := _PLAIN.get(name)) is None:
+    if (kind := _PLAIN_EVENT_TYPES.get(name)) is None:
         raise UnreadableLine(
             f"the journal contains an event of type {name!r}, which this dnslb version does "
             "not support"
         )
-    event: Event = msgspec.json.decode(raw, type=kind)
+    event: Event = msgspec.json.decode(raw_json, type=kind)
     if isinstance(event, LeaseChanged) and event.lease is not None:
         return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
     return event
@@ -337,17 +337,17 @@ def _raw(value: object) -> msgspec.Raw:
     return msgspec.Raw(msgspec.json.encode(value))
 
 
-_in_use: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
+_decode_cache: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
 
 
-def _decode_cached(raw: msgspec.Raw, kind: type[T]) -> T:
+def _decode_cached(raw_json: msgspec.Raw, kind: type[T]) -> T:
     """Decode a value, reusing an identical one still in memory; every file repeats the
     configuration.
     """
-    digest = hashlib.blake2b(memoryview(raw)).digest()
-    value: T | None = _in_use.get(digest)
+    digest = hashlib.blake2b(memoryview(raw_json)).digest()
+    value: T | None = _decode_cache.get(digest)
     if value is None:
-        value = _in_use[digest] = msgspec.json.decode(raw, type=kind)
+        value = _decode_cache[digest] = msgspec.json.decode(raw_json, type=kind)
     return value
 
 
@@ -400,19 +400,19 @@ class EventWriter:
                 self._newest["state"] = StateLoaded(state, self._guard_age_s(state, now)), now
             case ReportArrived(report):
                 self._newest[f"report {report.agent}"] = event, now
-            case PublicationChecked(sighting):
-                self._newest.pop(f"sighted {sighting.zone}", None)
-                if sighting.answered:
-                    self._newest[f"sighted {sighting.zone}"] = event, now
-            case ZoneResultBatch(answers):
-                for answer in answers:
-                    self.remember(answer, now)
+            case PublicationChecked(verification):
+                self._newest.pop(f"sighted {verification.zone}", None)
+                if verification.answered:
+                    self._newest[f"sighted {verification.zone}"] = event, now
+            case ZoneResultBatch(results):
+                for result in results:
+                    self.remember(result, now)
             case _:
                 pass
 
     def _forget_propagation_results(self) -> None:
-        for known in [one for one in self._newest if one.startswith("sighted ")]:
-            del self._newest[known]
+        for stale_key in [key for key in self._newest if key.startswith("sighted ")]:
+            del self._newest[stale_key]
 
     def _guard_age_s(self, state: StoredState, now: Now) -> float:
         """Return the seconds since the withdrawal guard's part of ``state`` was last updated.
@@ -421,10 +421,10 @@ class EventWriter:
         reset the age.
         """
         match self._newest.get("state"):
-            case (StateLoaded(before, age_s), then) if before.checkpoint.guard is (
+            case (StateLoaded(loaded_state, age_s), loaded_at) if loaded_state.checkpoint.guard is (
                 state.checkpoint.guard
             ):
-                return age_s + now.mono - then.mono
+                return age_s + now.mono - loaded_at.mono
         return 0.0
 
     def lines(self, event: Event, now: Now) -> Iterator[JournalLine]:
@@ -438,20 +438,20 @@ class EventWriter:
             case SettingsChanged(settings):
                 yield SettingsLine(now, _raw(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
-                yield self._stored(state, now, guard_age_s=guard_age_s)
+                yield self._state_line(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
-                yield self._stored(state, now, ticket=ticket)
-            case ZoneResultBatch(answers):
-                encoded = [_encode_event(answer) for answer in answers]
-                yield EventBatchLine(now, [(name, _raw(value)) for name, value in encoded])
+                yield self._state_line(state, now, ticket=ticket)
+            case ZoneResultBatch(results):
+                encoded_events = [_encode_event(result) for result in results]
+                yield EventBatchLine(now, [(name, _raw(value)) for name, value in encoded_events])
             case _:
                 name, value = _encode_event(event)
                 yield GenericEventLine(now, name, _raw(value))
 
     def _report(self, report: Report, now: Now) -> Iterator[JournalLine]:
-        number = next((i for i, one in enumerate(self._lists) if one is report.monitors), None)
+        number = next((i for i, entry in enumerate(self._lists) if entry is report.monitors), None)
         if number is None:
-            if len(self._lists) >= _LISTS_MAX:
+            if len(self._lists) >= _MONITOR_LISTS_MAX:
                 self._lists, self._reports = [], {}
             number = len(self._lists)
             self._lists.append(report.monitors)
@@ -460,14 +460,14 @@ class EventWriter:
         self._reports[report.agent] = report
         votes, changed_votes, known = "", dict[int, str](), dict[int, Reason]()
         if last is None or last.monitors is not report.monitors:
-            votes = _letters(report.votes)
+            votes = _to_letters(report.votes)
         else:
             known = dict(last.reasons)
             changed_votes = {
-                i: _letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(last, report)
+                i: _to_letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(last, report)
             }
             if len(changed_votes) > _CHANGED_SHARE_MAX * len(report.votes):
-                votes, changed_votes = _letters(report.votes), {}
+                votes, changed_votes = _to_letters(report.votes), {}
         messages: dict[int, str] = {}
         if known != report.reasons:
             messages = {
@@ -491,10 +491,10 @@ class EventWriter:
             report.cut_off,
         )
 
-    def _stored(
+    def _state_line(
         self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
     ) -> StoredStateLine:
-        before, after = self._state.checkpoint, state.checkpoint
+        old_checkpoint, checkpoint = self._state.checkpoint, state.checkpoint
         history = self._state.operator.history
         self._state = state
         # Write only the commands that are new; `EventReader` adds them to the history that it has.
@@ -502,17 +502,17 @@ class EventWriter:
         if history and history[-1] in commands:
             commands = commands[commands.index(history[-1]) + 1 :]
         state = replace(state, operator=replace(state.operator, history=commands))
-        known = before.owned
-        owned = {k: one for k, one in after.owned.items() if known.get(k) is not one}
-        gone = [] if known is after.owned else sorted(known.keys() - after.owned.keys())
-        delta = replace(after, owned=owned)
-        if same := self._has_active_config and after.precedent is before.precedent:
+        known = old_checkpoint.owned
+        owned = {k: rrset for k, rrset in checkpoint.owned.items() if known.get(k) is not rrset}
+        gone = [] if known is checkpoint.owned else sorted(known.keys() - checkpoint.owned.keys())
+        delta = replace(checkpoint, owned=owned)
+        if same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
             delta = replace(delta, precedent=ConfigDigests())
         self._has_active_config = True
-        raw = msgspec.Raw(
+        raw_state = msgspec.Raw(
             to_bytes(SavedState(replace(state, checkpoint=delta)), was_stored=True).strip()
         )
-        return StoredStateLine(now, raw, gone, not same, ticket, guard_age_s)
+        return StoredStateLine(now, raw_state, gone, not same, ticket, guard_age_s)
 
 
 class EventReader:
@@ -550,12 +550,12 @@ class EventReader:
         match line:
             case WakeupLine():
                 return WokeEvent()
-            case MonitorListLine(number, monitors):
+            case MonitorListLine(list_index, monitors):
                 # Reuse the settings' monitor list if it is equal, because the controller compares
                 # identical objects much faster.
                 own = self._settings.monitors
                 is_own = monitors == _raw(own)
-                self._lists[number] = own if is_own else _decode_cached(monitors, MonitorList)
+                self._lists[list_index] = own if is_own else _decode_cached(monitors, MonitorList)
             case ReportLine():
                 return ReportArrived(self._report(line))
             case SettingsLine(settings=settings):
@@ -569,19 +569,19 @@ class EventReader:
             case GenericEventLine(name=name, value=value):
                 return _decode_event(name, value, self._find_plan)
             case EventBatchLine(events=events):
-                answers = [_decode_event(name, value, self._find_plan) for name, value in events]
-                return ZoneResultBatch(tuple(answers))  # type: ignore[arg-type]
+                results = [_decode_event(name, value, self._find_plan) for name, value in events]
+                return ZoneResultBatch(tuple(results))  # type: ignore[arg-type]
             case _:
                 pass
         return None
 
     def _report(self, line: ReportLine) -> Report:
         monitors = self._lists[line.monitors]
-        number, last = self._reports.get(line.agent, (None, None))
+        list_index, last_report = self._reports.get(line.agent, (None, None))
         votes = b""
         reasons: Mapping[int, Reason] = {}
-        if last is not None and number == line.monitors:
-            votes, reasons = last.votes, last.reasons
+        if last_report is not None and list_index == line.monitors:
+            votes, reasons = last_report.votes, last_report.reasons
         elif len(line.votes) != len(monitors):
             raise UnreadableLine(
                 f"this journal line depends on an earlier report from agent {line.agent}, which is "
@@ -590,10 +590,10 @@ class EventReader:
         if line.votes:
             votes = _votes(line.votes)
         if line.turned:
-            changed = bytearray(votes)
+            updated_votes = bytearray(votes)
             for index, letter in line.turned.items():
-                changed[index : index + 1] = _votes(letter)
-            votes = bytes(changed)
+                updated_votes[index : index + 1] = _votes(letter)
+            votes = bytes(updated_votes)
         if line.messages:
             delta = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
             reasons = {i: one for i, one in {**reasons, **delta}.items() if one is not None}
@@ -616,28 +616,28 @@ class EventReader:
 
     def _store(self, line: StoredStateLine) -> None:
         state = from_bytes(bytes(line.state), "a line of the journal").state
-        before, delta = self.state.checkpoint, state.checkpoint
-        owned = dict(before.owned)
+        old_checkpoint, delta = self.state.checkpoint, state.checkpoint
+        owned_rrsets = dict(old_checkpoint.owned)
         for key in (*line.gone, *delta.owned):
-            owned.pop(key, None)
-        owned.update(delta.owned)
-        active_config = delta.precedent if line.in_force else before.precedent
-        checkpoint = replace(delta, owned=owned, precedent=active_config)
+            owned_rrsets.pop(key, None)
+        owned_rrsets.update(delta.owned)
+        active_config = delta.precedent if line.in_force else old_checkpoint.precedent
+        checkpoint = replace(delta, owned=owned_rrsets, precedent=active_config)
         operator = replace(state.operator, history=self.state.operator.history)
         for record in state.operator.history:
             operator = record.apply(operator)
         self.state = replace(state, operator=operator, checkpoint=checkpoint)
 
 
-def _changed_vote_indexes(before: Report, after: Report) -> Iterator[int]:
+def _changed_vote_indexes(old_report: Report, new_report: Report) -> Iterator[int]:
     """Yield the indexes of the votes that differ. XOR keeps this fast for thousands of votes."""
-    if before.votes != after.votes:
-        both = int.from_bytes(before.votes, "big") ^ int.from_bytes(after.votes, "big")
-        for found in _DIFFERENT.finditer(both.to_bytes(len(after.votes), "big")):
-            yield found.start()
+    if old_report.votes != new_report.votes:
+        xor_bits = int.from_bytes(old_report.votes, "big") ^ int.from_bytes(new_report.votes, "big")
+        for match in _NONZERO_BYTE.finditer(xor_bits.to_bytes(len(new_report.votes), "big")):
+            yield match.start()
 
 
-def _letters(votes: bytes) -> str:
+def _to_letters(votes: bytes) -> str:
     return votes.translate(_TO_LETTERS).decode("ascii")
 
 

@@ -17,7 +17,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import ChangeView, LoadBalancerState, Severity, StatusAlert
 
-FORMAT = 1
+FORMAT_VERSION = 1
 """The version of the journal format. Readers reject higher versions."""
 
 
@@ -317,9 +317,9 @@ def from_bytes(data: bytes) -> AnyLine:
         raise UnreadableLine(f"unsupported journal line: {error}") from error
     except (msgspec.MsgspecError, ValueError) as error:
         raise CorruptLine(f"corrupt journal line: {error}") from error
-    if isinstance(line, HeaderLine) and line.format > FORMAT:
+    if isinstance(line, HeaderLine) and line.format > FORMAT_VERSION:
         raise UnreadableLine(
             "the journal was written by a later release of dnslb: it has format "
-            f"{line.format}, but this release supports only formats up to {FORMAT}"
+            f"{line.format}, but this release supports only formats up to {FORMAT_VERSION}"
         )
     return line

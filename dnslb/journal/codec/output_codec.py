@@ -33,11 +33,11 @@ from dnslb.model.views.status import (
     changed_views,
 )
 
-OPEN = ("pending", "held", "applying")
+OPEN_STATES = ("pending", "held", "applying")
 
 
-def encode_log_entry(entry: LogEntry, *, controller: bool) -> LogEntryLine:
-    return LogEntryLine(entry.at_wall, entry.kind, entry.message, dict(entry.fields), controller)
+def encode_log_entry(entry: LogEntry, *, is_controller: bool) -> LogEntryLine:
+    return LogEntryLine(entry.at_wall, entry.kind, entry.message, dict(entry.fields), is_controller)
 
 
 class OutputWriter:
@@ -45,7 +45,7 @@ class OutputWriter:
 
     def __init__(self) -> None:
         self._views: Mapping[str, LoadBalancerView] = {}
-        self._rows: dict[str, dict[str, EndpointLine]] = {}
+        self._endpoint_lines: dict[str, dict[str, EndpointLine]] = {}
         self._changes: tuple[ChangeView, ...] = ()
         self._written_changes: dict[str, ChangeView] = {}
         self._agents: list[AgentStatusEntry] = []
@@ -56,7 +56,7 @@ class OutputWriter:
         for action in actions:
             match action:
                 case Log(entry):
-                    yield encode_log_entry(entry, controller=True)
+                    yield encode_log_entry(entry, is_controller=True)
                 case ApplyPlan(plan):
                     yield PlanSubmittedLine(plan.zone, plan.id, plan.term)
                 case PublishStatus(status):
@@ -75,38 +75,38 @@ class OutputWriter:
             yield AgentsLine(agents)
         if status.attention is not self._alerts or status.gate != self._gate:
             self._alerts, self._gate = status.attention, status.gate
-            yield AlertListLine([AlertLine.of(row) for row in status.attention], status.gate)
+            yield AlertListLine([AlertLine.of(alert) for alert in status.attention], status.gate)
 
     def _loadbalancers(
         self, views: Mapping[str, LoadBalancerView], wall: float
     ) -> Iterator[JournalLine]:
-        before, self._views = self._views, views
-        if views is before:
+        old_views, self._views = self._views, views
+        if views is old_views:
             return
-        changed = changed_views(views, before)
-        stayed = len(views) - sum(view.name not in before for view in changed)
-        for name in before.keys() - views.keys() if stayed < len(before) else ():
-            del self._rows[name]
+        updated_views = changed_views(views, old_views)
+        retained_count = len(views) - sum(view.name not in old_views for view in updated_views)
+        for name in old_views.keys() - views.keys() if retained_count < len(old_views) else ():
+            del self._endpoint_lines[name]
             yield LoadBalancerRemovedLine(wall, name)
-        for view in changed:
+        for view in updated_views:
             yield self._loadbalancer(view, wall)
 
     def _loadbalancer(self, view: LoadBalancerView, wall: float) -> LoadBalancerLine:
-        known = self._rows.get(view.name, {})
-        rows = {
-            one.endpoint.id: EndpointLine(
-                one.endpoint.id,
-                *one.verdict,
-                one.counts_as,
-                one.since_wall,
-                one.published,
-                one.flaps,
-                one.reason,
-                one.override and encode_override(one.override),
+        old_lines = self._endpoint_lines.get(view.name, {})
+        new_lines = {
+            endpoint_view.endpoint.id: EndpointLine(
+                endpoint_view.endpoint.id,
+                *endpoint_view.verdict,
+                endpoint_view.counts_as,
+                endpoint_view.since_wall,
+                endpoint_view.published,
+                endpoint_view.flaps,
+                endpoint_view.reason,
+                endpoint_view.override and encode_override(endpoint_view.override),
             )
-            for one in view.endpoints
+            for endpoint_view in view.endpoints
         }
-        self._rows[view.name] = rows
+        self._endpoint_lines[view.name] = new_lines
         return LoadBalancerLine(
             wall,
             view.name,
@@ -119,8 +119,8 @@ class OutputWriter:
             view.sentence,
             view.frozen,
             view.total,
-            [row for id_, row in rows.items() if known.get(id_) != row],
-            [id_ for id_ in known if id_ not in rows],
+            [line for id_, line in new_lines.items() if old_lines.get(id_) != line],
+            [id_ for id_ in old_lines if id_ not in new_lines],
         )
 
     def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:
@@ -132,7 +132,7 @@ class OutputWriter:
         for change in reversed(changes):
             by_id[change.id] = change
         for id_, change in self._written_changes.items():
-            if id_ not in by_id and change.state in OPEN:
+            if id_ not in by_id and change.state in OPEN_STATES:
                 yield DnsChangeLine(replace(change, state="superseded"))
         for id_, change in by_id.items():
             if self._written_changes.get(id_) != change:

@@ -15,15 +15,15 @@ def redact_settings(settings: Settings) -> Settings:
     """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = (*settings.loadbalancers, *settings.templates)
     if not any(
-        _may_have_secrets(one.monitor) for lb in lbs for one in (*lb.endpoints, *lb.configured)
+        _may_have_secrets(entry.monitor) for lb in lbs for entry in (*lb.endpoints, *lb.configured)
     ):
         return settings
     tables = (
-        replace(one, templates=tuple(map(_loadbalancer, one.templates)))
-        for one in settings.name_tables
+        replace(table, templates=tuple(map(_redact_loadbalancer, table.templates)))
+        for table in settings.name_tables
     )
-    redacted = tuple(map(_loadbalancer, settings.loadbalancers))
-    return replace(settings, loadbalancers=redacted, name_tables=tuple(tables))
+    redacted_lbs = tuple(map(_redact_loadbalancer, settings.loadbalancers))
+    return replace(settings, loadbalancers=redacted_lbs, name_tables=tuple(tables))
 
 
 def redact_monitors(monitors: MonitorList) -> MonitorList:
@@ -37,8 +37,8 @@ def _may_have_secrets(monitor: Monitor) -> bool:
     return monitor.http is not None or monitor.password is not None
 
 
-def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
-    sources = tuple(replace(one, patterns=_endpoints(one.patterns)) for one in lb.sources)
+def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
+    sources = tuple(replace(source, patterns=_endpoints(source.patterns)) for source in lb.sources)
     auto_checks = AutoCheckSet(
         _endpoints(lb.visits.servers),
         _endpoints(lb.visits.checks),
@@ -56,7 +56,7 @@ def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
 
 
 def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
-    return tuple(replace(one, monitor=_monitor(one.monitor)) for one in endpoints)
+    return tuple(replace(endpoint, monitor=_monitor(endpoint.monitor)) for endpoint in endpoints)
 
 
 def _monitor(monitor: Monitor) -> Monitor:

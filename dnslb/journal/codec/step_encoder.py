@@ -17,7 +17,7 @@ class StepEncoder:
 
     def __init__(self) -> None:
         self._inputs = EventWriter()
-        self._outputs = OutputWriter()
+        self._output_writer = OutputWriter()
         self._status: Status | None = None
 
     def skip(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
@@ -33,15 +33,15 @@ class StepEncoder:
     def lines(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[JournalLine]:
         self.skip(event, now, actions)
         yield from self._inputs.lines(event, now)
-        yield from self._outputs.lines(actions)
+        yield from self._output_writer.lines(actions)
 
     def snapshot_lines(self) -> Iterator[JournalLine]:
         """Yield a snapshot of the current state, so that a new file is readable without earlier
         ones.
         """
-        known, self._inputs, self._outputs = self._inputs, EventWriter(), OutputWriter()
-        for event, now in known.current_state_events():
+        old_writer, self._inputs, self._output_writer = self._inputs, EventWriter(), OutputWriter()
+        for event, now in old_writer.current_state_events():
             yield from self._inputs.lines(event, now)
         if self._status is not None:
-            yield from self._outputs.status(self._status)
+            yield from self._output_writer.status(self._status)
         yield SnapshotEndLine()

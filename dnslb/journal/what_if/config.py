@@ -66,14 +66,14 @@ class WhatIfResult(NamedTuple):
     """The DNS changes that the simulation made."""
     real: list[ChangeView]
     """The DNS changes recorded in the journal, newest first."""
-    absences: list[InactivePeriod]
+    inactive_periods: list[InactivePeriod]
 
     def was_inactive_during(self, change: ChangeView) -> bool:
         """Return whether ``change`` happened during a period in which this instance was not making
         failover decisions.
         """
         wall = change.applied_wall or change.created_wall
-        return any(one.began_wall < wall < one.ended_wall for one in self.absences)
+        return any(period.began_wall < wall < period.ended_wall for period in self.inactive_periods)
 
 
 def _recorded_indexes(monitors: MonitorList, recorded: MonitorList) -> list[int | None]:
@@ -84,24 +84,24 @@ def _recorded_indexes(monitors: MonitorList, recorded: MonitorList) -> list[int 
     name, or else be the only one.
     """
     monitors, recorded = redact_monitors(monitors), redact_monitors(recorded)
-    similar: defaultdict[object, list[int]] = defaultdict(list)
+    by_key: defaultdict[object, list[int]] = defaultdict(list)
     for i, one in enumerate(recorded.monitors):
         for key in ((one.url, one.host_header), (one.url, recorded.names_of(i)[:1]), one.url):
-            similar[key].append(i)
+            by_key[key].append(i)
 
-    def find(index: int, one: Monitor) -> int | None:
-        if (same := recorded.index_of.get(one)) is not None:
-            return same
-        name, of_url = monitors.names_of(index)[:1], similar[one.url]
-        found = similar[one.url, one.host_header] or (similar[one.url, name] if name else [])
-        found = found or (of_url if len(of_url) == 1 else [])
-        return max(found, key=lambda i: _equal_fields(one, recorded.monitors[i]), default=None)
+    def find_recorded_index(index: int, check: Monitor) -> int | None:
+        if (exact_index := recorded.index_of.get(check)) is not None:
+            return exact_index
+        name, url_matches = monitors.names_of(index)[:1], by_key[check.url]
+        matches = by_key[check.url, check.host_header] or (by_key[check.url, name] if name else [])
+        matches = matches or (url_matches if len(url_matches) == 1 else [])
+        return max(matches, key=lambda i: _equal_fields(check, recorded.monitors[i]), default=None)
 
-    return [find(index, one) for index, one in enumerate(monitors.monitors)]
+    return [find_recorded_index(index, check) for index, check in enumerate(monitors.monitors)]
 
 
-def _equal_fields(one: Monitor, other: Monitor) -> int:
-    return sum(getattr(one, field.name) == getattr(other, field.name) for field in fields(Monitor))
+def _equal_fields(left: Monitor, right: Monitor) -> int:
+    return sum(getattr(left, field.name) == getattr(right, field.name) for field in fields(Monitor))
 
 
 class VoteMapper:
@@ -120,8 +120,8 @@ class VoteMapper:
     def __call__(self, report: Report) -> Report:
         if report.monitors is not self._report_monitors:
             self._report_monitors = report.monitors
-            found = _recorded_indexes(self.monitors, report.monitors)
-            self._report_indexes = None if found == [*range(len(report.monitors))] else found
+            indexes = _recorded_indexes(self.monitors, report.monitors)
+            self._report_indexes = None if indexes == [*range(len(report.monitors))] else indexes
         if self._report_indexes is None:
             return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._report_indexes)
@@ -131,19 +131,19 @@ class VoteMapper:
 
 
 def simulate_what_if(
-    past: JournalArchive, settings: Settings | None, since_wall: float
+    archive: JournalArchive, settings: Settings | None, since_wall: float
 ) -> WhatIfResult:
     """Simulate the period since ``since_wall`` with ``settings``, or with the recorded ones if
     None.
 
     Raises `HistoryUnavailable` if the journal does not cover that time.
     """
-    files = files_since(past.directory, since_wall)
-    real = past.changes(since_wall)
-    edits = [one for one in real if one.cause == "drift"]
-    run = _WhatIfRun(settings, past.state_at(since_wall), FailedWrites(files), edits)
-    for number, file in enumerate(files):
-        in_period = number > 0
+    files = files_since(archive.directory, since_wall)
+    real_changes = archive.changes(since_wall)
+    edits = [change for change in real_changes if change.cause == "drift"]
+    run = _WhatIfRun(settings, archive.state_at(since_wall), FailedWrites(files), edits)
+    for index, file in enumerate(files):
+        in_period = index > 0
         reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
         for line in read_lines(file.path, _KINDS, and_last_step=True):
             is_used = not isinstance(line, GenericEventLine) or line.name in ("lease", "stalled")
@@ -151,73 +151,73 @@ def simulate_what_if(
             in_period = in_period or (isinstance(line, InputLine) and line.at.wall > since_wall)
             if in_period:
                 run.add(line, event)
-    return run.end(real)
+    return run.finish(real_changes)
 
 
 class _WhatIfRun:
     """Feeds the journal lines that follow ``start``, and their events, into a simulation.
 
-    Writes fail during the periods in ``failed``, as they really did. ``restored`` lists the changes
-    that reverted external edits; those edits are repeated in the simulation.
+    Writes fail during the periods in ``failed_writes``, as they really did. ``reverted_edits``
+    lists the changes that reverted external edits; those edits are repeated in the simulation.
     """
 
     def __init__(
         self,
         settings: Settings | None,
         start: ReconstructedState,
-        failed: FailedWrites,
-        restored: Sequence[ChangeView],
+        failed_writes: FailedWrites,
+        reverted_edits: Sequence[ChangeView],
     ) -> None:
-        self._simulation = Simulation(settings, start, failed)
-        self._recoveries = deque(failed.recoveries())
-        self._restored = deque(sorted(restored, key=lambda one: one.created_wall))
+        self._simulation = Simulation(settings, start, failed_writes)
+        self._recoveries = deque(failed_writes.recoveries())
+        self._reverted_edits = deque(sorted(reverted_edits, key=lambda edit: edit.created_wall))
         self._vote_mapper = VoteMapper(self._simulation.status.monitors)
         self._real_state = start.state
-        self._last = start.now
-        self._starts = self._repeats = self._is_behind = False
+        self._last_now = start.now
+        self._needs_restart = self._is_in_snapshot = self._is_behind = False
         self._has_members = bool(start.settings.digest)
         self._inactive_periods: list[InactivePeriod] = []
         self._inactive_since_wall: float | None = start.now.wall
         for report in start.fresh_reports:
             self._deliver_report(with_arrival_time(report, start.now))
-        if self._simulation.leads:
+        if self._simulation.is_leader:
             self._inactive_since_wall = None
 
-    def end(self, real: list[ChangeView]) -> WhatIfResult:
-        self._note_absence()
-        return WhatIfResult(self._simulation.made, real, self._inactive_periods)
+    def finish(self, real_changes: list[ChangeView]) -> WhatIfResult:
+        self._record_inactive_period()
+        return WhatIfResult(self._simulation.changes, real_changes, self._inactive_periods)
 
     def add(self, line: AnyLine, event: Event | None) -> None:
         match line:
-            case HeaderLine(first=first, gap=gap):
+            case HeaderLine(first=is_first, gap=has_gap):
                 # The decisions made during a gap in the journal are unknown, so treat a gap like a
                 # restart.
-                self._starts |= first or gap
-                self._repeats, self._is_behind = not first, first and self._has_members
+                self._needs_restart |= is_first or has_gap
+                self._is_in_snapshot, self._is_behind = not is_first, is_first and self._has_members
             case CorruptionMarker():
-                self._starts = True
+                self._needs_restart = True
             case LogEntryLine(kind="election", fields={"leader": str()}):
                 self._is_behind = False
             case SnapshotEndLine():
-                self._repeats = False
-            case InputLine(at=now) if not self._repeats or now.mono > self._last.mono:
-                if self._starts:
-                    self._note_absence()
-                    self._inactive_since_wall = self._last.wall
+                self._is_in_snapshot = False
+            case InputLine(at=now) if not self._is_in_snapshot or now.mono > self._last_now.mono:
+                if self._needs_restart:
+                    self._record_inactive_period()
+                    self._inactive_since_wall = self._last_now.wall
                     self._simulation.restart(now)
-                    self._starts = False
-                if not self._repeats:
-                    self._last = now
+                    self._needs_restart = False
+                if not self._is_in_snapshot:
+                    self._last_now = now
                 self._simulation.run_until(now)
                 while self._recoveries and self._recoveries[0][0] <= now.wall:
                     self._simulation.retry(self._recoveries.popleft()[1])
-                while self._restored and self._restored[0].created_wall <= now.wall:
-                    self._simulation.repeat_external_edit(self._restored.popleft())
+                while self._reverted_edits and self._reverted_edits[0].created_wall <= now.wall:
+                    self._simulation.repeat_external_edit(self._reverted_edits.popleft())
                 self._deliver_event(event)
-                if self._simulation.leads:
-                    self._note_absence()
+                if self._simulation.is_leader:
+                    self._record_inactive_period()
 
-    def _note_absence(self) -> None:
+    def _record_inactive_period(self) -> None:
         if self._inactive_since_wall is not None:
             self._inactive_periods.append(
                 InactivePeriod(self._inactive_since_wall, self._simulation.now.wall)
@@ -231,7 +231,7 @@ class _WhatIfRun:
                 self._simulation.configure(settings)
             case ReportArrived(report):
                 self._deliver_report(report)
-            case LeaseChanged(Lease()) if self._simulation.leads:
+            case LeaseChanged(Lease()) if self._simulation.is_leader:
                 self._simulation.take_over()
             case LoopStalled():
                 self._simulation.deliver(event)
@@ -240,9 +240,9 @@ class _WhatIfRun:
                 # found a leader. Ignore that state.
                 pass
             case StateLoaded(state) | Committed(_, state):
-                before, self._real_state = self._real_state, state
-                leads = self._simulation.leads
-                others = {} if leads else changed_rrsets(before.checkpoint, state.checkpoint)
+                old_state, self._real_state = self._real_state, state
+                is_leader = self._simulation.is_leader
+                others = {} if is_leader else changed_rrsets(old_state.checkpoint, state.checkpoint)
                 self._simulation.adopt_real_state(state, others)
             case _:
                 pass

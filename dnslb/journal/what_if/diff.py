@@ -10,7 +10,7 @@ from dnslb.journal.what_if.simulated_controller import SimulatedChange
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.views.status import ChangeView
 
-SAME_S_MAX = 30.0
+MATCH_WINDOW_S = 30.0
 """Identical changes at most this far apart count as the same change."""
 _GroupKey = tuple[tuple[str, ...], tuple[str, ...]]
 
@@ -32,7 +32,7 @@ class ChangeComparison(NamedTuple):
         return self.real_wall or self.replay_wall or 0.0
 
     @property
-    def later_s(self) -> float | None:
+    def delay_s(self) -> float | None:
         """The delay of the simulated change after the real one; None unless both were made."""
         if self.real_wall is None or self.replay_wall is None:
             return None
@@ -40,34 +40,34 @@ class ChangeComparison(NamedTuple):
 
 
 def compare(
-    real: Sequence[ChangeView], simulated: Sequence[SimulatedChange]
+    real_changes: Sequence[ChangeView], simulated_changes: Sequence[SimulatedChange]
 ) -> list[ChangeComparison]:
     """Match real (applied) changes with simulated ones, and return all of them in time order.
 
     If several changes are identical, those closest in time are paired.
     """
     by_key: dict[RRsetKey, tuple[list[ChangeComparison], list[ChangeComparison]]] = {}
-    for change in real:
+    for change in real_changes:
         row = ChangeComparison(
             change.key, change.before, change.after, change.applied_wall, None, change.reason
         )
         by_key.setdefault(row.key, ([], []))[0].append(row)
-    for made in simulated:
-        row = _from_simulated(made)
+    for simulated_change in simulated_changes:
+        row = _from_simulated(simulated_change)
         by_key.setdefault(row.key, ([], []))[1].append(row)
-    found: list[ChangeComparison] = []
+    comparisons: list[ChangeComparison] = []
     for ours, theirs in by_key.values():
-        rows, others = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _before_and_after)
-        rows, others = _match_merged_changes(rows, others)
+        rows, extras = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _before_and_after)
+        rows, extras = _match_merged_changes(rows, extras)
         # Pair the remaining changes by the addresses that they add and remove, since the two
         # configurations may list different addresses.
-        rows, others = _pair(rows, others, _difference)
-        found += rows + others
-    return sorted(found, key=_wall)
+        rows, extras = _pair(rows, extras, _difference)
+        comparisons += rows + extras
+    return sorted(comparisons, key=_wall)
 
 
 def _pair(
-    real: list[ChangeComparison],
+    real_rows: list[ChangeComparison],
     simulated: list[ChangeComparison],
     group_key: Callable[[ChangeComparison], _GroupKey],
 ) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
@@ -75,61 +75,61 @@ def _pair(
 
     Returns the real changes, updated with their matches, and the unmatched simulated changes.
     """
-    rows = real.copy()
+    rows = real_rows.copy()
     groups: dict[_GroupKey, list[int]] = {}
     for index, row in enumerate(rows):
         groups.setdefault(group_key(row), []).append(index)
     pairs = sorted(
-        (abs(other.wall - rows[index].wall), number, index)
-        for number, other in enumerate(simulated)
-        for index in _indexes_near_time(rows, groups.get(group_key(other), []), other.wall)
+        (abs(sim_row.wall - rows[index].wall), sim_index, index)
+        for sim_index, sim_row in enumerate(simulated)
+        for index in _indexes_near_time(rows, groups.get(group_key(sim_row), []), sim_row.wall)
     )
     paired: set[int] = set()
-    for _, number, index in pairs:
-        if number not in paired and rows[index].replay_wall is None:
-            same = simulated[number]
+    for _, sim_index, index in pairs:
+        if sim_index not in paired and rows[index].replay_wall is None:
+            match = simulated[sim_index]
             # Use the simulated reason: the real one is unknown if another instance was the leader.
-            rows[index] = rows[index]._replace(replay_wall=same.replay_wall, reason=same.reason)
-            paired.add(number)
-    return rows, [other for number, other in enumerate(simulated) if number not in paired]
+            rows[index] = rows[index]._replace(replay_wall=match.replay_wall, reason=match.reason)
+            paired.add(sim_index)
+    return rows, [sim_row for sim_index, sim_row in enumerate(simulated) if sim_index not in paired]
 
 
 def _match_merged_changes(
-    real: list[ChangeComparison], simulated: list[ChangeComparison]
+    real_rows: list[ChangeComparison], simulated_rows: list[ChangeComparison]
 ) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
     """Match a single change on one side with an equivalent sequence of changes on the other.
 
     Changes in quick succession are merged into one write if the previous write is slow.
     """
     rows = []
-    for row in real:
-        if row.replay_wall is None and (steps := _equivalent_sequence(row, simulated)):
+    for row in real_rows:
+        if row.replay_wall is None and (steps := _equivalent_sequence(row, simulated_rows)):
             row = row._replace(replay_wall=steps[-1].replay_wall)  # noqa: PLW2901
-            simulated = [other for other in simulated if other not in steps]
+            simulated_rows = [sim_row for sim_row in simulated_rows if sim_row not in steps]
         rows.append(row)
-    left = []
-    for other in simulated:
-        if steps := _equivalent_sequence(other, [row for row in rows if row.replay_wall is None]):
-            rows = [r._replace(replay_wall=other.wall) if r in steps else r for r in rows]
+    unmatched_rows = []
+    for sim_row in simulated_rows:
+        if steps := _equivalent_sequence(sim_row, [row for row in rows if row.replay_wall is None]):
+            rows = [r._replace(replay_wall=sim_row.wall) if r in steps else r for r in rows]
         else:
-            left.append(other)
-    return rows, left
+            unmatched_rows.append(sim_row)
+    return rows, unmatched_rows
 
 
 def _equivalent_sequence(
-    whole: ChangeComparison, parts: Sequence[ChangeComparison]
+    merged_change: ChangeComparison, parts: Sequence[ChangeComparison]
 ) -> list[ChangeComparison]:
-    """Return consecutive ``parts`` whose combined effect equals ``whole``, or an empty list."""
+    """Return consecutive ``parts`` that add up to ``merged_change``, or an empty list."""
     steps: list[ChangeComparison] = []
-    at = sorted(whole.before)
+    addresses = sorted(merged_change.before)
     for part in parts:
-        if abs(part.wall - whole.wall) <= SAME_S_MAX:
-            if sorted(part.before) != at:
-                steps, at = [], sorted(whole.before)
-            if sorted(part.before) == at:
+        if abs(part.wall - merged_change.wall) <= MATCH_WINDOW_S:
+            if sorted(part.before) != addresses:
+                steps, addresses = [], sorted(merged_change.before)
+            if sorted(part.before) == addresses:
                 steps.append(part)
-                at = sorted(part.after)
-                if at == sorted(whole.after):
+                addresses = sorted(part.after)
+                if addresses == sorted(merged_change.after):
                     return steps
     return []
 
@@ -141,17 +141,17 @@ def _wall(row: ChangeComparison) -> float:
 def _indexes_near_time(
     rows: Sequence[ChangeComparison], indexes: Sequence[int], wall: float
 ) -> Sequence[int]:
-    """Return the time-ordered ``indexes`` whose changes are within `SAME_S_MAX` of ``wall``."""
-    first = bisect_left(indexes, wall - SAME_S_MAX, key=lambda index: rows[index].wall)
-    end = bisect_right(indexes, wall + SAME_S_MAX, key=lambda index: rows[index].wall)
-    return indexes[first:end]
+    """Return the time-ordered ``indexes`` whose changes are within `MATCH_WINDOW_S` of ``wall``."""
+    start = bisect_left(indexes, wall - MATCH_WINDOW_S, key=lambda index: rows[index].wall)
+    end = bisect_right(indexes, wall + MATCH_WINDOW_S, key=lambda index: rows[index].wall)
+    return indexes[start:end]
 
 
 def _from_simulated(made: SimulatedChange) -> ChangeComparison:
     change = made.change
-    before = change.before.values if change.before else ()
-    after = change.after.values if change.after else ()
-    return ChangeComparison(change.key, before, after, None, made.wall, change.reason)
+    old_values = change.before.values if change.before else ()
+    new_values = change.after.values if change.after else ()
+    return ChangeComparison(change.key, old_values, new_values, None, made.wall, change.reason)
 
 
 def _before_and_after(row: ChangeComparison) -> _GroupKey:
@@ -159,5 +159,5 @@ def _before_and_after(row: ChangeComparison) -> _GroupKey:
 
 
 def _difference(row: ChangeComparison) -> _GroupKey:
-    before, after = {*row.before}, {*row.after}
-    return tuple(sorted(before - after)), tuple(sorted(after - before))
+    old_values, new_values = {*row.before}, {*row.after}
+    return tuple(sorted(old_values - new_values)), tuple(sorted(new_values - old_values))

@@ -28,7 +28,7 @@ OBSERVE_S = 600.0
 """How long the simulation runs after the outage begins."""
 REPEAT_S = 10.0
 _AGENT = "agent:"
-_SIMULATED = Reason("other", "simulated")
+_SIMULATED_REASON = Reason("other", "simulated")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,13 +37,13 @@ class SimulatedOutage:
 
     began_wall: float
     """The simulated time at which all agents report the failure."""
-    noticing: DetectionTime | None
+    detection_time: DetectionTime | None
     """How long the agents would take to detect the outage; None if only agents fail in the
     simulation.
     """
     changes: list[SimulatedChange]
     """The DNS changes that would be made, with their times."""
-    held: list[ChangeView]
+    held_changes: list[ChangeView]
     """The changes that would be held for approval."""
     alerts: list[StatusAlert]
     """The new alerts, excluding informational ones."""
@@ -51,7 +51,7 @@ class SimulatedOutage:
     @property
     def decided_s(self) -> list[float]:
         """The seconds from the detection of the outage to the decision on each simulated change."""
-        return [one.wall - self.began_wall for one in self.changes]
+        return [change.wall - self.began_wall for change in self.changes]
 
 
 def simulate_outage(
@@ -62,39 +62,39 @@ def simulate_outage(
     A subject is an endpoint, a site (``site:fra``) or an agent that stops reporting (``agent:a1``).
     Raises `InvalidValue` for an unknown subject.
     """
-    gone = _resolve_subjects(state, subjects)
+    outage = _resolve_subjects(state, subjects)
     reports = list(state.fresh_reports)
     simulation = Simulation(state.settings, state)
     _advance(simulation, reports, SETTLE_S)
     began_wall = simulation.now.wall
-    status, known = simulation.status, len(simulation.made)
-    before = {row[:3] for row in status.attention}
-    held = {change.id for change in status.changes if change.state == "held"}
+    status, baseline_count = simulation.status, len(simulation.changes)
+    before = {alert[:3] for alert in status.attention}
+    held_ids = {change.id for change in status.changes if change.state == "held"}
     reports = [
-        _with_down_votes(one, gone.monitors) for one in reports if one.agent not in gone.agents
+        _with_down_votes(one, outage.monitors) for one in reports if one.agent not in outage.agents
     ]
     _advance(simulation, reports, OBSERVE_S)
     status = simulation.status
     return SimulatedOutage(
         began_wall,
-        estimate_detection_time(gone.monitors.values()) if gone.monitors else None,
-        simulation.made[known:],
-        [c for c in status.changes if c.state == "held" and c.id not in held],
+        estimate_detection_time(outage.monitors.values()) if outage.monitors else None,
+        simulation.changes[baseline_count:],
+        [c for c in status.changes if c.state == "held" and c.id not in held_ids],
         [
-            row
-            for row in status.attention
-            if row.severity != "info" and row.part_of is None and row[:3] not in before
+            alert
+            for alert in status.attention
+            if alert.severity != "info" and alert.part_of is None and alert[:3] not in before
         ],
     )
 
 
 def _advance(simulation: Simulation, reports: Sequence[Report], seconds: float) -> None:
     """Advance the simulation by ``seconds`` while the agents keep repeating their reports."""
-    ends = simulation.now.later(seconds)
-    while simulation.now.mono < ends.mono:
+    end_time = simulation.now.later(seconds)
+    while simulation.now.mono < end_time.mono:
         for report in reports:
             simulation.deliver(ReportArrived(with_arrival_time(report, simulation.now)))
-        simulation.run_until(min(simulation.now.later(REPEAT_S), ends))
+        simulation.run_until(min(simulation.now.later(REPEAT_S), end_time))
 
 
 class _FailedSubjects(NamedTuple):
@@ -106,34 +106,34 @@ class _FailedSubjects(NamedTuple):
 
 def _resolve_subjects(state: ReconstructedState, subjects: Sequence[str]) -> _FailedSubjects:
     settings = state.expanded_settings
-    endpoints = [one for lb in settings.loadbalancers for one in lb.endpoints]
-    gone = _FailedSubjects(set(), {})
+    endpoints = [endpoint for lb in settings.loadbalancers for endpoint in lb.endpoints]
+    failed_subjects = _FailedSubjects(set(), {})
     for subject in subjects:
         if subject.startswith(_AGENT):
             agent = subject.removeprefix(_AGENT)
             if agent not in settings.agents:
                 raise InvalidValue(f"unknown agent {agent}; {_list_choices(settings.agents)}")
-            gone.agents.add(agent)
+            failed_subjects.agents.add(agent)
             continue
         selector = normalize_selector(subject)
-        found = {one.monitor.id: one.monitor for one in endpoints if one.matches_selector(selector)}
-        if not found and (site := site_in(selector)) is not None:
-            sites = sorted({one.site for one in endpoints if one.site})
+        checks = {e.monitor.id: e.monitor for e in endpoints if e.matches_selector(selector)}
+        if not checks and (site := site_in(selector)) is not None:
+            sites = sorted({endpoint.site for endpoint in endpoints if endpoint.site})
             raise InvalidValue(f"unknown site {site}; {_list_choices(sites)}")
-        if not found:
+        if not checks:
             raise InvalidValue(f"unknown endpoint {subject}; see dnslbctl endpoints")
-        gone.monitors.update(found)
-    return gone
+        failed_subjects.monitors.update(checks)
+    return failed_subjects
 
 
 def _list_choices(names: Sequence[str]) -> str:
     return f"choose from {', '.join(names)}" if names else "none is configured"
 
 
-def _with_down_votes(report: Report, down: Container[str]) -> Report:
+def _with_down_votes(report: Report, down_ids: Container[str]) -> Report:
     votes = bytearray(report.votes)
     reasons = dict(report.reasons)
     for index, monitor in enumerate(report.monitors.monitors):
-        if monitor.id in down:
-            votes[index], reasons[index] = DOWN, _SIMULATED
+        if monitor.id in down_ids:
+            votes[index], reasons[index] = DOWN, _SIMULATED_REASON
     return replace(report, votes=bytes(votes), reasons=reasons)

@@ -86,9 +86,9 @@ class Simulation:
 
     ``settings`` is the configuration to try, or None for the real one. The providers and the owner
     id always come from the real configuration, and so do the agents if ``settings`` lists none.
-    ``failed`` gives the periods in which writes fail.
+    ``failed_writes`` gives the periods in which writes fail.
 
-    The simulation starts without the lease and takes it (``leads``) as soon as the startup gate
+    The simulation starts without the lease and takes it (``is_leader``) as soon as the startup gate
     opens.
     """
 
@@ -96,10 +96,10 @@ class Simulation:
         self,
         settings: Settings | None,
         start: ReconstructedState,
-        failed: FailedWrites | None = None,
+        failed_writes: FailedWrites | None = None,
     ) -> None:
-        self.made: list[SimulatedChange] = []
-        self._failed_writes = failed or FailedWrites(())
+        self.changes: list[SimulatedChange] = []
+        self._failed_writes = failed_writes or FailedWrites(())
         self._term = 0
         self._trial_settings = settings
         self._real_settings = start.settings
@@ -118,23 +118,23 @@ class Simulation:
         """
         self.now = now
         self._controller = Controller()
-        self.leads = False
+        self.is_leader = False
         self._configure()
         self._load()
 
     def configure(self, real: Settings) -> None:
-        self._real_settings, before = real, self._settings
-        if self._merge_with_real_settings() != before:
+        self._real_settings, old_settings = real, self._settings
+        if self._merge_with_real_settings() != old_settings:
             self._configure()
 
     def _merge_with_real_settings(self) -> Settings:
         real = self._real_settings
-        tried = real if self._trial_settings is None else self._trial_settings
+        trial_settings = real if self._trial_settings is None else self._trial_settings
         return replace(
-            tried,
+            trial_settings,
             providers=tuple(map(_simulated, real.providers)) or (ProviderSettings("simulated"),),
             owner_id=real.owner_id,
-            agents=tried.agents or real.agents,
+            agents=trial_settings.agents or real.agents,
             local_agent=None,
             # Disable periodic zone reads. The only external edits come from `repeat_external_edit`,
             # which triggers its own read.
@@ -159,15 +159,15 @@ class Simulation:
         ``others`` holds RRsets that another instance changed. They are applied only while the
         simulation is not the leader.
         """
-        known = self._state.checkpoint
-        owned = known.owned
-        if others and not self.leads:
-            owned = {key: one for key, one in {**owned, **others}.items() if one is not None}
+        old_checkpoint = self._state.checkpoint
+        owned = old_checkpoint.owned
+        if others and not self.is_leader:
+            owned = {key: rrset for key, rrset in {**owned, **others}.items() if rrset is not None}
             for key, one in others.items():
                 self._set_record(key, None if one is None else RRset(key, one.ttl, one.newest))
-        elif (real.operator, real.checkpoint.found) == (self._state.operator, known.found):
+        elif (real.operator, real.checkpoint.found) == (self._state.operator, old_checkpoint.found):
             return
-        checkpoint = replace(known, owned=owned, found=real.checkpoint.found)
+        checkpoint = replace(old_checkpoint, owned=owned, found=real.checkpoint.found)
         self._state = replace(self._state, operator=real.operator, checkpoint=checkpoint)
         self._load()
 
@@ -195,27 +195,27 @@ class Simulation:
     def deliver(self, event: Event) -> None:
         """Deliver an event to the controller, and then all events that result from it."""
         self._run_until_idle(event)
-        if not self.leads and self.status.gate is None:
+        if not self.is_leader and self.status.gate is None:
             self.take_over()
 
     def take_over(self) -> None:
         """Acquire the lease in a new term, continuing from the stored state."""
-        self.leads = True
+        self.is_leader = True
         self._term += 1
         token = FencingToken(self._real_settings.owner_id, 1, self._term, "simulated")
         self._run_until_idle(LeaseChanged(None))
         self._run_until_idle(LeaseChanged(Lease("simulated", token, clean_start=True)))
 
     def _run_until_idle(self, event: Event) -> None:
-        waiting = deque([event])
+        queue = deque([event])
         for _ in range(_STEPS_MAX):
-            if not waiting:
+            if not queue:
                 due_mono = self._controller.deadline()
                 if due_mono is None or due_mono > self.now.mono:
                     return
-                waiting.append(DeadlineReached())
-            for action in self._controller.step(_pop_event(waiting), self.now):
-                waiting.extend(self._execute_action(action))
+                queue.append(DeadlineReached())
+            for action in self._controller.step(_pop_event(queue), self.now):
+                queue.extend(self._execute_action(action))
         raise RuntimeError(
             "the simulation did not finish because of an internal error; please report this bug"
         )
@@ -230,8 +230,8 @@ class Simulation:
                 yield MarkerRead(zone, None)
             case ReadZone(zone, names):
                 keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in MANAGED_RTYPES]
-                read = {key: self._records[key] for key in keys if key in self._records}
-                reading = ZoneReading(zone, names, read, serial_fell=zone in self._stale_serials)
+                rrsets = {key: self._records[key] for key in keys if key in self._records}
+                reading = ZoneReading(zone, names, rrsets, serial_fell=zone in self._stale_serials)
                 yield ZoneRead(ReadOutcome(zone, reading))
             case Commit(ticket, changes):
                 for change in changes:
@@ -249,35 +249,35 @@ class Simulation:
 
         For a new name, guess the closest known zone or else its parent domain.
         """
-        known = self._zones.get(name) or of_closest_zone(name, self._known_zones)
-        return known or name.partition(".")[2] or name
+        zone = self._zones.get(name) or of_closest_zone(name, self._known_zones)
+        return zone or name.partition(".")[2] or name
 
-    def repeat_external_edit(self, restored: ChangeView) -> None:
+    def repeat_external_edit(self, revert: ChangeView) -> None:
         """Simulate an external DNS edit that really happened, and make the controller detect it at
         once.
 
-        ``restored`` is the recorded change that reverted the edit.
+        ``revert`` is the recorded change that reverted the edit.
         """
-        if restored.is_serial_increment:
-            self._stale_serials.add(restored.zone)
+        if revert.is_serial_increment:
+            self._stale_serials.add(revert.zone)
         else:
             # Older journals do not record the edited TTL. If only the TTL was edited, use any value
             # that differs from ours.
-            is_ttl_edit = set(restored.before) == set(restored.after)
-            ttl = restored.ttl_before or restored.ttl + is_ttl_edit
-            self._set_record(restored.key, RRset(restored.key, ttl, restored.before))
-        self.retry(restored.zone)
+            is_ttl_edit = set(revert.before) == set(revert.after)
+            ttl = revert.ttl_before or revert.ttl + is_ttl_edit
+            self._set_record(revert.key, RRset(revert.key, ttl, revert.before))
+        self.retry(revert.zone)
 
     def retry(self, zone: str) -> None:
         """Make the controller reread a zone and retry its failed writes immediately."""
         self.deliver(CommandReceived(0, Command("sync", (zone,), "simulated")))
 
     def _write(self, plan: Plan) -> WriteEnded:
-        failure, made_wall = self._failed_writes.outcome_of(plan, self.now.wall)
-        if made_wall is not None:
+        failure, applied_wall = self._failed_writes.outcome_of(plan, self.now.wall)
+        if applied_wall is not None:
             self._stale_serials.discard(plan.zone)
             for change in plan.changes:
-                self.made.append(SimulatedChange(made_wall, change))
+                self.changes.append(SimulatedChange(applied_wall, change))
                 self._set_record(change.key, change.after)
         return WriteEnded(WriteOutcome(plan, failure or WriteReceipt()))
 
@@ -288,17 +288,17 @@ class Simulation:
             self._records[key] = rrset
 
 
-def _pop_event(waiting: deque[Event]) -> Event:
+def _pop_event(queue: deque[Event]) -> Event:
     """Pop the next event, batching consecutive zone results as the daemon does."""
-    answers: list[ZoneResult] = []
-    while waiting and isinstance(first := waiting[0], ZoneResult):
-        answers.append(first)
-        waiting.popleft()
-    return ZoneResultBatch(tuple(answers)) if answers else waiting.popleft()
+    results: list[ZoneResult] = []
+    while queue and isinstance(event := queue[0], ZoneResult):
+        results.append(event)
+        queue.popleft()
+    return ZoneResultBatch(tuple(results)) if results else queue.popleft()
 
 
 def _simulated(provider: ProviderSettings) -> ProviderSettings:
-    able = replace(
+    capabilities = replace(
         provider.capabilities,
         fenced=False,
         marked=False,
@@ -306,18 +306,18 @@ def _simulated(provider: ProviderSettings) -> ProviderSettings:
         verifiable=False,
         call_limits=None,
     )
-    return replace(provider, capabilities=able)
+    return replace(provider, capabilities=capabilities)
 
 
 def _records(start: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
     """Yield the RRsets that were in DNS at the start of the simulation."""
     by_name = start.expanded_settings.by_name
-    for name, addresses in start.published.items():
+    for name, addresses in start.published_addresses.items():
         for rtype in MANAGED_RTYPES:
             key = RRsetKey(name, rtype)
             values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))
             if values:
-                owned = start.state.checkpoint.owned.get(key)
+                owned_rrset = start.state.checkpoint.owned.get(key)
                 lb = by_name.get(name)
-                ttl = owned.ttl if owned else lb.policy.ttl if lb else 60
+                ttl = owned_rrset.ttl if owned_rrset else lb.policy.ttl if lb else 60
                 yield key, RRset(key, ttl, values)

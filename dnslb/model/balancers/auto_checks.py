@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
 from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
-from dnslb.model.checks.http_options import EXPRESSION, HttpOptions
+from dnslb.model.checks.http_options import REGEX_PREFIX, HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
 
 NOT_FOUND = 404
@@ -45,9 +45,9 @@ ANY_RESPONSE = (200, 499, 501, 501)
 
 A proxy reports a failed application with 502, 503 or 504. 501 only means that OPTIONS is unknown.
 """
-FIRST_PAGE = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works!)"
+DEFAULT_PAGE_PATTERN = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works!)"
 """Matches the default page of a fresh nginx, Apache or Caddy installation on Debian."""
-HAS_SITE = rf"\A(?!(?s:.{{0,999}}){FIRST_PAGE})"
+HAS_SITE = rf"\A(?!(?s:.{{0,999}}){DEFAULT_PAGE_PATTERN})"
 """Matches any body except a web server's default page.
 
 Over http, a server that has lost its virtual host may serve that page. Over https, the certificate
@@ -60,7 +60,7 @@ _PROTOCOLS_WEAKEST_FIRST: tuple[Protocol, ...] = ("tcp", "http", "https")
 _CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
     {"certificate", "certificate-name", "certificate-expired"}
 )
-_DISPUTED = Reason("other", "works for some agents but fails for others")
+_DISPUTED_REASON = Reason("other", "works for some agents but fails for others")
 
 
 class DetectionResult(NamedTuple):
@@ -87,7 +87,7 @@ class DetectionResult(NamedTuple):
 
     @property
     def shows_page(self) -> bool:
-        return _is_in(PAGE, self.status)
+        return _is_in_ranges(PAGE, self.status)
 
     @property
     def is_unverifiable_response(self) -> bool:
@@ -177,7 +177,7 @@ def _page_monitor(
     """
     options = monitor.http or HttpOptions()
     if protocol == "http" and has_site and not options.body and options.method != "HEAD":
-        options = replace(options, body=f"{EXPRESSION}{HAS_SITE}")
+        options = replace(options, body=f"{REGEX_PREFIX}{HAS_SITE}")
     return replace(
         monitor,
         protocol=protocol,
@@ -240,51 +240,51 @@ def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionRes
 
     ``failure`` is the reason why the check failed, or None if it passed.
     """
-    seen = DetectionResult(endpoint.monitor.protocol, endpoint.monitor.host)
+    result = DetectionResult(endpoint.monitor.protocol, endpoint.monitor.host)
     if failure is None:
-        return seen._replace(status=200)
+        return result._replace(status=200)
     options = endpoint.monitor.http
     looks_for_site = options is not None and options.expression == HAS_SITE
     # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
     if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
-        return seen._replace(status=NOT_FOUND, problem=NO_SITE)
+        return result._replace(status=NOT_FOUND, problem=NO_SITE)
     # An error status is acceptable for "/", since a site may have no front page, but not for a
     # configured path.
     if not failure.status or endpoint.monitor.path != "/":
-        return seen._replace(problem=failure, cause=failure.cause)
-    return seen._replace(status=failure.status, leads_to=failure.leads_to, cause=failure.cause)
+        return result._replace(problem=failure, cause=failure.cause)
+    return result._replace(status=failure.status, leads_to=failure.leads_to, cause=failure.cause)
 
 
-def majority_result(answers: Sequence[DetectionResult], quorum: int) -> DetectionResult | None:
+def majority_result(results: Sequence[DetectionResult], quorum: int) -> DetectionResult | None:
     """Return the majority's detection result, or None if fewer than ``quorum`` agents have
     reported.
 
     If there is no majority for either outcome, the result is a failure.
     """
-    if len(answers) < quorum:
+    if len(results) < quorum:
         return None
-    healthy = [one for one in answers if one.is_working]
-    failed = [one for one in answers if not one.is_working]
-    for group in (healthy, failed):
+    successes = [result for result in results if result.is_working]
+    failures = [result for result in results if not result.is_working]
+    for group in (successes, failures):
         if len(group) >= quorum:
             return Counter(group).most_common(1)[0][0]
-    return DetectionResult(failed[0].protocol, failed[0].host, problem=_DISPUTED)
+    return DetectionResult(failures[0].protocol, failures[0].host, problem=_DISPUTED_REASON)
 
 
-def detect_check(seen: Sequence[DetectionResult]) -> AutoCheck | None:
+def detect_check(results: Sequence[DetectionResult]) -> AutoCheck | None:
     """Return the check that most servers pass, or None if no server responds.
 
     https wins a tie. Choosing by majority keeps servers from being marked down just because one of
     them was upgraded to https first.
     """
-    healthy = {protocol: healthy_results(protocol, seen) for protocol in _WEB_PROTOCOLS}
+    healthy = {protocol: healthy_results(protocol, results) for protocol in _WEB_PROTOCOLS}
     best = max(_WEB_PROTOCOLS, key=lambda protocol: len(healthy[protocol]))  # ties go to https
     if not healthy[best]:
-        ports = [HTTP_PORTS[one.protocol] for one in seen if one.is_unverifiable_response]
+        ports = [HTTP_PORTS[one.protocol] for one in results if one.is_unverifiable_response]
         return AutoCheck("tcp", max(ports)) if ports else None
-    statuses = [one.status for one in healthy[best] if not (one.shows_page or one.leads_to)]
-    leads_to = next((one.leads_to for one in healthy[best] if one.leads_to), "")
-    return AutoCheck(best, HTTP_PORTS[best], max(statuses, default=200), leads_to)
+    statuses = [r.status for r in healthy[best] if not (r.shows_page or r.leads_to)]
+    redirect_target = next((result.leads_to for result in healthy[best] if result.leads_to), "")
+    return AutoCheck(best, HTTP_PORTS[best], max(statuses, default=200), redirect_target)
 
 
 def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list[DetectionResult]:
@@ -293,9 +293,9 @@ def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list
     If at least half of the working servers return a page or a redirect, only those servers count.
     The rest usually have no site configured for the name.
     """
-    healthy = [one for one in seen if one.protocol == protocol and one.is_working]
-    good = [one for one in healthy if one.shows_page or one.leads_to]
-    return good if 2 * len(good) >= len(healthy) else healthy
+    successes = [result for result in seen if result.protocol == protocol and result.is_working]
+    page_results = [result for result in successes if result.shows_page or result.leads_to]
+    return page_results if 2 * len(page_results) >= len(successes) else successes
 
 
 def endpoints_of(
@@ -349,8 +349,8 @@ class _CacheEntry(NamedTuple):
     it.
     """
 
-    configured: LoadBalancer
-    known: StoredAutoCheck | None
+    configured_lb: LoadBalancer
+    stored_check: StoredAutoCheck | None
     intervals_s: tuple[float, ...]
     result: LoadBalancer
 
@@ -360,7 +360,7 @@ ExpansionCache = dict[str, _CacheEntry]
 
 
 def with_auto_checks(
-    lbs: tuple[LoadBalancer, ...], detected: AutoChecks, cache: ExpansionCache
+    lbs: tuple[LoadBalancer, ...], auto_checks: AutoChecks, cache: ExpansionCache
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with their bare addresses expanded into auto-detected checks.
 
@@ -374,37 +374,37 @@ def with_auto_checks(
     # sends twice as many requests, so count it twice.
     names.update(one.address for lb in lbs if lb.visits.options_path for one in lb.visits.servers)
     return tuple(
-        _expand_cached(lb, detected.get(lb.name), names, cache) if lb.visits.servers else lb
+        _expand_cached(lb, auto_checks.get(lb.name), names, cache) if lb.visits.servers else lb
         for lb in lbs
     )
 
 
 def _expand_cached(
-    lb: LoadBalancer, known: StoredAutoCheck | None, names: Mapping[str, int], cache: ExpansionCache
+    lb: LoadBalancer, check: StoredAutoCheck | None, names: Mapping[str, int], cache: ExpansionCache
 ) -> LoadBalancer:
     intervals_s = tuple(_interval_s(server, names) for server in lb.visits.servers)
-    before = cache.get(lb.name)
-    if before is None or before[1:3] != (known, intervals_s) or before.configured is not lb:
-        result = _expand(lb, known, intervals_s)
-        before = cache[lb.name] = _CacheEntry(lb, known, intervals_s, result)
-    return before.result
+    entry = cache.get(lb.name)
+    if entry is None or entry[1:3] != (check, intervals_s) or entry.configured_lb is not lb:
+        result = _expand(lb, check, intervals_s)
+        entry = cache[lb.name] = _CacheEntry(lb, check, intervals_s, result)
+    return entry.result
 
 
 def _expand(
     lb: LoadBalancer, known: StoredAutoCheck | None, intervals_s: tuple[float, ...]
 ) -> LoadBalancer:
-    configured = lb.visits.servers
-    if known is None and all(map(_has_interval, configured, intervals_s)):
+    configured_servers = lb.visits.servers
+    if known is None and all(map(_has_interval, configured_servers, intervals_s)):
         return lb
     servers = [
         replace(server, monitor=replace(server.monitor, interval_s=interval_s))
-        for server, interval_s in zip(configured, intervals_s, strict=True)
+        for server, interval_s in zip(configured_servers, intervals_s, strict=True)
     ]
     options_path = lb.visits.options_path
     check_set = checks_before_detection(servers, options_path)
     if known is not None and known.way.protocol in (
         "tcp",
-        *_detection_protocols(configured[0].monitor),
+        *_detection_protocols(configured_servers[0].monitor),
     ):
         stronger = _PROTOCOLS_WEAKEST_FIRST[
             _PROTOCOLS_WEAKEST_FIRST.index(known.way.protocol) + 1 :
@@ -415,24 +415,24 @@ def _expand(
                 one for server in servers for one in endpoints_of(server, known.way, options_path)
             ),
             (
-                *(one for one in check_set.checks if one.monitor.protocol in stronger),
+                *(check for check in check_set.checks if check.monitor.protocol in stronger),
                 *_ports(servers, stronger),
             ),
             check_set.unseen.difference(known.lived),
             options_path,
         )
     checks: dict[str, list[Endpoint]] = {}
-    for one in check_set.checks:
-        checks.setdefault(one.address, []).append(one)
+    for check in check_set.checks:
+        checks.setdefault(check.address, []).append(check)
     endpoints: dict[tuple[Monitor, str], Endpoint] = {}
-    for old in lb.endpoints:
-        for one in checks[old.address] if old in lb.visits.checks else (old,):
-            endpoints.setdefault((one.monitor, one.address), one)
+    for endpoint in lb.endpoints:
+        for check in checks[endpoint.address] if endpoint in lb.visits.checks else (endpoint,):
+            endpoints.setdefault((check.monitor, check.address), check)
     return replace(
         lb,
         endpoints=tuple(endpoints.values()),
-        found=tuple(one for one in lb.found if one not in check_set.checks),
-        visits=replace(check_set, servers=configured),
+        found=tuple(check for check in lb.found if check not in check_set.checks),
+        visits=replace(check_set, servers=configured_servers),
     )
 
 
@@ -462,11 +462,11 @@ def is_weaker(new: AutoCheck, old: AutoCheck) -> bool:
     )
 
 
-def works_for_majority(check: AutoCheck, seen: Sequence[DetectionResult]) -> bool:
+def works_for_majority(check: AutoCheck, results: Sequence[DetectionResult]) -> bool:
     """Return whether more than half of the servers are healthy over the protocol of ``check``."""
-    own = [one for one in seen if one.protocol == check.protocol]
-    return 2 * len(healthy_results(check.protocol, own)) > len(own)
+    protocol_results = [result for result in results if result.protocol == check.protocol]
+    return 2 * len(healthy_results(check.protocol, protocol_results)) > len(protocol_results)
 
 
-def _is_in(expect: Sequence[int], status: int) -> bool:
+def _is_in_ranges(expect: Sequence[int], status: int) -> bool:
     return any(low <= status <= high for low, high in zip(expect[::2], expect[1::2], strict=True))

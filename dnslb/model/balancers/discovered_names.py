@@ -43,14 +43,14 @@ class NameTable:
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
-        templates = [(one.name, one.policy, one.sources) for one in self.templates]
+        templates = [(lb.name, lb.policy, lb.sources) for lb in self.templates]
         limits = (self.names_max, self.namespace_names_max, self.delete_after_s)
         return record("NameTable", {"templates": templates, "limits": limits})
 
     @cached_property
     def places(self) -> tuple[str, ...]:
         """The sources that declare names."""
-        return tuple(dict.fromkeys(one.place for lb in self.templates for one in lb.sources))
+        return tuple(dict.fromkeys(source.place for lb in self.templates for source in lb.sources))
 
 
 class Declaration(NamedTuple):
@@ -84,7 +84,7 @@ def template_name(key: str) -> str:
 
 def table_of(name: str, tables: Iterable[NameTable]) -> NameTable | None:
     """Return the table with the longest domain that ``name`` is below, if there is one."""
-    return of_closest_zone(plain_name(name).partition(".")[2], {one.domain: one for one in tables})
+    return of_closest_zone(plain_name(name).partition(".")[2], {t.domain: t for t in tables})
 
 
 def describe_origin(label: str, source: str) -> str:
@@ -96,36 +96,36 @@ def encode_declarations(declarations: Iterable[Declaration]) -> tuple[Target, ..
     """Return a name's declarations as they are stored: each as a target without a host, followed by
     its own targets.
     """
-    rows: list[Target] = []
-    for one in declarations:
-        claim = f"{one.source} {one.namespace}"
-        rows += [Target("", path=one.path, address=one.label, site=claim), *one.targets]
-    return tuple(rows)
+    targets: list[Target] = []
+    for entry in declarations:
+        claim = f"{entry.source} {entry.namespace}"
+        targets += [Target("", path=entry.path, address=entry.label, site=claim), *entry.targets]
+    return tuple(targets)
 
 
-def decode_declarations(rows: Sequence[Target]) -> tuple[Declaration, ...]:
+def decode_declarations(encoded_targets: Sequence[Target]) -> tuple[Declaration, ...]:
     """Return the declarations that `encode_declarations` has stored."""
-    starts = [i for i, row in enumerate(rows) if not row.host]
+    starts = [i for i, target in enumerate(encoded_targets) if not target.host]
     declarations = []
-    for start, end in zip(starts, [*starts[1:], len(rows)], strict=False):
-        head, targets = rows[start], tuple(rows[start + 1 : end])
-        source, _, namespace = head.site.partition(" ")
-        declarations.append(Declaration(source, namespace, head.address, head.path, targets))
+    for start, end in zip(starts, [*starts[1:], len(encoded_targets)], strict=False):
+        header, targets = encoded_targets[start], tuple(encoded_targets[start + 1 : end])
+        source, _, namespace = header.site.partition(" ")
+        declarations.append(Declaration(source, namespace, header.address, header.path, targets))
     return tuple(declarations)
 
 
-def stored_names(found: DiscoveredTargets) -> Iterator[tuple[str, tuple[Target, ...]]]:
+def stored_names(discovered_targets: DiscoveredTargets) -> Iterator[tuple[str, tuple[Target, ...]]]:
     """Yield each name that has stored declarations, with their stored form."""
-    for source, rows in found.items():
+    for source, targets in discovered_targets.items():
         if source.startswith(DECLARED):
-            yield source.removeprefix(DECLARED), rows
+            yield source.removeprefix(DECLARED), targets
 
 
 class _Expansion(NamedTuple):
     """The load balancers of one name, and the inputs that produced them."""
 
     templates: tuple[LoadBalancer, ...]
-    rows: tuple[Target, ...]
+    targets: tuple[Target, ...]
     loadbalancers: tuple[LoadBalancer, ...]
 
 
@@ -136,22 +136,22 @@ NameCache = dict[str, _Expansion]
 def discovered_loadbalancers(
     tables: Sequence[NameTable],
     found: DiscoveredTargets,
-    configured: Container[str],
+    configured_names: Container[str],
     cache: NameCache,
 ) -> tuple[LoadBalancer, ...]:
-    """Return the load balancers of the declared names, except for the ``configured`` names."""
-    templates = {one.domain: _with_fallback(one.templates, found) for one in tables}
+    """Return the load balancers of the declared names, except for ``configured_names``."""
+    templates = {table.domain: _with_fallback(table.templates, found) for table in tables}
     before = dict(cache)
     cache.clear()
     for name, rows in sorted(stored_names(found)):
-        ours = of_closest_zone(name.partition(".")[2], templates)
-        if ours is None or name in configured:
+        lbs = of_closest_zone(name.partition(".")[2], templates)
+        if lbs is None or name in configured_names:
             continue
-        if (known := before.get(name)) is None or (known.templates, known.rows) != (ours, rows):
+        if (entry := before.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):
             declarations = decode_declarations(rows)
-            known = _Expansion(ours, rows, expand_name(name, ours, declarations))
-        cache[name] = known
-    return tuple(lb for one in cache.values() for lb in one.loadbalancers)
+            entry = _Expansion(lbs, rows, expand_name(name, lbs, declarations))
+        cache[name] = entry
+    return tuple(lb for expansion in cache.values() for lb in expansion.loadbalancers)
 
 
 def _with_fallback(
@@ -159,10 +159,10 @@ def _with_fallback(
 ) -> tuple[LoadBalancer, ...]:
     """Return the templates with the addresses of the host names in their ``fallback``."""
     return tuple(
-        replace(one, policy=with_discovered_endpoints((one,), found)[0].policy)
-        if one.policy.fallback_names
-        else one
-        for one in templates
+        replace(template, policy=with_discovered_endpoints((template,), found)[0].policy)
+        if template.policy.fallback_names
+        else template
+        for template in templates
     )
 
 
@@ -171,30 +171,30 @@ def expand_name(
 ) -> tuple[LoadBalancer, ...]:
     """Return a name's load balancer for each provider whose sources declare it."""
     by_source: dict[str, list[Declaration]] = {}
-    for one in declarations:
-        if one.targets:
-            by_source.setdefault(one.source, []).append(one)
+    for declaration in declarations:
+        if declaration.targets:
+            by_source.setdefault(declaration.source, []).append(declaration)
     # After a source's URL was edited, its successor is awaited like a source that has not answered.
     is_edited = by_source.keys() - {source_id(s.place) for lb in templates for s in lb.sources}
-    expanded = (_expand(name, one, by_source, awaits=bool(is_edited)) for one in templates)
-    return tuple(lb for lb in expanded if lb is not None)
+    lbs = (_expand(name, template, by_source, awaits=bool(is_edited)) for template in templates)
+    return tuple(lb for lb in lbs if lb is not None)
 
 
 def _expand(
     name: str, template: LoadBalancer, by_source: Mapping[str, list[Declaration]], *, awaits: bool
 ) -> LoadBalancer | None:
     own_name = name + template.name.removeprefix(plain_name(template.name))
-    listed = {one: by_source.get(source_id(one.place), []) for one in template.sources}
-    sources = tuple(one for one in listed if listed[one] or awaits)
+    listed = {source: by_source.get(source_id(source.place), []) for source in template.sources}
+    sources = tuple(source for source in listed if listed[source] or awaits)
     if not (sources or (template.fault and awaits)):
         return None
     host = "" if template.policy.is_cname else name
-    found = {one.place: tuple(_checked_targets(one, listed[one], host)) for one in sources}
-    origins = tuple((one.label, source.place) for source in sources for one in listed[source])
+    targets = {one.place: tuple(_checked_targets(one, listed[one], host)) for one in sources}
+    origins = tuple((entry.label, source.place) for source in sources for entry in listed[source])
     lb = replace(
         template, name=own_name, sources=sources, table=table_key(template), declared_by=origins
     )
-    return with_discovered_endpoints((lb,), found)[0]
+    return with_discovered_endpoints((lb,), targets)[0]
 
 
 def _checked_targets(
@@ -203,8 +203,8 @@ def _checked_targets(
     """Yield a source's targets for one name, with its path and the ``host`` of its requests."""
     is_http = source.patterns[0].monitor.protocol in HTTP_PROTOCOLS
     # Several objects often share a host, and the path that one of them sets applies to all.
-    shared = next((one.path for one in declarations if one.path), "")
-    for one in declarations:
-        path = (one.path or shared) if is_http else ""
-        for target in one.targets:
+    shared_path = next((declaration.path for declaration in declarations if declaration.path), "")
+    for declaration in declarations:
+        path = (declaration.path or shared_path) if is_http else ""
+        for target in declaration.targets:
             yield target._replace(name=host or target.name, path=target.path or path)

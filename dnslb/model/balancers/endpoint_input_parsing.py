@@ -58,24 +58,24 @@ def read_url(text: str) -> str:
     validation is left to `Monitor.from_url`.
     """
     text = text.strip()
-    found = _URL.fullmatch(text)
-    if found is None:
+    match = _URL.fullmatch(text)
+    if match is None:
         return text
-    protocol, port = found[1].lower(), found[3]
+    protocol, port = match[1].lower(), match[3]
     if protocol in TCP_PORTS:
         protocol, port = "tcp", port or f":{TCP_PORTS[protocol]}"
     if protocol not in PROTOCOLS:
         return text
     if protocol == "dns":  # a query name is case-insensitive, and its final dot is optional
-        path = (found[4] or "").lower().removesuffix(".").removesuffix("/")
-        return f"dns://{found[2]}{port or ':53'}{path}"
+        path = (match[4] or "").lower().removesuffix(".").removesuffix("/")
+        return f"dns://{match[2]}{port or ':53'}{path}"
     if protocol in (EXEC, "ping"):
         port = port or ""
     elif port is None:
         if protocol not in HTTP_PORTS:
-            raise InvalidValue(f"{text!r} has no port: write {protocol}://{found[2]}:PORT")
+            raise InvalidValue(f"{text!r} has no port: write {protocol}://{match[2]}:PORT")
         port = f":{HTTP_PORTS[protocol]}"
-    return f"{protocol}://{found[2]}{port}{found[4] or ''}"
+    return f"{protocol}://{match[2]}{port}{match[4] or ''}"
 
 
 def normalize_selector(text: str) -> str:
@@ -85,9 +85,9 @@ def normalize_selector(text: str) -> str:
     stripped of whitespace.
     """
     text = text.strip()
-    for read in (_read_site, read_address, _read_id, _read_label, _read_host_port, to_target):
+    for parse in (_read_site, read_address, _read_id, _read_label, _read_host_port, to_target):
         with contextlib.suppress(InvalidValue):
-            return read(text)
+            return parse(text)
     return text
 
 
@@ -116,6 +116,6 @@ def _read_host(text: str) -> str:
 
 def _read_monitor(url: str) -> Monitor:
     """Parse a URL whose host is an address, or a CNAME target with or without its final dot."""
-    if (found := _URL.fullmatch(url)) and (target := address_of(found[2], CNAME)):
-        url = url[: found.start(2)] + target + url[found.end(2) :]
+    if (match := _URL.fullmatch(url)) and (target := address_of(match[2], CNAME)):
+        url = url[: match.start(2)] + target + url[match.end(2) :]
     return Monitor.from_url(url, may_resolve=True)

@@ -26,7 +26,7 @@ from dnslb.model.names import plain_name, to_qualified_name
 
 AllDownPolicy = Literal["keep", "all", "fallback", "none"]
 Failback = Literal["auto", "manual"]
-FAILBACKS: tuple[Failback, ...] = ("auto", "manual")
+FAILBACK_MODES: tuple[Failback, ...] = ("auto", "manual")
 ALL_DOWN_POLICIES: tuple[AllDownPolicy, ...] = ("keep", "all", "fallback", "none")
 RecordKind = Literal["address", "CNAME"]
 RECORD_KINDS: tuple[RecordKind, ...] = ("address", "CNAME")
@@ -42,9 +42,9 @@ ANY_ADDRESS = "0.0.0.0"
 """The placeholder in `EndpointSource.patterns` that each discovered address replaces."""
 
 
-def address_limit(places: Iterable[str]) -> int:
+def address_limit(sources: Iterable[str]) -> int:
     """Return how many addresses a load balancer with these discovery sources may have."""
-    has_kubernetes = any(place.startswith("k8s://") for place in places)
+    has_kubernetes = any(source.startswith("k8s://") for source in sources)
     return KUBERNETES_ADDRESSES_MAX if has_kubernetes else ADDRESSES_MAX
 
 
@@ -132,9 +132,9 @@ class Endpoint:
     def names(self) -> tuple[str, ...]:
         """All strings that select this endpoint in an operator command."""
         monitor = self.monitor
-        of_monitor = monitor.url, monitor.plain_url, monitor.host_port, monitor.host
+        monitor_selectors = monitor.url, monitor.plain_url, monitor.host_port, monitor.host
         site = (to_subject(self.site),) if self.site else ()
-        return (self.id, self.address, *of_monitor, *site)
+        return (self.id, self.address, *monitor_selectors, *site)
 
 
 def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
@@ -220,7 +220,7 @@ class Policy:
     def __post_init__(self) -> None:
         if self.record not in RECORD_KINDS:
             raise InvalidValue(f"invalid record {self.record!r}: expected address or CNAME")
-        require_one_of("failback", self.failback, FAILBACKS)
+        require_one_of("failback", self.failback, FAILBACK_MODES)
         require_between("ttl", self.ttl, 1, 86400, "seconds")
         require_between("up-after", self.up_after_s, 0, 3600, "seconds")
         require_between("down-after", self.down_after_s, 0, 3600, "seconds")
@@ -344,11 +344,11 @@ class LoadBalancer:
             )
         if len(self.addresses) > (limit := address_limit(self.places)):
             raise InvalidValue(f"load balancer {self.name} has more than {limit} addresses")
-        seen: set[tuple[Monitor, str]] = set()
+        seen_keys: set[tuple[Monitor, str]] = set()
         for endpoint in self.endpoints:
-            if (key := (endpoint.monitor, endpoint.address)) in seen:
+            if (key := (endpoint.monitor, endpoint.address)) in seen_keys:
                 raise InvalidValue(f"load balancer {self.name} lists {endpoint.label} twice")
-            seen.add(key)
+            seen_keys.add(key)
         sites: dict[str, str] = {}
         for endpoint in self.endpoints:
             if sites.setdefault(endpoint.address, endpoint.site) != endpoint.site:
@@ -385,21 +385,21 @@ class LoadBalancer:
         if not self.visits.servers:
             return self.endpoints
         checks = frozenset(self.visits.checks)
-        return (*self.visits.servers, *(one for one in self.endpoints if one not in checks))
+        return (*self.visits.servers, *(entry for entry in self.endpoints if entry not in checks))
 
     @cached_property
     def checks_by_address(self) -> dict[str, tuple[str, ...]]:
         """The endpoint ids of each address; the address stands for an auto-detected check."""
-        bare, found = frozenset(self.visits.servers), dict[str, tuple[str, ...]]()
-        for one in self.as_written:
-            check = one.address if one in bare else one.id
-            found[one.address] = (*found.get(one.address, ()), check)
-        return found
+        bare_servers, checks = frozenset(self.visits.servers), dict[str, tuple[str, ...]]()
+        for endpoint in self.as_written:
+            check = endpoint.address if endpoint in bare_servers else endpoint.id
+            checks[endpoint.address] = (*checks.get(endpoint.address, ()), check)
+        return checks
 
     @cached_property
     def display_names(self) -> dict[str, str]:
         """The name in messages of each endpoint, by its id."""
-        counts = Counter(one.address for one in self.as_written)
+        counts = Counter(endpoint.address for endpoint in self.as_written)
         return {
             one.id: endpoint_name(one.address, one.label if counts[one.address] > 1 else "")
             for one in self.endpoints
@@ -408,8 +408,8 @@ class LoadBalancer:
     @property
     def configured(self) -> tuple[Endpoint, ...]:
         """The statically configured endpoints, plus the templates for discovered ones."""
-        listed = tuple(one for one in self.endpoints if one not in self.found)
-        return (*listed, *(one for source in self.sources for one in source.patterns))
+        listed = tuple(endpoint for endpoint in self.endpoints if endpoint not in self.found)
+        return (*listed, *(pattern for source in self.sources for pattern in source.patterns))
 
     def lacks_role_check(self, address: str, priority: int) -> bool:
         """Return whether no check at this priority verifies that the address has the ``role``.
@@ -420,7 +420,7 @@ class LoadBalancer:
 
     @cached_property
     def _role_checked(self) -> frozenset[tuple[str, int]]:
-        return frozenset((one.address, one.priority) for one in self.endpoints if one.monitor.role)
+        return frozenset((e.address, e.priority) for e in self.endpoints if e.monitor.role)
 
     @cached_property
     def sites(self) -> dict[str, str]:

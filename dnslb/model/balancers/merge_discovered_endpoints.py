@@ -35,7 +35,7 @@ class Target(NamedTuple):
     port: int = 0
     protocol: Protocol | None = None
     path: str = ""
-    """The path of an HTTP check, or the mark that `cordoned` sets.
+    """The path of an HTTP check, or the mark that `as_cordoned` sets.
 
     The mark has no field of its own, because older releases reject stored targets with more fields.
     """
@@ -46,7 +46,7 @@ class Target(NamedTuple):
     priority: int = 0
     site: str = ""
 
-    def cordoned(self, node: str) -> Target:
+    def as_cordoned(self, node: str) -> Target:
         """Return this target marked as belonging to the cordoned Kubernetes node ``node``."""
         return self._replace(path=_CORDONED + node)
 
@@ -88,25 +88,25 @@ def discovery_sources(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
 
 
 def with_discovered_endpoints(
-    lbs: tuple[LoadBalancer, ...], found: DiscoveredTargets, cache: EndpointCache | None = None
+    lbs: tuple[LoadBalancer, ...], targets: DiscoveredTargets, cache: EndpointCache | None = None
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with their discovered endpoints and fallback addresses added."""
     if not any(lb.places for lb in lbs):
         return lbs
-    lbs = tuple(_with_fallback(lb, found) if lb.policy.fallback_names else lb for lb in lbs)
+    lbs = tuple(_with_fallback(lb, targets) if lb.policy.fallback_names else lb for lb in lbs)
     cache = {} if cache is None else cache
-    return tuple(_add_discovered(lb, found, cache) if lb.sources else lb for lb in lbs)
+    return tuple(_add_discovered(lb, targets, cache) if lb.sources else lb for lb in lbs)
 
 
-def _with_fallback(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
+def _with_fallback(lb: LoadBalancer, targets: DiscoveredTargets) -> LoadBalancer:
     policy = lb.policy
-    hosts = (target.host for name in policy.fallback_names for target in found.get(name, ()))
+    hosts = (target.host for name in policy.fallback_names for target in targets.get(name, ()))
     addresses = tuple(dict.fromkeys((*policy.fallback, *hosts)))
     return replace(lb, policy=replace(policy, fallback=addresses))
 
 
 def _add_discovered(
-    lb: LoadBalancer, found: DiscoveredTargets, cache: EndpointCache
+    lb: LoadBalancer, targets: DiscoveredTargets, cache: EndpointCache
 ) -> LoadBalancer:
     """Return ``lb`` with its discovered endpoints added; configured ones win over duplicates.
 
@@ -114,41 +114,41 @@ def _add_discovered(
     here.
     """
     endpoints = dict.fromkeys(lb.endpoints)
-    first: dict[str, Endpoint] = {}
-    for listed in lb.endpoints:
-        first.setdefault(listed.address, listed)
-    checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
-    cordoned: dict[str, str] = {}
-    missing: list[EndpointSource] = []
+    first_by_address: dict[str, Endpoint] = {}
+    for static_endpoint in lb.endpoints:
+        first_by_address.setdefault(static_endpoint.address, static_endpoint)
+    check_keys = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
+    cordoned_nodes: dict[str, str] = {}
+    missing_sources: list[EndpointSource] = []
     limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
         build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
-        known = cache.get((lb.name, index), {})
-        built = {one: known.get(one) or build(source, one) for one in found.get(source.place, ())}
-        cache[lb.name, index] = built
-        if not any(built.values()):
-            missing.append(source)
-        for target, endpoint in built.items():
+        old_cache = cache.get((lb.name, index), {})
+        by_target = {t: old_cache.get(t) or build(source, t) for t in targets.get(source.place, ())}
+        cache[lb.name, index] = by_target
+        if not any(by_target.values()):
+            missing_sources.append(source)
+        for target, endpoint in by_target.items():
             if node := target.cordoned_node:
-                cordoned[target.published] = node
-            if endpoint is None or (endpoint.monitor, endpoint.address) in checked:
+                cordoned_nodes[target.published] = node
+            if endpoint is None or (endpoint.monitor, endpoint.address) in check_keys:
                 continue
-            if endpoint.address not in first and len(first) >= limit:
+            if endpoint.address not in first_by_address and len(first_by_address) >= limit:
                 continue
-            checked.add((endpoint.monitor, endpoint.address))
-            same = first.setdefault(endpoint.address, endpoint)
+            check_keys.add((endpoint.monitor, endpoint.address))
+            same = first_by_address.setdefault(endpoint.address, endpoint)
             priority = endpoint.priority if target.priority else same.priority
-            merged = (
+            merged_endpoint = (
                 same if same is endpoint else replace(endpoint, priority=priority, site=same.site)
             )
-            endpoints[merged] = None
-    extended = tuple(endpoints)
+            endpoints[merged_endpoint] = None
+    all_endpoints = tuple(endpoints)
     return replace(
         lb,
-        endpoints=extended,
-        found=extended[len(lb.endpoints) :],
-        missing=tuple(missing),
-        cordoned=tuple(pair for pair in cordoned.items() if pair[0] in first),
+        endpoints=all_endpoints,
+        found=all_endpoints[len(lb.endpoints) :],
+        missing=tuple(missing_sources),
+        cordoned=tuple(pair for pair in cordoned_nodes.items() if pair[0] in first_by_address),
     )
 
 
@@ -163,9 +163,9 @@ def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> End
 def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
     is_http = target.protocol in HTTP_PROTOCOLS
     pattern = next(
-        one
-        for one in source.patterns
-        if target.protocol is None or (one.monitor.protocol in HTTP_PROTOCOLS) == is_http
+        pattern
+        for pattern in source.patterns
+        if target.protocol is None or (pattern.monitor.protocol in HTTP_PROTOCOLS) == is_http
     )
     monitor = pattern.monitor
     if target.cordoned_node:

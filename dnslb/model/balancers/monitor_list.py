@@ -38,8 +38,8 @@ class _NamesByAddress:
         names = self._names.get(address, {})
         if len(names) <= NEIGHBOURS_MAX:
             return names
-        usual = (name, f"www.{name}", name.partition(".")[2])
-        return {one: None for one in usual if one in names}
+        candidates = (name, f"www.{name}", name.partition(".")[2])
+        return {candidate: None for candidate in candidates if candidate in names}
 
 
 def _add_own_names(names: dict[str, None], lb: LoadBalancer, endpoint: Endpoint) -> None:
@@ -98,9 +98,9 @@ class MonitorList:
     def union(cls, lists: Iterable[MonitorList]) -> MonitorList:
         """Merge several lists into one, keeping the order and dropping duplicates."""
         names: dict[Monitor, dict[str, None]] = {}
-        for one in lists:
-            for i, monitor in enumerate(one.monitors):
-                names.setdefault(monitor, {}).update(dict.fromkeys(one.names_of(i)))
+        for monitor_list in lists:
+            for i, monitor in enumerate(monitor_list.monitors):
+                names.setdefault(monitor, {}).update(dict.fromkeys(monitor_list.names_of(i)))
         return cls(tuple(names), tuple(range(len(names))), tuple(map(tuple, names.values())))
 
     def names_of(self, index: int) -> tuple[str, ...]:
@@ -115,7 +115,7 @@ class MonitorList:
         port. If the list has both, the service's name is appended to the id of the service check.
         Checks that older releases treat as one also get a digest of the settings that differ.
         """
-        variants = Counter((one.id, one.service) for one in self.monitors)
+        variants = Counter((monitor.id, monitor.service) for monitor in self.monitors)
         services = Counter(id_ for id_, _ in variants)
 
         def id_of(one: Monitor) -> str:
@@ -138,10 +138,10 @@ class MonitorList:
     @cached_property
     def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:
         """The monitors grouped by (address, port)."""
-        found: dict[tuple[str, int], list[Monitor]] = {}
+        monitors_by_key: dict[tuple[str, int], list[Monitor]] = {}
         for monitor in self.monitors:
-            found.setdefault((monitor.host, monitor.port), []).append(monitor)
-        return found
+            monitors_by_key.setdefault((monitor.host, monitor.port), []).append(monitor)
+        return monitors_by_key
 
     def __len__(self) -> int:
         return len(self.monitors)

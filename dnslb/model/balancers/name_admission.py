@@ -17,13 +17,13 @@ from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Targe
 from dnslb.model.names import MARKER_LABEL, is_within, to_name
 
 Declarations = tuple[Declaration, ...]
-Reserve = Callable[[str, Declarations, Declarations], str]
+ReserveCapacity = Callable[[str, Declarations, Declarations], str]
 """Reserves the room that a name needs to change from its stored to its new declarations.
 
 It returns "", or else the limit that this would exceed, as a clause.
 """
 LimitKind = Literal["", "table", "capacity"]
-"""Whether a limit is a setting of the table, or one of `Reserve`; "" if there is none."""
+"""Whether a limit is a setting of the table, or one of `ReserveCapacity`; "" if there is none."""
 
 
 class DeclaringObject(NamedTuple):
@@ -67,7 +67,7 @@ class _Offer(NamedTuple):
     """A declaration that a source currently makes."""
 
     created: str
-    place: str
+    source: str
     declaration: Declaration
 
 
@@ -86,66 +86,66 @@ class _Claims:
 
     def of_owner(self) -> Declarations:
         """Return the declarations of the namespace that keeps or gets the name."""
-        current = (*self.unread, *(one.declaration for one in self.offers))
-        namespaces = [one.namespace for one in current if one.namespace]
+        current = (*self.unread, *(offer.declaration for offer in self.offers))
+        namespaces = [entry.namespace for entry in current if entry.namespace]
         owner = _namespace(self.before)
         if not self.is_complete and (owner not in namespaces if owner else not current):
             # It may have moved to a source that cannot be read.
-            current = (*(one for one in self.before if one.namespace == owner), *current)
+            current = (*(entry for entry in self.before if entry.namespace == owner), *current)
         elif owner not in namespaces:
             owner = namespaces[0] if namespaces else ""
         return tuple(sorted({d for d in current if _is_of(d, owner)}, key=lambda d: d[:4]))
 
-    def refuse(self, new: Declarations) -> tuple[list[_Offer], Declarations]:
-        """Return the offers that are refused with ``new``, and the declarations to try instead.
+    def refuse(self, proposal: Declarations) -> tuple[list[_Offer], Declarations]:
+        """Return the offers refused with ``proposal``, and the declarations to try instead.
 
         A namespace that cannot get the name stops competing, so that it blocks nobody else.
         """
-        if (namespace := _namespace(new)) in ("", _namespace(self.before)):
-            added = set(new) - set(self.before)
-            return [one for one in self.offers if one.declaration in added], self.before
-        refused = [one for one in self.offers if one.declaration.namespace == namespace]
-        self.offers = [one for one in self.offers if one.declaration.namespace != namespace]
+        if (namespace := _namespace(proposal)) in ("", _namespace(self.before)):
+            additions = set(proposal) - set(self.before)
+            return [offer for offer in self.offers if offer.declaration in additions], self.before
+        refused = [offer for offer in self.offers if offer.declaration.namespace == namespace]
+        self.offers = [offer for offer in self.offers if offer.declaration.namespace != namespace]
         return refused, self.of_owner()
 
 
-def with_name_to_resolve(row: ListedTarget) -> Target:
+def with_name_to_resolve(entry: ListedTarget) -> Target:
     """Return the target of a `DeclaringObject` whose host names are not resolved yet."""
-    return row.target._replace(name=row.name) if row.name else row.target
+    return entry.target._replace(name=entry.name) if entry.name else entry.target
 
 
 def admit(
     table: NameTable,
     tables: Sequence[NameTable],
-    stored: Mapping[str, Declarations],
+    stored_names: Mapping[str, Declarations],
     readings: Mapping[str, Sequence[DeclaringObject]],
-    configured: Container[str],
-    reserve: Reserve,
+    configured_names: Container[str],
+    reserve: ReserveCapacity,
 ) -> Admission:
     """Return what to store for ``table``, one of all ``tables``.
 
-    ``stored`` has its stored names, and ``readings`` the objects of each source that has been read
-    completely. ``configured`` has the names in ``[lb]``.
+    ``stored_names`` has its stored names, and ``readings`` the objects of each source that has been
+    read completely. ``configured_names`` has the names in ``[lb]``.
     """
     refusals: list[Refusal] = []
-    offers: dict[str, list[_Offer]] = {name: [] for name in stored}
-    for place in (one for one in table.places if one in readings):
-        for name, offer in _offers(table, tables, place, readings[place], stored, refusals):
+    offers: dict[str, list[_Offer]] = {name: [] for name in stored_names}
+    for source in (source for source in table.places if source in readings):
+        for name, offer in _offers(table, tables, source, readings[source], stored_names, refusals):
             offers.setdefault(name, []).append(offer)
-    read = {source_id(place) for place in table.places if place in readings}
+    read = {source_id(source) for source in table.places if source in readings}
     is_complete = len(read) == len(table.places)
     claims: dict[str, _Claims] = {}
-    for name, some in offers.items():
-        before = stored.get(name, ())
-        unread = () if is_complete else tuple(one for one in before if one.source not in read)
-        some.sort(key=lambda one: (one.created, one.declaration[:3]))
-        some[:] = _with_targets(some, before, unread)
-        if name in configured:
-            refusals += (_refusal(one, name, "that name is configured in [lb]") for one in some)
+    for name, group in offers.items():
+        before = stored_names.get(name, ())
+        unread = () if is_complete else tuple(entry for entry in before if entry.source not in read)
+        group.sort(key=lambda offer: (offer.created, offer.declaration[:3]))
+        group[:] = _with_targets(group, before, unread)
+        if name in configured_names:
+            refusals += (_refusal(one, name, "that name is configured in [lb]") for one in group)
         else:
-            claims[name] = _Claims(before, unread, some, is_complete)
-    wanted = {name: ours for name, one in claims.items() if (ours := one.of_owner())}
-    names = _within_limits(table, stored, wanted, claims, reserve, refusals)
+            claims[name] = _Claims(before, unread, group, is_complete)
+    wanted = {name: entries for name, claim in claims.items() if (entries := claim.of_owner())}
+    names = _within_limits(table, stored_names, wanted, claims, reserve, refusals)
     return Admission(names, [*refusals, *_refuse_other_namespaces(names, claims)])
 
 
@@ -154,9 +154,9 @@ def _refuse_other_namespaces(
 ) -> Iterator[Refusal]:
     for name, declarations in names.items():
         owner = _namespace(declarations)
-        for one in claims[name].offers:
-            if not _is_of(one.declaration, owner):
-                yield _refusal(one, name, f"that name belongs to the namespace {owner}")
+        for offer in claims[name].offers:
+            if not _is_of(offer.declaration, owner):
+                yield _refusal(offer, name, f"that name belongs to the namespace {owner}")
 
 
 def _offers(
@@ -164,31 +164,31 @@ def _offers(
     tables: Sequence[NameTable],
     place: str,
     objects: Sequence[DeclaringObject],
-    stored: Mapping[str, Declarations],
+    stored_names: Mapping[str, Declarations],
     refusals: list[Refusal],
 ) -> Iterator[tuple[str, _Offer]]:
     """Yield what the objects of one source declare, and add the invalid ones to ``refusals``."""
     source, known = source_id(place), dict[str, dict[str, Declaration]]()
-    in_use = {one.source for declarations in stored.values() for one in declarations}
+    source_ids = {entry.source for declarations in stored_names.values() for entry in declarations}
     # A source whose URL was edited succeeds those that the table no longer has.
-    own = {source} if source in in_use else in_use.difference(map(source_id, table.places))
-    for name, declarations in stored.items():
-        for old in (one for one in declarations if one.source in own):
-            known.setdefault(old.label or name, {})[name] = old._replace(source=source)
+    own = {source} if source in source_ids else source_ids.difference(map(source_id, table.places))
+    for name, declarations in stored_names.items():
+        for old_entry in (entry for entry in declarations if entry.source in own):
+            known.setdefault(old_entry.label or name, {})[name] = old_entry._replace(source=source)
     for one in objects:
-        before = known.get(one.label or one.hosts[0], {})
+        old_entries = known.get(one.label or one.hosts[0], {})
         try:
             names = _declared_names(one, table, tables)
         except InvalidValue as error:
             name = "" if one.label else one.hosts[0]
-            refusals.append(Refusal(place, one.label, name, str(error), is_kept=bool(before)))
-            kept = _placeholders(one, source, stored) | before
-            yield from ((name, _Offer(one.created, place, old)) for name, old in kept.items())
+            refusals.append(Refusal(place, one.label, name, str(error), is_kept=bool(old_entries)))
+            kept = _placeholders(one, source, stored_names) | old_entries
+            yield from ((name, _Offer(one.created, place, entry)) for name, entry in kept.items())
             continue
         for name in names:
-            targets = one.targets or (before[name].targets if name in before else ())
-            new = Declaration(source, one.namespace, one.label, one.path, targets)
-            yield name, _Offer(one.created, place, new)
+            targets = one.targets or (old_entries[name].targets if name in old_entries else ())
+            declaration = Declaration(source, one.namespace, one.label, one.path, targets)
+            yield name, _Offer(one.created, place, declaration)
 
 
 def _placeholders(
@@ -197,7 +197,7 @@ def _placeholders(
     """Return a declaration without targets for each stored name that an invalid object lists."""
     placeholders = {}
     for name in filter(stored.get, _hosts(invalid)):
-        closest = max(stored[name], key=lambda one: (one.source == source, bool(one.path)))
+        closest = max(stored[name], key=lambda entry: (entry.source == source, bool(entry.path)))
         placeholders[name] = Declaration(source, invalid.namespace, invalid.label, closest.path, ())
     return placeholders
 
@@ -211,65 +211,65 @@ def _with_targets(
     one keeps their addresses, so that the name is not failed over, released or taken meanwhile. The
     addresses stay with their source, which sets their priority, unless the name has left it.
     """
-    usable = [one for one in offers if one.declaration.targets]
+    usable = [offer for offer in offers if offer.declaration.targets]
     if len(usable) == len(offers) or not before:
         return usable
     for offer in offers:
         origin = offer.declaration[:2]  # The source and the namespace.
-        replaced = [one for one in before if one[:2] == origin]
-        if replaced and all(one.declaration[:2] != origin for one in usable):
-            usable.append(_inherit(offer, replaced))
+        predecessors = [entry for entry in before if entry[:2] == origin]
+        if predecessors and all(candidate.declaration[:2] != origin for candidate in usable):
+            usable.append(_inherit(offer, predecessors))
     owner = _namespace(before)
-    own = [one for one in offers if one.declaration.namespace == owner]
-    current = (*unread, *(one.declaration for one in usable))
-    if own and all(one.namespace != owner for one in current):
-        usable.append(_inherit(own[0], [one for one in before if one.namespace == owner]))
+    own = [offer for offer in offers if offer.declaration.namespace == owner]
+    declarations = (*unread, *(offer.declaration for offer in usable))
+    if own and all(entry.namespace != owner for entry in declarations):
+        usable.append(_inherit(own[0], [entry for entry in before if entry.namespace == owner]))
     return usable
 
 
-def _inherit(offer: _Offer, replaced: Sequence[Declaration]) -> _Offer:
-    targets = dict.fromkeys(target for one in replaced for target in one.targets)
+def _inherit(offer: _Offer, predecessors: Sequence[Declaration]) -> _Offer:
+    targets = dict.fromkeys(target for one in predecessors for target in one.targets)
     return offer._replace(declaration=offer.declaration._replace(targets=tuple(targets)))
 
 
-def _hosts(one: DeclaringObject) -> Iterator[str]:
-    return (host.strip().lower().removesuffix(".") for host in one.hosts)
+def _hosts(resource: DeclaringObject) -> Iterator[str]:
+    return (host.strip().lower().removesuffix(".") for host in resource.hosts)
 
 
 def _declared_names(
-    one: DeclaringObject, table: NameTable, tables: Sequence[NameTable]
+    resource: DeclaringObject, table: NameTable, tables: Sequence[NameTable]
 ) -> list[str]:
     """Return an object's names that belong to ``table``. Raises `InvalidValue`."""
-    within = (to_name(host) for host in _hosts(one) if is_within(host, table.domain))
-    names = [name for name in dict.fromkeys(within) if table_of(name, tables) is table]
+    names_in_domain = (to_name(host) for host in _hosts(resource) if is_within(host, table.domain))
+    names = [name for name in dict.fromkeys(names_in_domain) if table_of(name, tables) is table]
     for name in names:
         if name.startswith("*"):
             raise InvalidValue(f"{name} is a wildcard")
         if MARKER_LABEL in name.split("."):
             raise InvalidValue(f"{name} has the label {MARKER_LABEL}, which is reserved")
-    if one.error and (names or not one.hosts):
-        raise InvalidValue(one.error)
+    if resource.error and (names or not resource.hosts):
+        raise InvalidValue(resource.error)
     return names
 
 
 def _within_limits(
     table: NameTable,
     stored: Mapping[str, Declarations],
-    wanted: Mapping[str, Declarations],
+    desired_names: Mapping[str, Declarations],
     claims: Mapping[str, _Claims],
-    reserve: Reserve,
+    reserve: ReserveCapacity,
     refusals: list[Refusal],
 ) -> dict[str, Declarations]:
-    """Return the ``wanted`` declarations that fit, taking stored names and older objects first."""
-    names = {name: stored[name] for name in wanted if name in stored}
+    """Return the ``desired_names`` that fit, taking stored names and older objects first."""
+    names = {name: stored[name] for name in desired_names if name in stored}
     quota = _Quota(table, Counter(map(_namespace, names.values())), reserve)
-    changed = [name for name in wanted if wanted[name] != stored.get(name)]
-    changed.sort(key=lambda n: (n not in stored, [one.created for one in claims[n].offers], n))
+    changed = [name for name in desired_names if desired_names[name] != stored.get(name)]
+    changed.sort(key=lambda n: (n not in stored, [offer.created for offer in claims[n].offers], n))
     for name in changed:
-        before, new = stored.get(name, ()), wanted[name]
-        while new != before and (exceeded := quota.take(name, before, new)):
+        old_entries, new = stored.get(name, ()), desired_names[name]
+        while new != old_entries and (violation := quota.try_reserve(name, old_entries, new)):
             refused, new = claims[name].refuse(new)
-            refusals += (_refusal(one, name, *exceeded, kept=before) for one in refused)
+            refusals += (_refusal(offer, name, *violation, kept=old_entries) for offer in refused)
         names[name] = new
     return {name: declarations for name, declarations in names.items() if declarations}
 
@@ -280,26 +280,26 @@ class _Quota(NamedTuple):
     table: NameTable
     counts: Counter[str]
     """The number of names of each namespace."""
-    reserve: Reserve
+    reserve: ReserveCapacity
 
-    def take(
-        self, name: str, before: Declarations, new: Declarations
+    def try_reserve(
+        self, name: str, old_entries: Declarations, new_entries: Declarations
     ) -> tuple[str, LimitKind] | None:
         """Count a name's new declarations, or else return the limit that they exceed."""
-        namespace, most = _namespace(new), self.table.namespace_names_max
-        if not before and self.counts.total() >= self.table.names_max:
+        namespace, limit = _namespace(new_entries), self.table.namespace_names_max
+        if not old_entries and self.counts.total() >= self.table.names_max:
             return f"the table has reached max-names ({self.table.names_max})", "table"
-        if namespace not in ("", _namespace(before)) and self.counts[namespace] >= most:
-            return f"the namespace has reached max-names-per-namespace ({most})", "table"
-        if reason := self.reserve(name, before, new):
+        if namespace not in ("", _namespace(old_entries)) and self.counts[namespace] >= limit:
+            return f"the namespace has reached max-names-per-namespace ({limit})", "table"
+        if reason := self.reserve(name, old_entries, new_entries):
             return reason, "capacity"
-        self.counts[namespace] += bool(new)
-        self.counts[_namespace(before)] -= bool(before)
+        self.counts[namespace] += bool(new_entries)
+        self.counts[_namespace(old_entries)] -= bool(old_entries)
         return None
 
 
 def _namespace(declarations: Declarations) -> str:
-    return next((one.namespace for one in declarations if one.namespace), "")
+    return next((entry.namespace for entry in declarations if entry.namespace), "")
 
 
 def _is_of(declaration: Declaration, namespace: str) -> bool:
@@ -309,5 +309,5 @@ def _is_of(declaration: Declaration, namespace: str) -> bool:
 def _refusal(
     offer: _Offer, name: str, reason: str, limit: LimitKind = "", *, kept: Declarations = ()
 ) -> Refusal:
-    is_kept = any(one[:3] == offer.declaration[:3] for one in kept)
-    return Refusal(offer.place, offer.declaration.label, name, reason, is_kept, limit)
+    is_kept = any(entry[:3] == offer.declaration[:3] for entry in kept)
+    return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, limit)

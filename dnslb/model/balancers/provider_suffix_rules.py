@@ -54,28 +54,28 @@ def naming_for(
     ``providers`` has each zone's configured providers. ``before`` and ``locations`` come from the
     stored state.
     """
-    written = (zone for zone in locations if not provider_in(zone))
+    written_zones = (zone for zone in locations if not provider_in(zone))
     naming: dict[str, ZoneHolder] = {}
-    for zone in sorted({*providers, *before, *written}, key=lambda zone: (len(zone), zone)):
+    for zone in sorted({*providers, *before, *written_zones}, key=lambda zone: (len(zone), zone)):
         location = locations.get(zone) or locations.get(PLACE_OF_ALL)
-        hosting = of_closest_zone(zone, providers) or ()
-        holder = _holder(of_closest_zone(zone, before), hosting, location)
+        hosting_providers = of_closest_zone(zone, providers) or ()
+        holder = _holder(of_closest_zone(zone, before), hosting_providers, location)
         if holder is not None and holder != of_closest_zone(zone, naming):
             naming[zone] = holder
     return naming
 
 
 def _holder(
-    before: ZoneHolder | None, providers: Sequence[ProviderIdentity], location: str | None
+    old_holder: ZoneHolder | None, providers: Sequence[ProviderIdentity], location: str | None
 ) -> ZoneHolder | None:
-    if not providers or (before is not None and before.is_final):
-        return before
+    if not providers or (old_holder is not None and old_holder.is_final):
+        return old_holder
     if len(providers) == 1:
         return ZoneHolder(providers[0].name)
-    if before is not None and any(one.name == before.provider for one in providers):
-        return ZoneHolder(before.provider, is_final=True)
+    if old_holder is not None and any(one.name == old_holder.provider for one in providers):
+        return ZoneHolder(old_holder.provider, is_final=True)
     # The stored state does not say which provider has the names without a suffix, because it comes
     # from an older release or an unnamed provider. Choose the provider that writes to the stored
     # location.
-    name = next((one.name for one in providers if one.place == location), "")
+    name = next((provider.name for provider in providers if provider.place == location), "")
     return ZoneHolder(name, is_final=True)

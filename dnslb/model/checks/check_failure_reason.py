@@ -34,7 +34,7 @@ ReasonKind = Literal[
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
 ]
 
-_TEXTS: Mapping[ReasonKind, str] = {
+_REASON_TEXTS: Mapping[ReasonKind, str] = {
     "other": "",
     "refused": "connection refused",
     "timeout": "timed out",
@@ -113,7 +113,7 @@ def join_cause(text: str, cause: str) -> str:
 
 @lru_cache(4096)
 def _render(reason: Reason) -> str:
-    text = _TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
+    text = _REASON_TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
     if reason.cause is not None:
         text = join_cause(text, CAUSE_TEXTS[reason.cause])
     if reason.redirected_to:

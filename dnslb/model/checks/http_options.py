@@ -11,7 +11,7 @@ from dnslb.model.fingerprint import record
 
 Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
 METHODS: tuple[Method, ...] = ("GET", "HEAD", "OPTIONS", "POST")
-EXPRESSION = "regex:"
+REGEX_PREFIX = "regex:"
 """The prefix that marks ``body`` as a regular expression."""
 BODY_LENGTH_MAX = 1000
 HEADERS_MAX = 50
@@ -56,7 +56,7 @@ class HttpOptions:
     method: Method = "GET"
     headers: tuple[tuple[str, SourcedValue], ...] = ()
     body: str = ""
-    """Text that the response body must contain, or a regular expression prefixed with `EXPRESSION`.
+    """Text that the response body must contain, or a regex prefixed with `REGEX_PREFIX`.
     """
     ca: SourcedValue | None = None
     """PEM certificates to trust instead of the system's CAs."""
@@ -75,8 +75,8 @@ class HttpOptions:
         for name, value in self.headers:
             if not _HEADER_NAME.fullmatch(name):
                 raise InvalidValue(f"{name[:80]!r} is not a valid header name")
-            if (why := _RESERVED_HEADERS.get(name.lower())) is not None:
-                raise InvalidValue(f"the header {name} cannot be set here: {why}")
+            if (reason := _RESERVED_HEADERS.get(name.lower())) is not None:
+                raise InvalidValue(f"the header {name} cannot be set here: {reason}")
             if not _HEADER_VALUE.fullmatch(value.value):
                 raise InvalidValue(
                     f"the value of the header {name} must be printable ASCII, at most 4096 "
@@ -90,7 +90,7 @@ class HttpOptions:
             )
         if (expression := self.expression) is not None:
             if not expression:
-                raise InvalidValue(f"the regular expression after {EXPRESSION} is empty")
+                raise InvalidValue(f"the regular expression after {REGEX_PREFIX} is empty")
             try:
                 re.compile(expression)
             except (re.error, OverflowError, RecursionError) as error:
@@ -112,10 +112,10 @@ class HttpOptions:
     @property
     def text(self) -> str:
         """The literal text that the response body must contain; "" if none is configured."""
-        return "" if self.body.startswith(EXPRESSION) else self.body
+        return "" if self.body.startswith(REGEX_PREFIX) else self.body
 
     @property
     def expression(self) -> str | None:
         """The regular expression to search for in the response body; None if none is configured."""
-        is_expression = self.body.startswith(EXPRESSION)
-        return self.body.removeprefix(EXPRESSION) if is_expression else None
+        is_expression = self.body.startswith(REGEX_PREFIX)
+        return self.body.removeprefix(REGEX_PREFIX) if is_expression else None

@@ -279,7 +279,7 @@ class Monitor:
         match = _URL.fullmatch(url)
         protocol, separator, _ = url.partition("://")
         if separator and protocol.isalpha() and protocol.lower() not in (*PROTOCOLS, *SERVICES):
-            raise _unknown_protocol(url, protocol)
+            raise _unknown_protocol_error(url, protocol)
         if match is None and protocol == "ping":
             raise InvalidValue(
                 f"invalid endpoint {url!r}: expected ping://192.0.2.1 or ping://[2001:db8::1]"
@@ -291,7 +291,7 @@ class Monitor:
             )
         protocol, host = match["protocol"], match["host"]
         if protocol not in PROTOCOLS:
-            raise _unknown_protocol(url, protocol)
+            raise _unknown_protocol_error(url, protocol)
         if host.startswith("["):
             host = host[1:-1]
         return cls(
@@ -345,17 +345,17 @@ class Monitor:
     @cached_property
     def id(self) -> str:
         """The monitor's id in the agent protocol: twelve hex digits of a hash of all fields."""
-        first = (self.url, self.interval_s, self.timeout_s, self.host_header, self.expect)
+        base_fields = (self.url, self.interval_s, self.timeout_s, self.host_header, self.expect)
         # Hash newer fields only if they are set, so that ids match those of older releases.
-        held = () if self.hold == self.holds_by_default else (self.hold,)
-        http = () if self.http is None else (self.http,)
+        hold_fields = () if self.hold == self.holds_by_default else (self.hold,)
+        http_fields = () if self.http is None else (self.http,)
         exit_codes = (self.dead_codes,) if self.dead_codes else ()
         script = (self.send, self.expect_text) if self.has_script else ()
         role = () if self.role is None else ((self.role, self.password),)
         proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
-        cname = () if self.cname is None else (self.cname,)
-        newer = (*held, *http, *exit_codes, *script, *role, *proxy, *cname)
-        return digest_of((*first, self.rise, self.fall, *newer), 6).hex()
+        cname_fields = () if self.cname is None else (self.cname,)
+        newer = (*hold_fields, *http_fields, *exit_codes, *script, *role, *proxy, *cname_fields)
+        return digest_of((*base_fields, self.rise, self.fall, *newer), 6).hex()
 
     @property
     def is_go_compatible(self) -> bool:
@@ -379,7 +379,7 @@ class Monitor:
         return f"{self.protocol}://{self.host_port}"
 
 
-def _unknown_protocol(url: str, protocol: str) -> InvalidValue:
+def _unknown_protocol_error(url: str, protocol: str) -> InvalidValue:
     return InvalidValue(
         f"invalid endpoint {url!r}: unknown protocol {protocol!r}; expected one of "
         f"{', '.join(PROTOCOLS)}"

@@ -18,7 +18,7 @@ OriginSign = Literal[Origin, "stale", "none"]
 """What one response shows: its `Origin`, a stale copy from a cache, or no sign of either."""
 OriginNote = Literal[Origin, "stale", "became-file"]
 """What an agent concludes from a check's recent responses. These values are a wire format."""
-SIGN_HEADERS = (
+ORIGIN_HEADERS = (
     "age|etag|last-modified|x-varnish|x-[\\w-]{0,40}cache[\\w-]{0,40}|(?:cf-)?cache-status"
     "|server|via|content-length|content-type"
 )
@@ -32,7 +32,7 @@ _APPLICATION_CACHES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
 _CACHED_STATUS = re.compile(
     r"(?<![a-z-])(hit|stale|updating|expired|revalidated)(?![a-z])", re.IGNORECASE
 )
-_STALE = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
+_STALE_PATTERN = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
 _SECONDS = re.compile(r"0*[1-9][0-9]*")
 _ETAG = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
 _DEFAULT_PAGE = re.compile(
@@ -67,7 +67,7 @@ def is_stale(headers: Mapping[str, str]) -> bool:
 
     ``Age`` is no evidence of this, because a cache may keep a page longer than it tells clients to.
     """
-    return any(map(_STALE.search, _cache_statuses(headers)))
+    return any(map(_STALE_PATTERN.search, _cache_statuses(headers)))
 
 
 def passed_through_cache(headers: Mapping[str, str]) -> bool:
@@ -100,19 +100,19 @@ def _is_file(headers: Mapping[str, str]) -> bool:
     file.
     """
     etag = _ETAG.fullmatch(headers.get("etag", ""))
-    if etag is None or (modified := parse_http_date(headers.get("last-modified", ""))) is None:
+    if etag is None or (modified_at := parse_http_date(headers.get("last-modified", ""))) is None:
         return False
     tag = etag[1]
     if re.fullmatch(r"[0-9a-f]+(-[0-9a-f]+){1,2}", tag):
         numbers = [int(part, 16) for part in tag.split("-")]
         # A static file's ETag contains its modification time. nginx writes the time in seconds,
         # then the size; Apache writes the size, then the time in microseconds.
-        if numbers[0] == modified or numbers[-1] // 10**6 == modified:
+        if numbers[0] == modified_at or numbers[-1] // 10**6 == modified_at:
             return True
     # Caddy's ETag is the time in seconds or nanoseconds, in base 36, directly followed by the size.
     digits = tag.partition("-")[0]
     return any(
-        len(digits) >= length and int(digits[:length], 36) // per_second == modified
+        len(digits) >= length and int(digits[:length], 36) // per_second == modified_at
         for length, per_second in ((6, 1), (12, 10**9))
     )
 
@@ -120,8 +120,8 @@ def _is_file(headers: Mapping[str, str]) -> bool:
 def parse_http_date(date: str) -> int | None:
     """Return the Unix time of a date in an HTTP header, or None if it is invalid."""
     try:
-        parsed = parsedate_to_datetime(date)
-        return int(parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp())
+        timestamp = parsedate_to_datetime(date)
+        return int(timestamp.replace(tzinfo=timestamp.tzinfo or UTC).timestamp())
     except (ValueError, OverflowError):
         return None
 

@@ -57,8 +57,8 @@ class CallLimits:
         A write also reads the zone, and ``read_calls`` is the number of API calls that one read
         takes.
         """
-        changing = max(1, self.calls_per_record * records)
-        return Cost(self.reads_per_write * read_calls + changing, writes=1)
+        write_calls = max(1, self.calls_per_record * records)
+        return Cost(self.reads_per_write * read_calls + write_calls, writes=1)
 
 
 class _Bucket:

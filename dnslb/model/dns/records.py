@@ -106,18 +106,18 @@ _SERIAL_HALF_RANGE = 1 << 31
 _SERIAL_RANGE = 1 << 32
 
 
-def serial_distance(before: int, after: int) -> int:
-    """Return how far zone serial ``after`` is ahead of ``before``; negative if it is behind.
+def serial_distance(old_serial: int, new_serial: int) -> int:
+    """Return how far ``new_serial`` is ahead of ``old_serial``; negative if it is behind.
 
     Serials have 32 bits and wrap around (RFC 1982). The order of two serials exactly half the range
-    apart is undefined; ``after`` then counts as behind, so that nothing waits for it.
+    apart is undefined; ``new_serial`` then counts as behind, so that nothing waits for it.
     """
-    ahead = (after - before) % _SERIAL_RANGE
-    return ahead if ahead < _SERIAL_HALF_RANGE else ahead - _SERIAL_RANGE
+    distance = (new_serial - old_serial) % _SERIAL_RANGE
+    return distance if distance < _SERIAL_HALF_RANGE else distance - _SERIAL_RANGE
 
 
-def is_newer_serial(serial: int, than: int) -> bool:
-    return serial_distance(than, serial) > 0
+def is_newer_serial(serial: int, reference: int) -> bool:
+    return serial_distance(reference, serial) > 0
 
 
 Cause = Literal["health", "operator", "configuration", "drift", "release"]
@@ -147,23 +147,21 @@ class Change:
 
     @property
     def added(self) -> tuple[str, ...]:
-        return _minus(self.after, self.before)
+        return _value_difference(self.after, self.before)
 
     @property
     def withdrawn(self) -> tuple[str, ...]:
-        return _minus(self.before, self.after)
+        return _value_difference(self.before, self.after)
 
-    def is_applied_in(self, current: RRset | None) -> bool:
-        """Return whether this change has taken effect, given the RRset ``current`` that is now in
-        DNS.
-        """
-        values = current.values if current else ()
-        return values == (self.after.values if self.after else ()) and current != self.before
+    def is_applied_in(self, rrset: RRset | None) -> bool:
+        """Return whether this change has taken effect, given the ``rrset`` now in DNS."""
+        values = rrset.values if rrset else ()
+        return values == (self.after.values if self.after else ()) and rrset != self.before
 
 
-def _minus(left: RRset | None, right: RRset | None) -> tuple[str, ...]:
-    gone = set(right.values) if right else set()
-    return tuple(v for v in (left.values if left else ()) if v not in gone)
+def _value_difference(left: RRset | None, right: RRset | None) -> tuple[str, ...]:
+    excluded_values = set(right.values) if right else set()
+    return tuple(v for v in (left.values if left else ()) if v not in excluded_values)
 
 
 @dataclass(frozen=True)
@@ -190,8 +188,8 @@ class Plan:
         digest = hashlib.blake2b(self.zone.encode(), digest_size=4)
         for change in self.changes:
             before, after = change.before, change.after
-            shown = (change.key, before and before.values, after and (after.ttl, after.values))
-            digest.update(fingerprint(shown).encode())
+            id_fields = (change.key, before and before.values, after and (after.ttl, after.values))
+            digest.update(fingerprint(id_fields).encode())
         return digest.hexdigest()
 
     @property
@@ -200,32 +198,32 @@ class Plan:
 
     def part(self, keys: Collection[RRsetKey]) -> Plan:
         """Return the plan with only the changes of ``keys``. It keeps the whole plan's id."""
-        part = replace(self, changes=tuple(one for one in self.changes if one.key in keys))
-        vars(part)["id"] = self.id
-        return part
+        subplan = replace(self, changes=tuple(one for one in self.changes if one.key in keys))
+        vars(subplan)["id"] = self.id
+        return subplan
 
-    def check(self, owned: Collection[str]) -> None:
+    def check(self, owned_names: Collection[str]) -> None:
         """Validate the plan just before it is sent, or raise `PlanRefused`.
 
-        Every change must be to an ``owned`` name within the zone, have valid addresses, and give a
-        reason if it deletes an RRset. A CNAME has one target and is never written together with
-        addresses at its name: servers ignore half of such an update, yet report success.
+        Every change must be to one of ``owned_names`` within the zone, have valid addresses, and
+        give a reason if it deletes an RRset. A CNAME has one target and is never written together
+        with addresses at its name: servers ignore half of such an update, yet report success.
         """
         keys = [change.key for change in self.changes]
         if len(set(keys)) != len(keys):
             raise PlanRefused(f"the plan for {self.zone} lists an RRset twice")
-        aliased = {key.name for key in keys if key.rtype == CNAME}
+        cname_names = {key.name for key in keys if key.rtype == CNAME}
         for change in self.changes:
-            self._check_change(change, owned)
-            if change.key.rtype != CNAME and change.key.name in aliased:
+            self._check_change(change, owned_names)
+            if change.key.rtype != CNAME and change.key.name in cname_names:
                 raise PlanRefused(
                     f"the plan for {self.zone} changes both the CNAME and the addresses of "
                     f"{change.key.name}"
                 )
 
-    def _check_change(self, change: Change, owned: Collection[str]) -> None:
+    def _check_change(self, change: Change, owned_names: Collection[str]) -> None:
         key = change.key
-        if key.name not in owned:
+        if key.name not in owned_names:
             raise PlanRefused(
                 f"the plan for {self.zone} changes {key}, which dnslb does not manage"
             )
@@ -350,8 +348,8 @@ class WriteOutcome:
         """Split the outcome into one for each result, beginning with ``result``."""
         if not self.exceptions:
             return [self]
-        rest = self.plan.keys.difference(*(keys for _, keys in self.exceptions))
-        groups = ((self.result, rest), *self.exceptions)
+        remaining_keys = self.plan.keys.difference(*(keys for _, keys in self.exceptions))
+        groups = ((self.result, remaining_keys), *self.exceptions)
         return [WriteOutcome(self.plan.part(set(keys)), one, self.took_s) for one, keys in groups]
 
 
@@ -380,7 +378,7 @@ class ServerSerial(NamedTuple):
     """The serial; None if there was no usable response."""
     sentence: str
     """A description of the result, worded to follow the server's name."""
-    speaks: bool = True
+    has_responded: bool = True
     """Whether the server responded at all."""
 
 

@@ -28,21 +28,21 @@ class Wildcard:
         """
         return list(ancestors(name, self.owner.removeprefix("*.")))[-1]
 
-    def lost_rtypes(self, created: Iterable[str]) -> list[str]:
-        """Return the types that a name loses if it gets records of only the ``created`` types."""
-        return sorted(set(self.rtypes).difference(created))
+    def lost_rtypes(self, created_rtypes: Iterable[str]) -> list[str]:
+        """Return the types that a name loses if it gets records of only ``created_rtypes``."""
+        return sorted(set(self.rtypes).difference(created_rtypes))
 
-    def is_adoptable(self, name: str, created: Iterable[str]) -> bool:
-        """Return whether `adopt-existing` covers giving ``name`` records of the ``created`` types.
+    def is_adoptable(self, name: str, created_rtypes: Iterable[str]) -> bool:
+        """Return whether `adopt-existing` covers giving ``name`` records of ``created_rtypes``.
 
         It does unless the name would lose a type, or names beside it would stop resolving.
         """
-        return self.branch(name) == name and not self.lost_rtypes(created)
+        return self.branch(name) == name and not self.lost_rtypes(created_rtypes)
 
 
 def wildcards_above(name: str, zone: str) -> list[str]:
     """Return the wildcard names that could answer for ``name``, the closest first."""
-    return [f"*.{above.partition('.')[2]}" for above in ancestors(name, zone)]
+    return [f"*.{ancestor.partition('.')[2]}" for ancestor in ancestors(name, zone)]
 
 
 def find_wildcards(
@@ -55,20 +55,20 @@ def find_wildcards(
     rtypes: dict[str, set[str]] = {}
     for name, rtype in records:
         rtypes.setdefault(name, set()).add(rtype)
-    absent = [name for name in names if name not in rtypes]
-    if not any(owner in rtypes for name in absent for owner in wildcards_above(name, zone)):
+    absent_names = [name for name in names if name not in rtypes]
+    if not any(owner in rtypes for name in absent_names for owner in wildcards_above(name, zone)):
         return {}
     # A name without records exists, too, if there are names below it: an empty non-terminal.
-    existing = {above for owner in rtypes for above in ancestors(owner, zone)}
-    found = {}
-    for name in absent:
-        owner = _source_of_synthesis(name, zone, existing)
-        if owner and (served := rtypes.get(owner, set()) - SIGNING_TYPES):
-            found[name] = Wildcard(owner, tuple(sorted(served)))
-    return found
+    existing_names = {ancestor for owner in rtypes for ancestor in ancestors(owner, zone)}
+    wildcards = {}
+    for name in absent_names:
+        owner = _source_of_synthesis(name, zone, existing_names)
+        if owner and (served_rtypes := rtypes.get(owner, set()) - SIGNING_TYPES):
+            wildcards[name] = Wildcard(owner, tuple(sorted(served_rtypes)))
+    return wildcards
 
 
-def _source_of_synthesis(name: str, zone: str, existing: Container[str]) -> str | None:
+def _source_of_synthesis(name: str, zone: str, existing_names: Container[str]) -> str | None:
     """Return the only wildcard that may answer: the one at the closest ancestor that exists."""
-    missing = [above for above in ancestors(name, zone) if above not in existing]
+    missing = [ancestor for ancestor in ancestors(name, zone) if ancestor not in existing_names]
     return f"*.{missing[-1].partition('.')[2]}" if missing else None

@@ -15,17 +15,17 @@ class Backup(NamedTuple):
 
     data: bytes
     """The content of a state file."""
-    stale: str | None
+    stale_reason: str | None
     """Why the backup may lack acknowledged changes; None if a quorum confirmed that it is current.
     """
 
 
-class MemberAnswers(NamedTuple):
+class MemberResponses(NamedTuple):
     """The results of a request that was sent to all other cluster members."""
 
     answers: dict[str, bytes]
     """The response of each member that replied, by member id."""
-    silent: dict[str, str]
+    errors: dict[str, str]
     """The error for each member that could not be queried, by member id."""
 
 

@@ -11,16 +11,16 @@ from typing import NamedTuple
 EPOCH_MAX = 10**18 - 1
 """The largest epoch that fits into a marker."""
 _RUN = re.compile(r"r([1-9][0-9]{0,8})\..+")
-NOBODYS_EPOCH = 0
+UNOWNED_EPOCH = 0
 """The epoch in an ownership marker that an operator's command wrote.
 
 Any instance with the marker's owner id may replace such a marker.
 """
 
 
-def next_epoch(wall: float, *known: int) -> int:
-    """Return an epoch greater than all ``known`` epochs and at least the Unix time ``wall``."""
-    return max(int(wall), *(epoch + 1 for epoch in known))
+def next_epoch(wall: float, *known_epochs: int) -> int:
+    """Return an epoch greater than all ``known_epochs`` and at least the Unix time ``wall``."""
+    return max(int(wall), *(epoch + 1 for epoch in known_epochs))
 
 
 class FencingToken(NamedTuple):
@@ -39,7 +39,7 @@ class FencingToken(NamedTuple):
 class Takeover:
     """Options for taking over the ownership marker of a zone."""
 
-    over: str | None = None
+    previous_owner: str | None = None
     """The other installation's owner id, if the operator has chosen to take the zone
     over from it.
     """
@@ -54,8 +54,8 @@ class Takeover:
 
 def next_run_nonce(runs: Sequence[str], random_text: str) -> str:
     """Return the nonce for a single instance's next run: a sequence number plus ``random_text``."""
-    number = _run_number(runs[-1]) if runs else None
-    return f"r{(number or 0) + 1}.{random_text}"
+    run_number = _run_number(runs[-1]) if runs else None
+    return f"r{(run_number or 0) + 1}.{random_text}"
 
 
 def is_earlier_run(nonce: str, runs: Collection[str]) -> bool:
@@ -66,13 +66,13 @@ def is_earlier_run(nonce: str, runs: Collection[str]) -> bool:
     """
     if nonce in runs:
         return True
-    number = _run_number(nonce)
-    return number is None or number < min(filter(None, map(_run_number, runs)), default=0)
+    run_number = _run_number(nonce)
+    return run_number is None or run_number < min(filter(None, map(_run_number, runs)), default=0)
 
 
 def _run_number(nonce: str) -> int | None:
-    found = _RUN.fullmatch(nonce)
-    return int(found[1]) if found else None
+    match = _RUN.fullmatch(nonce)
+    return int(match[1]) if match else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -139,24 +139,24 @@ class Settings:
     def __post_init__(self) -> None:
         if len(self.by_name) != len(self.loadbalancers):
             names = [lb.name for lb in self.loadbalancers]
-            twice = next(name for name in names if names.count(name) > 1)
-            raise InvalidValue(f"load balancer {twice} is configured twice")
+            duplicate_name = next(name for name in names if names.count(name) > 1)
+            raise InvalidValue(f"load balancer {duplicate_name} is configured twice")
         if len(set(self.agents)) != len(self.agents):
             raise InvalidValue("an agent is configured twice")
         if len(self.agents) > AGENTS_MAX:
             raise InvalidValue(f"more than {AGENTS_MAX} agents are configured")
         require_one_of("drift", self.drift, DRIFT_POLICIES)
 
-    def with_discovered(self, found: DiscoveredTargets, checks: AutoChecks) -> Settings:
+    def with_discovered(self, targets: DiscoveredTargets, checks: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and names, and auto-detected checks."""
         lbs = with_auto_checks(
-            with_discovered_endpoints(self.loadbalancers, found, self._endpoint_cache),
+            with_discovered_endpoints(self.loadbalancers, targets, self._endpoint_cache),
             checks,
             self._expansion_cache,
         )
         if self.name_tables:
             cache = self._name_cache
-            lbs += discovered_loadbalancers(self.name_tables, found, self.plain_names, cache)
+            lbs += discovered_loadbalancers(self.name_tables, targets, self.plain_names, cache)
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
     @cached_property
@@ -202,7 +202,7 @@ class Settings:
         return MonitorList.of(self.loadbalancers, self.anchors)
 
     @cached_property
-    def indexes(self) -> tuple[tuple[int, ...], ...]:
+    def monitor_indexes(self) -> tuple[tuple[int, ...], ...]:
         """The indexes in `monitors` of the endpoints' monitors, grouped by load balancer."""
         slots = iter(self.monitors.slots)
         return tuple([tuple(islice(slots, len(lb.endpoints))) for lb in self.loadbalancers])
@@ -213,11 +213,11 @@ class Settings:
 
     @cached_property
     def loadbalancers_by_monitor(self) -> Mapping[Monitor, list[LoadBalancer]]:
-        found: dict[Monitor, list[LoadBalancer]] = {}
+        lbs_by_monitor: dict[Monitor, list[LoadBalancer]] = {}
         for lb in self.loadbalancers:
-            for one in lb.endpoints:
-                found.setdefault(one.monitor, []).append(lb)
-        return found
+            for endpoint in lb.endpoints:
+                lbs_by_monitor.setdefault(endpoint.monitor, []).append(lb)
+        return lbs_by_monitor
 
     @cached_property
     def site_sizes(self) -> Mapping[str, int]:
@@ -233,27 +233,27 @@ class Settings:
         lb = self.by_name.get(member[0])
         return "" if lb is None else lb.sites.get(member[1], "")
 
-    def with_provider_naming(self, before: Naming, locations: Mapping[str, str]) -> Settings:
+    def with_provider_naming(self, old_naming: Naming, locations: Mapping[str, str]) -> Settings:
         """Return these settings with an ``@provider`` suffix on the load balancer names that need
         one.
 
         The suffix is needed if several providers host a zone; see
-        `dnslb.model.balancers.provider_suffix_rules`. ``before`` and ``locations`` are the
+        `dnslb.model.balancers.provider_suffix_rules`. ``old_naming`` and ``locations`` are the
         ``naming`` and ``places`` of the stored checkpoint.
         """
-        has_tables = any(one.name for one in self.providers)
-        naming = naming_for(self._providers_by_zone, before, locations) if has_tables else {}
+        has_tables = any(provider.name for provider in self.providers)
+        naming = naming_for(self._providers_by_zone, old_naming, locations) if has_tables else {}
         if naming == self.naming:
             return self
-        named = replace(self, loadbalancers=(), naming=naming)
-        if not any(one.is_final for one in (*naming.values(), *self.naming.values())):
-            return replace(named, loadbalancers=self.loadbalancers)
+        settings = replace(self, loadbalancers=(), naming=naming)
+        if not any(holder.is_final for holder in (*naming.values(), *self.naming.values())):
+            return replace(settings, loadbalancers=self.loadbalancers)
 
-        def qualified(lbs: tuple[LoadBalancer, ...]) -> tuple[LoadBalancer, ...]:
-            return tuple(named._qualify_name(lb, self.provider_of(lb.name)) for lb in lbs)
+        def qualify(lbs: tuple[LoadBalancer, ...]) -> tuple[LoadBalancer, ...]:
+            return tuple(settings._qualify_name(lb, self.provider_of(lb.name)) for lb in lbs)
 
-        tables = tuple(replace(one, templates=qualified(one.templates)) for one in self.name_tables)
-        return replace(named, loadbalancers=qualified(self.loadbalancers), name_tables=tables)
+        tables = tuple(replace(t, templates=qualify(t.templates)) for t in self.name_tables)
+        return replace(settings, loadbalancers=qualify(self.loadbalancers), name_tables=tables)
 
     def _qualify_name(self, lb: LoadBalancer, provider: ProviderSettings) -> LoadBalancer:
         if provider is NO_PROVIDER:
@@ -267,9 +267,9 @@ class Settings:
     def _providers_by_zone(self) -> dict[str, list[ProviderSettings]]:
         """The providers of each zone; the key "" covers all zones that are not listed."""
         providers: dict[str, list[ProviderSettings]] = {}
-        for one in self.providers:
-            for zone in one.zones or ("",):
-                providers.setdefault(zone, []).append(one)
+        for provider in self.providers:
+            for zone in provider.zones or ("",):
+                providers.setdefault(zone, []).append(provider)
         return providers
 
     @cached_property
@@ -279,7 +279,7 @@ class Settings:
         for zone in {*self._providers_by_zone, *self.naming}:
             providers = of_closest_zone(zone, self._providers_by_zone) or []
             if (holder := of_closest_zone(zone, self.naming)) is not None:
-                providers = [one for one in providers if one.name == holder.provider]
+                providers = [provider for provider in providers if provider.name == holder.provider]
             holders[zone] = providers[0] if len(providers) == 1 else NO_PROVIDER
         return holders
 
@@ -290,14 +290,14 @@ class Settings:
         set has exactly one valid spelling: if ``name`` without a suffix belongs to a provider, then
         ``name@provider`` for that provider gives `NO_PROVIDER`.
         """
-        if not self.are_zones_shared_out and "@" not in name:
+        if not self.are_zones_partitioned and "@" not in name:
             return self.providers[0]
-        plain = plain_name(name)
-        holder = of_closest_zone(plain, self._holders) or NO_PROVIDER
+        base_name = plain_name(name)
+        holder = of_closest_zone(base_name, self._holders) or NO_PROVIDER
         if not (suffix := provider_in(name)):
             return holder
-        providers = of_closest_zone(plain, self._providers_by_zone) or ()
-        return next((one for one in providers if one.name == suffix != holder.name), NO_PROVIDER)
+        providers = of_closest_zone(base_name, self._providers_by_zone) or ()
+        return next((p for p in providers if p.name == suffix != holder.name), NO_PROVIDER)
 
     def display_name(self, lb: str, subject: str) -> str:
         """Name an override's subject in messages; one that is not configured keeps its id."""
@@ -315,12 +315,12 @@ class Settings:
         return len(of_closest_zone(plain_name(zone), self._providers_by_zone) or ()) > 1
 
     @cached_property
-    def are_zones_shared_out(self) -> bool:
+    def are_zones_partitioned(self) -> bool:
         """Whether a zone's provider has to be looked up.
 
         False if one default provider hosts all zones.
         """
-        return any(one.name or one.zones for one in self.providers) or len(self.providers) != 1
+        return any(p.name or p.zones for p in self.providers) or len(self.providers) != 1
 
     @property
     def quorum(self) -> int:

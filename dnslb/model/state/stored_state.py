@@ -104,8 +104,8 @@ class OwnedRRset:
     @property
     def possible_values(self) -> tuple[tuple[str, ...], ...]:
         """Every set of addresses that our own writes may have left in DNS."""
-        intended = () if self.intended is None else (self.intended,)
-        return (self.values, *intended, *self.earlier)
+        intended_values = () if self.intended is None else (self.intended,)
+        return (self.values, *intended_values, *self.earlier)
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,19 +211,19 @@ class RecordDecisions:
     """
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        kept = dict(checkpoint.owned)
-        for key, owned in self.owned.items():
+        rrsets = dict(checkpoint.owned)
+        for key, rrset in self.owned.items():
             # Changed RRsets go to the end, so that all members of a cluster have the same order.
-            kept.pop(key, None)
-            if owned is not None:
-                kept[key] = owned
+            rrsets.pop(key, None)
+            if rrset is not None:
+                rrsets[key] = rrset
         locations = checkpoint.places
         if self.places:
-            locations = {z: one for z, one in {**locations, **self.places}.items() if one}
+            locations = {z: digest for z, digest in {**locations, **self.places}.items() if digest}
         naming = checkpoint.naming
         if self.naming:
             naming = {z: one for z, one in {**naming, **self.naming}.items() if one is not None}
-        return replace(checkpoint, owned=kept, guard=self.guard, places=locations, naming=naming)
+        return replace(checkpoint, owned=rrsets, guard=self.guard, places=locations, naming=naming)
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,8 +252,8 @@ class RecordDiscovered:
     found: Mapping[str, tuple[Target, ...] | None]
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        merged = {**checkpoint.found, **self.found}
-        return replace(checkpoint, found={p: t for p, t in merged.items() if t is not None})
+        merged_targets = {**checkpoint.found, **self.found}
+        return replace(checkpoint, found={p: t for p, t in merged_targets.items() if t is not None})
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,8 +263,8 @@ class RecordAutoChecks:
     ways: Mapping[str, StoredAutoCheck | None]
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        merged = {**checkpoint.ways, **self.ways}
-        return replace(checkpoint, ways={n: one for n, one in merged.items() if one is not None})
+        checks = {**checkpoint.ways, **self.ways}
+        return replace(checkpoint, ways={n: one for n, one in checks.items() if one is not None})
 
 
 StateChange = (

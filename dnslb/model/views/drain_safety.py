@@ -22,7 +22,7 @@ def classify_remainder(
     if not healthy & leaving:
         # A healthy standby takes over, even if it is not desired yet.
         return "nothing" if desired and leaving >= {*desired} and not healthy else "enough"
-    if not (remain := len(healthy - leaving)):
+    if not (remaining_count := len(healthy - leaving)):
         # Draining the last healthy address is rejected even if the configured minimum is 0.
         return "nothing"
-    return "few" if remain < minimum else "enough"
+    return "few" if remaining_count < minimum else "enough"

@@ -126,14 +126,14 @@ def worst_severity(severities: Iterable[Severity]) -> Severity:
     return min(severities, key=SEVERITIES.index)
 
 
-def alert_sort_key(row: StatusAlert) -> tuple[object, ...]:
+def alert_sort_key(alert: StatusAlert) -> tuple[object, ...]:
     """Return an alert's sort key: most severe first, then oldest first.
 
     Among the informational alerts, outage alerts come before all others.
     """
-    is_minor = row.severity == "info" and row.kind != OUTAGE
-    rank = SEVERITIES.index(row.severity)
-    return (rank, is_minor, row.since_wall, row.part_of is not None, row.kind, row.subject)
+    is_minor = alert.severity == "info" and alert.kind != OUTAGE
+    rank = SEVERITIES.index(alert.severity)
+    return (rank, is_minor, alert.since_wall, alert.part_of is not None, alert.kind, alert.subject)
 
 
 class LogEntry(NamedTuple):
@@ -260,7 +260,7 @@ class LoadBalancerView:
     """
     unserved: bool = False
     """Whether clients cannot resolve the records published here; ``sentence`` explains why."""
-    dead: int = 0
+    down_count: int = 0
     """The number of endpoints whose address is voted down."""
     sites: Mapping[str, SiteCounts] = field(default_factory=dict)
     sources: tuple[str, ...] = ()
@@ -305,8 +305,8 @@ class LoadBalancerView:
     @property
     def withdrawn_as_down(self) -> set[str]:
         """The addresses that are down, or have not counted as healthy since, and are not in DNS."""
-        down = {*self.down_since, *(one.address for one in self.down_addresses)}
-        return down.difference(self.published or ())
+        down_addresses = {*self.down_since, *(failure.address for failure in self.down_addresses)}
+        return down_addresses.difference(self.published or ())
 
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:
@@ -318,14 +318,14 @@ class LoadBalancerView:
 
 
 def changed_views(
-    views: Mapping[str, LoadBalancerView], before: Mapping[str, LoadBalancerView]
+    views: Mapping[str, LoadBalancerView], old_views: Mapping[str, LoadBalancerView]
 ) -> list[LoadBalancerView]:
-    """Return the views that are new or have changed compared with ``before``, in order."""
+    """Return the views that are new or have changed compared with ``old_views``, in order."""
     # Both mappings usually have the same order, so a pairwise comparison skips thousands of
     # unchanged views without a dictionary lookup for each.
-    is_other = map(is_not, views.values(), chain(before.values(), repeat(None)))
-    found = compress(views.values(), is_other)
-    return [view for view in found if before.get(view.name) is not view]
+    differs_by_position = map(is_not, views.values(), chain(old_views.values(), repeat(None)))
+    candidates = compress(views.values(), differs_by_position)
+    return [view for view in candidates if old_views.get(view.name) is not view]
 
 
 @dataclass(frozen=True, slots=True)
@@ -382,7 +382,7 @@ class ZoneView:
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
     vanished: Mapping[tuple[str, str], float] = field(default_factory=dict)
-    """See `ZoneState.vanished`."""
+    """See `ZoneState.vanished_until`."""
     answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False
@@ -540,14 +540,14 @@ class Status:
         zone = self.zones.get(name if view is None else view.zone or "")
         return "" if zone is None else zone.provider
 
-    def matching_names(self, typed: str, names: Iterable[str]) -> list[str]:
-        """Return those of ``names`` that the operator's input ``typed`` selects.
+    def matching_names(self, query: str, names: Iterable[str]) -> list[str]:
+        """Return those of ``names`` that the operator's input ``query`` selects.
 
         A name without ``@provider`` selects that name at all providers.
         """
-        plain = plain_name(typed)
-        same_name = (name for name in names if plain_name(name) == plain)
-        return [name for name in same_name if typed in name_spellings(name, self.provider_of(name))]
+        base_name = plain_name(query)
+        same_name = (name for name in names if plain_name(name) == base_name)
+        return [name for name in same_name if query in name_spellings(name, self.provider_of(name))]
 
     def pauses_on(self, zone: str | None, lb: str) -> list[Pause]:
         """Return the pauses that cover a load balancer, widest scope first."""
@@ -556,5 +556,5 @@ class Status:
         return [pauses[scope] for scope in dict.fromkeys(scopes) if scope in pauses]
 
     @property
-    def paused(self) -> bool:
+    def is_paused(self) -> bool:
         return bool(self.operator.pauses)

@@ -54,7 +54,7 @@ class AvailabilityStats:
     _outage_s: float = 0.0
 
     @property
-    def share(self) -> float | None:
+    def uptime_ratio(self) -> float | None:
         """Uptime as a fraction of the time spent up or down; None if there is no such time."""
         known_s = self.up_s + self.down_s
         return self.up_s / known_s if known_s else None
@@ -66,17 +66,17 @@ class AvailabilityStats:
 
         return median(self.withdrawals_s) if self.withdrawals_s else None
 
-    def record_transition(self, state: VerdictState | None, at: float) -> None:
+    def record_transition(self, state: VerdictState | None, wall: float) -> None:
         """Record a transition to ``state``, crediting the elapsed time to the previous state."""
-        took_s = max(0.0, at - self.since)
+        elapsed_s = max(0.0, wall - self.since)
         match self.state:
             case "up":
-                self.up_s += took_s
+                self.up_s += elapsed_s
             case "unknown":
-                self.unknown_s += took_s
+                self.unknown_s += elapsed_s
             case "down":
-                self.down_s += took_s
-                self._outage_s += took_s
+                self.down_s += elapsed_s
+                self._outage_s += elapsed_s
                 self.longest_s = max(self.longest_s, self._outage_s)
             case None:
                 pass
@@ -84,7 +84,7 @@ class AvailabilityStats:
             self.out_since = None
         elif state == "down" and self.out_since is None:
             self.outages += 1
-            self.out_since, self._outage_s = at, 0.0
+            self.out_since, self._outage_s = wall, 0.0
         if self.covers_since is None and state is not None:
-            self.covers_since = at
-        self.state, self.since = state, at
+            self.covers_since = wall
+        self.state, self.since = state, wall

@@ -27,7 +27,7 @@ class Verdict(NamedTuple):
 
 
 UNKNOWN, UP, DOWN = 0, 1, 2
-VOTE_WORDS: tuple[VerdictState, ...] = ("unknown", "up", "down")
+VOTE_STATES: tuple[VerdictState, ...] = ("unknown", "up", "down")
 STALL_S = 0.1
 """The event loop counts as stalled if it is blocked for longer than this (`safety.md` 3.2)."""
 LONG_STALL_S = 2.0

@@ -16,7 +16,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.votes.health import DOWN, UP
 
 MINUTES: Final = 15
-NOBODY_KNEW: Final = "?"
+UNKNOWN_LEVEL: Final = "?"
 _SCORE_BY_VOTES: Final = {UP: 2, DOWN: 0, UP | DOWN: 1}
 """Maps the votes that an agent cast within one minute to a score: 2 if all were up, 0 if all were
 down, and 1 for a mix.
@@ -29,7 +29,7 @@ class MinuteLevels(NamedTuple):
     "0" means that all votes were down, "9" that all were up, "1" to "8" a mix, and "?" no votes.
     """
 
-    together: str
+    combined_levels: str
     """The health of each minute as one character, from the votes of all agents combined."""
     by_agent: Mapping[str, str]
     run: tuple[int, str]
@@ -59,28 +59,28 @@ class RecentVotes:
         self, votes: Mapping[str, bytes], monitors: MonitorList, wall: float
     ) -> RecentVotes:
         """Return the history with ``votes`` recorded at time ``wall``, or self if unchanged."""
-        before = self._reindexed(monitors).at(wall)
-        if votes == before.votes:
-            return before
-        nothing = (b"",) * MINUTES
+        baseline = self._reindexed(monitors).advanced_to(wall)
+        if votes == baseline.votes:
+            return baseline
+        empty_history = (b"",) * MINUTES
         history = {}
-        for name, newest in votes.items():
-            *earlier, present = before.history.get(name, nothing)
-            history[name] = (*earlier, _merge_votes(present, newest))
-        return replace(before, history=history, votes=votes)
+        for name, newest_votes in votes.items():
+            *earlier_minutes, current_minute = baseline.history.get(name, empty_history)
+            history[name] = (*earlier_minutes, _merge_votes(current_minute, newest_votes))
+        return replace(baseline, history=history, votes=votes)
 
-    def at(self, wall: float) -> RecentVotes:
+    def advanced_to(self, wall: float) -> RecentVotes:
         """Return the vote history extended to time ``wall``, assuming that no vote changed in the
         meantime.
         """
         minute = int(wall // 60)
-        passed = min(minute - self.minute, MINUTES)
-        if passed == 0:
+        elapsed_minutes = min(minute - self.minute, MINUTES)
+        if elapsed_minutes == 0:
             return self
         # If the clock was set back, keep the recorded minutes as the most recent ones.
         history = {
-            name: (*earlier, *(self.votes[name],) * passed)[-MINUTES:]
-            for name, earlier in self.history.items()
+            name: (*minutes, *(self.votes[name],) * elapsed_minutes)[-MINUTES:]
+            for name, minutes in self.history.items()
         }
         return replace(self, minute=minute, history=history)
 
@@ -90,18 +90,18 @@ class RecentVotes:
         """
         if monitors is self.monitors:
             return self
-        index_of, last = self.monitors.index_of, len(self.monitors)
-        indexes = [index_of.get(monitor, last) for monitor in monitors.monitors]
-        moved: dict[bytes, bytes] = {b"": b""}
+        index_of, missing_index = self.monitors.index_of, len(self.monitors)
+        indexes = [index_of.get(monitor, missing_index) for monitor in monitors.monitors]
+        reindex_cache: dict[bytes, bytes] = {b"": b""}
 
-        def move(votes: bytes) -> bytes:
-            if votes not in moved:
-                known = votes + b"\0"
-                moved[votes] = bytes([known[index] for index in indexes])
-            return moved[votes]
+        def reindex(votes: bytes) -> bytes:
+            if votes not in reindex_cache:
+                padded_votes = votes + b"\0"
+                reindex_cache[votes] = bytes([padded_votes[index] for index in indexes])
+            return reindex_cache[votes]
 
-        history = {name: tuple(map(move, minutes)) for name, minutes in self.history.items()}
-        votes = {name: move(one) for name, one in self.votes.items()}
+        history = {name: tuple(map(reindex, minutes)) for name, minutes in self.history.items()}
+        votes = {name: reindex(agent_votes) for name, agent_votes in self.votes.items()}
         return replace(self, monitors=monitors, history=history, votes=votes)
 
     # ------------------------------------------------------------------------------------ looking
@@ -112,13 +112,13 @@ class RecentVotes:
         If the monitor is not in the list, pass None to get a history without votes.
         """
         is_known = monitor_index is not None and bool(self.history)
-        history = self._rows[monitor_index :: len(self.monitors)] if is_known else b""
-        if (known := self._levels.get(history)) is None:
-            known = self._levels[history] = self._to_levels(history)
-        return known
+        history = self._vote_matrix[monitor_index :: len(self.monitors)] if is_known else b""
+        if (levels := self._levels_cache.get(history)) is None:
+            levels = self._levels_cache[history] = self._to_levels(history)
+        return levels
 
     @cached_property
-    def _rows(self) -> bytes:
+    def _vote_matrix(self) -> bytes:
         """The whole vote history as a byte matrix with one column per monitor.
 
         Each agent has one row per minute, followed by one row for its current votes.
@@ -128,7 +128,7 @@ class RecentVotes:
         return b"".join([row.ljust(size, b"\0") for row in rows])
 
     @cached_property
-    def _levels(self) -> dict[bytes, MinuteLevels]:
+    def _levels_cache(self) -> dict[bytes, MinuteLevels]:
         """A cache that maps a monitor's vote history to its `MinuteLevels`.
 
         Most monitors have the same history.
@@ -141,17 +141,17 @@ class RecentVotes:
             name: "".join([_level(history[i : i + 1]) for i in range(start, start + MINUTES)])
             for start, name in zip(count(0, span), self.history)
         }
-        together = "".join([_level(history[i::span]) for i in range(span)])
-        known = together.lstrip(NOBODY_KNEW) or NOBODY_KNEW
-        run = self.minute + 2 - len(known), known.rstrip(known[-1]) + known[-1]
-        return MinuteLevels(together[:MINUTES], agents, run)
+        combined_levels = "".join([_level(history[i::span]) for i in range(span)])
+        levels = combined_levels.lstrip(UNKNOWN_LEVEL) or UNKNOWN_LEVEL
+        run = self.minute + 2 - len(levels), levels.rstrip(levels[-1]) + levels[-1]
+        return MinuteLevels(combined_levels[:MINUTES], agents, run)
 
 
-def _merge_votes(some: bytes, others: bytes) -> bytes:
+def _merge_votes(votes: bytes, other_votes: bytes) -> bytes:
     """Merge two byte strings with one byte of vote flags per monitor, using bitwise OR."""
-    if not some or not others or some == others:
-        return some or others
-    return (int.from_bytes(some) | int.from_bytes(others)).to_bytes(len(some))
+    if not votes or not other_votes or votes == other_votes:
+        return votes or other_votes
+    return (int.from_bytes(votes) | int.from_bytes(other_votes)).to_bytes(len(votes))
 
 
 def _level(history: bytes) -> str:
@@ -160,8 +160,8 @@ def _level(history: bytes) -> str:
 
     ``history`` has one byte of votes per agent. The result is "?" if there were no votes.
     """
-    halves = [_SCORE_BY_VOTES[one] for one in history if one]
-    if not halves:
-        return NOBODY_KNEW
-    up, most = sum(halves), 2 * len(halves)
-    return "9" if up == most else "0" if up == 0 else str(1 + up * 8 // most)
+    scores = [_SCORE_BY_VOTES[vote] for vote in history if vote]
+    if not scores:
+        return UNKNOWN_LEVEL
+    score, max_score = sum(scores), 2 * len(scores)
+    return "9" if score == max_score else "0" if score == 0 else str(1 + score * 8 // max_score)

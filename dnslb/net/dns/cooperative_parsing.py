@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import trio
 
-RECORDS_FEW = 100
+INLINE_RECORDS_MAX = 100
 """Up to this many records can be processed in less than a millisecond."""
 _PARSE_LOCK = trio.lowlevel.RunVar[trio.Lock]("line")
 
@@ -19,7 +19,7 @@ async def wait_turn(records: int) -> None:
     For large counts, only one caller proceeds per event loop iteration. For small counts, this
     returns immediately and is not a checkpoint.
     """
-    if records <= RECORDS_FEW:
+    if records <= INLINE_RECORDS_MAX:
         return
     line = _PARSE_LOCK.get(trio.Lock())
     _PARSE_LOCK.set(line)

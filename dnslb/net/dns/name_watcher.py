@@ -17,9 +17,9 @@ TTL_S_MIN, TTL_S_MAX = 5.0, 300.0
 RETRY_S = 5.0
 MISSED_MIN = 3
 """A record must be missing from at least this many responses to count as removed."""
-CHANCE = 1e-6
+CHANCE_THRESHOLD = 1e-6
 """A record counts as removed when the probability that it is missing by chance falls below this."""
-REMEMBERED = 100
+RESPONSE_WINDOW = 100
 """The approximate number of responses in a record's statistics; older ones decay."""
 RECORDS_MAX = 100
 """The limit on records per name. Above it, records that are missing from the latest response are
@@ -33,10 +33,10 @@ T = TypeVar("T")
 class LookupFailed(SourceError):
     """A DNS lookup got no usable response. The caller puts the queried name before the message."""
 
-    def __init__(self, sentence: str, listed: tuple[Any, ...] = ()) -> None:
+    def __init__(self, sentence: str, hosts_entries: tuple[Any, ...] = ()) -> None:
         super().__init__(sentence)
         # Fallback records from ``/etc/hosts``, used as long as no other record is known.
-        self.listed = listed
+        self.listed = hosts_entries
 
 
 class SrvRecord(NamedTuple):
@@ -53,7 +53,7 @@ class LookupResult(NamedTuple, Generic[T]):
     records: tuple[T, ...]
     """The records found; empty if the name has none."""
     ttl_s: float = RETRY_S
-    failed: str = ""
+    failed_rtype: str = ""
     """The record type, "A" or "AAAA", whose query failed while the other one succeeded; otherwise
     "".
     """
@@ -75,21 +75,21 @@ class Resolver(Protocol):
 class _PresenceStats:
     """Statistics on how often one record appears in the responses for its name."""
 
-    __slots__ = ("has_left", "hits", "misses", "missing")
+    __slots__ = ("hits", "is_removed", "miss_streak", "misses")
 
     def __init__(self) -> None:
         self.hits = self.misses = 0.0
         # The number of consecutive responses from which the record is currently missing.
-        self.missing = 0
-        self.has_left = False
+        self.miss_streak = 0
+        self.is_removed = False
 
-    def note(self, is_present: bool) -> None:
+    def record_presence(self, is_present: bool) -> None:
         if not is_present:
-            self.missing += 1
+            self.miss_streak += 1
             return
-        self.hits, self.misses = self.hits + 1, self.misses + self.missing
-        self.missing, self.has_left = 0, False
-        share = min(1.0, REMEMBERED / (self.hits + self.misses))
+        self.hits, self.misses = self.hits + 1, self.misses + self.miss_streak
+        self.miss_streak, self.is_removed = 0, False
+        share = min(1.0, RESPONSE_WINDOW / (self.hits + self.misses))
         self.hits, self.misses = self.hits * share, self.misses * share
 
 
@@ -106,19 +106,19 @@ class RecordTracker(Generic[T]):
     Keeping a record while its checks pass, as Envoy does, could publish an address that now belongs
     to someone else.
 
-    ``known`` holds the records that a previous process found. ``is_down`` returns whether a
+    ``known_records`` holds the records that a previous process found. ``is_down`` returns whether a
     record's health checks fail; such a record is removed after `MISSED_MIN` misses.
     """
 
     def __init__(
         self,
         lookup: Callable[[], Awaitable[LookupResult[T]]],
-        known: Iterable[T],
+        known_records: Iterable[T],
         clock: Clock,
         is_down: Callable[[T], bool] = lambda record: False,
     ) -> None:
         self._lookup = lookup
-        self._presence = {record: _PresenceStats() for record in known}
+        self._presence = {record: _PresenceStats() for record in known_records}
         self._clock = clock
         self._is_down = is_down
         self.due_mono = float("-inf")
@@ -128,48 +128,48 @@ class RecordTracker(Generic[T]):
 
     @property
     def known(self) -> tuple[T, ...]:
-        return tuple(record for record, seen in self._presence.items() if not seen.has_left)
+        return tuple(record for record, stats in self._presence.items() if not stats.is_removed)
 
     async def records(self) -> tuple[T, ...]:
         """Return all known records, querying again first if the last response has expired."""
         if self._clock.now().mono >= self.due_mono:
             self.problem = ""
             try:
-                answer = await self._lookup()
+                result = await self._lookup()
             except LookupFailed as error:
-                answer = LookupResult[T](error.listed if set(self.known) <= {*error.listed} else ())
-                self.problem = "" if answer.records else str(error)
+                result = LookupResult[T](error.listed if set(self.known) <= {*error.listed} else ())
+                self.problem = "" if result.records else str(error)
             else:
-                self.problem = "" if answer.records else "has no records"
-            if answer.records:
-                await wait_turn(len(answer.records))
-                self._add(answer)
-            ttl_s = min(max(TTL_S_MIN, answer.ttl_s), TTL_S_MAX)
+                self.problem = "" if result.records else "has no records"
+            if result.records:
+                await wait_turn(len(result.records))
+                self._add(result)
+            ttl_s = min(max(TTL_S_MIN, result.ttl_s), TTL_S_MAX)
             self.due_mono = self._clock.now().mono + ttl_s
         return self.known
 
-    def _add(self, answer: LookupResult[T]) -> None:
-        records = set(answer.records)
-        for record in answer.records:
+    def _add(self, result: LookupResult[T]) -> None:
+        records = set(result.records)
+        for record in result.records:
             self._presence.setdefault(record, _PresenceStats())
-        for record, seen in self._presence.items():
-            if record in records or rtype_of(str(record)) != answer.failed:
-                seen.note(record in records)
+        for record, stats in self._presence.items():
+            if record in records or rtype_of(str(record)) != result.failed_rtype:
+                stats.record_presence(record in records)
         baseline = _omission_probability(self._presence.values())
-        for record, seen in self._presence.items():
-            if seen.missing >= MISSED_MIN and not seen.has_left:
-                chance = max(baseline, _omission_probability([seen])) ** seen.missing
-                seen.has_left = chance < CHANCE or self._is_down(record)
-        missing = [seen for seen in self._presence.values() if seen.missing and not seen.has_left]
+        for record, stats in self._presence.items():
+            if stats.miss_streak >= MISSED_MIN and not stats.is_removed:
+                chance = max(baseline, _omission_probability([stats])) ** stats.miss_streak
+                stats.is_removed = chance < CHANCE_THRESHOLD or self._is_down(record)
+        absentees = [s for s in self._presence.values() if s.miss_streak and not s.is_removed]
         capacity = max(RECORDS_MAX - len(records), 0)
-        for seen in sorted(missing, key=lambda one: one.missing)[capacity:]:
-            seen.has_left = True
+        for stats in sorted(absentees, key=lambda entry: entry.miss_streak)[capacity:]:
+            stats.is_removed = True
         # Keep the statistics of a record for a while after it is considered removed. If the record
         # reappears, that shows that the server sometimes omits records that still exist.
         self._presence = {
-            record: seen
-            for record, seen in self._presence.items()
-            if not seen.has_left or seen.missing < REMEMBERED
+            record: stats
+            for record, stats in self._presence.items()
+            if not stats.is_removed or stats.miss_streak < RESPONSE_WINDOW
         }
 
 
@@ -180,6 +180,6 @@ def _omission_probability(stats: Iterable[_PresenceStats]) -> float:
     Only absences that have ended are counted, because an ongoing one may be a real removal.
     """
     hits = misses = 0.0
-    for seen in stats:
-        hits, misses = hits + seen.hits, misses + seen.misses
+    for record_stats in stats:
+        hits, misses = hits + record_stats.hits, misses + record_stats.misses
     return (misses + 1) / (hits + misses + 2)

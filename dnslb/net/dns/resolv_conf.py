@@ -41,10 +41,10 @@ class ResolvConf:
         """
         if name.endswith("."):
             return (name[:-1],)
-        searched = [f"{name}.{domain}".removesuffix(".") for domain in self.search]
+        search_names = [f"{name}.{domain}".removesuffix(".") for domain in self.search]
         has_dots = name.count(".") >= self.ndots
-        found = dict.fromkeys([name, *searched] if has_dots else [*searched, name])
-        return tuple(one for one in found if len(one) <= _NAME_LENGTH_MAX)
+        ordered_names = dict.fromkeys([name, *search_names] if has_dots else [*search_names, name])
+        return tuple(candidate for candidate in ordered_names if len(candidate) <= _NAME_LENGTH_MAX)
 
 
 def read_resolv_conf(path: str = "/etc/resolv.conf") -> ResolvConf:
@@ -75,7 +75,7 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
             options += values
     conf = ResolvConf(
         servers=tuple(servers) or (LOCAL_SERVER,),
-        search=tuple(one.removeprefix(".").removesuffix(".") for one in search),
+        search=tuple(suffix.removeprefix(".").removesuffix(".") for suffix in search),
         rotate="rotate" in options,
         uses_tcp="use-vc" in options,
     )
@@ -99,9 +99,9 @@ def read_hosts(name: str, path: str = "/etc/hosts") -> tuple[str, ...]:
         text = Path(path).read_text(encoding="utf-8", errors="replace")
     except OSError:
         return ()
-    found: list[str] = []
+    addresses: list[str] = []
     for line in text.splitlines():
         address, *names = line.partition("#")[0].split() or [""]
         if name.lower() in map(str.lower, names) and is_ip_address(address):
-            found.append(str(ipaddress.ip_address(address)))
-    return tuple(dict.fromkeys(found))
+            addresses.append(str(ipaddress.ip_address(address)))
+    return tuple(dict.fromkeys(addresses))

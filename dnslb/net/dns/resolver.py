@@ -1,7 +1,7 @@
 """A stub resolver that looks up A, AAAA, SRV and NS records through the system's name servers.
 
 A nonexistent name or record gives an empty result. Any other failure raises `LookupFailed`, except
-if only one of the A and AAAA queries fails: see `LookupResult.failed`.
+if only one of the A and AAAA queries fails: see `LookupResult.failed_rtype`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from dnslb.net.dns.wire import (
 
 T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-_TCP, _EDNS, _PLAIN = "tcp", "edns", "plain"
+_TCP, _EDNS, _PLAIN_UDP = "tcp", "edns", "plain"
 ALIASES_MAX = 16
 """Maximum length of a CNAME chain."""
 PAUSE_S, PAUSE_S_MAX = 0.1, 2.0
@@ -41,7 +41,7 @@ PAUSE_S, PAUSE_S_MAX = 0.1, 2.0
 
 It doubles each round.
 """
-TURN_MAX = 500
+RECORDS_PER_SLICE = 500
 """How many addresses are formatted per event loop iteration; an IPv6 address takes 10 µs."""
 
 
@@ -88,16 +88,16 @@ class SystemResolver:
 
         # Unlike the C library, prefer DNS: hosts files often list addresses that only this host can
         # reach, and the result gets published.
-        listed = tuple(
-            one
-            for one in read_hosts(name.removesuffix("."))
-            if not _is_unusable(ipaddress.ip_address(one))
+        hosts_entries = tuple(
+            address
+            for address in read_hosts(name.removesuffix("."))
+            if not _is_unusable(ipaddress.ip_address(address))
         )
         try:
-            answer = await self._search(conf, name, find)
+            result = await self._search(conf, name, find)
         except LookupFailed as error:
-            raise LookupFailed(str(error), listed) from error
-        return answer if answer.records else LookupResult(listed)
+            raise LookupFailed(str(error), hosts_entries) from error
+        return result if result.records else LookupResult(hosts_entries)
 
     async def find_public_addresses(self, name: str) -> LookupResult[str]:
         """Return the addresses that clients get by following a CNAME to ``name``.
@@ -115,34 +115,34 @@ class SystemResolver:
         """
         conf, chain = self._explicit_conf or read_resolv_conf(), [name.removesuffix(".")]
         while len(chain) <= ALIASES_MAX and chain[-1] not in chain[:-1]:
-            if (answer := await self._query(conf, chain[-1], "CNAME", (_EDNS,))) is None:
+            if (result := await self._query(conf, chain[-1], "CNAME", (_EDNS,))) is None:
                 break
-            chain.append(decode_name(answer.rdatas[0]).lower())
+            chain.append(decode_name(result.rdatas[0]).lower())
         return tuple(chain[1:])
 
     async def _find_addresses(self, conf: ResolvConf, name: str) -> LookupResult[str]:
-        found: list[bytes] = []
+        rdatas: list[bytes] = []
         ttls: list[float] = []
         aliases: list[bytes] = []
         errors: dict[str, LookupFailed] = {}
 
         async def query_type(rtype: str) -> None:
             try:
-                answer = await self._query(conf, name, rtype, (_EDNS, _PLAIN))
+                result = await self._query(conf, name, rtype, (_EDNS, _PLAIN_UDP))
             except LookupFailed as error:
                 errors[rtype] = error
                 return
-            if answer is not None:
-                found.extend(answer.rdatas)
-                ttls.append(answer.ttl)
-                aliases.extend(answer.aliases)
+            if result is not None:
+                rdatas.extend(result.rdatas)
+                ttls.append(result.ttl)
+                aliases.extend(result.aliases)
 
         async with trio.open_nursery() as nursery:
             for rtype in ("A", "AAAA"):
                 nursery.start_soon(query_type, rtype)
-        if errors and not found:
+        if errors and not rdatas:
             raise errors[min(errors)]
-        if not (records := tuple(sorted(await _to_texts(found)))):
+        if not (records := tuple(sorted(await _to_texts(rdatas)))):
             return LookupResult(())
         chain = tuple(map(decode_name, dict.fromkeys(aliases)))
         return LookupResult(records, min(ttls), "".join(errors), chain)
@@ -153,13 +153,13 @@ class SystemResolver:
         async def find(candidate: str) -> LookupResult[SrvRecord]:
             # Try TCP first: SRV responses are large, and over UDP Consul silently omits records
             # that do not fit.
-            answer = await self._query(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN))
-            if answer is None:
+            result = await self._query(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN_UDP))
+            if result is None:
                 return LookupResult(())
-            services = [_to_service(rdata) for rdata in answer.rdatas]
+            services = [_to_service(rdata) for rdata in result.rdatas]
             # A target of "." means that the service is not available at this name (RFC 2782).
-            records = tuple(sorted(one for one in services if one.host not in ("", ".")))
-            return LookupResult(records, answer.ttl)
+            records = tuple(sorted(srv for srv in services if srv.host not in ("", ".")))
+            return LookupResult(records, result.ttl)
 
         return await self._search(conf, name, find)
 
@@ -169,8 +169,8 @@ class SystemResolver:
         Raises `LookupFailed`.
         """
         conf = self._explicit_conf or read_resolv_conf()
-        answer = await self._query(conf, zone, "NS", (_EDNS, _PLAIN))
-        return () if answer is None else tuple(map(decode_name, answer.rdatas))
+        result = await self._query(conf, zone, "NS", (_EDNS, _PLAIN_UDP))
+        return () if result is None else tuple(map(decode_name, result.rdatas))
 
     async def find_zone(self, name: str) -> tuple[str, tuple[str, ...]]:
         """Return the closest zone that encloses ``name``, and that zone's NS host names.
@@ -180,9 +180,9 @@ class SystemResolver:
         conf = self._explicit_conf or read_resolv_conf()
         zone = name
         while zone:
-            answer = await self._query(conf, zone, "NS", (_EDNS, _PLAIN))
-            if answer is not None and answer.owner == encode_name(zone.lower()):
-                return zone, tuple(decode_name(rdata).lower() for rdata in answer.rdatas)
+            result = await self._query(conf, zone, "NS", (_EDNS, _PLAIN_UDP))
+            if result is not None and result.owner == encode_name(zone.lower()):
+                return zone, tuple(decode_name(rdata).lower() for rdata in result.rdatas)
             zone = zone.partition(".")[2]
         return "", ()
 
@@ -191,25 +191,25 @@ class SystemResolver:
     ) -> LookupResult[T]:
         """Return the records of the first search-list expansion of ``name`` that has any."""
         failure: LookupFailed | None = None
-        answer = LookupResult[T](())
+        last_result = LookupResult[T](())
         for candidate in conf.candidates(name):
             if isinstance(failure, _LookupTimeout) and candidate != name:
                 continue
             try:
-                found = await find(candidate)
+                result = await find(candidate)
             except LookupFailed as error:
                 if candidate == self._last_resolved_name:
                     # Do not try the next search domain, which could yield someone else's host.
                     raise
                 failure = error
                 continue
-            if found.records:
+            if result.records:
                 self._last_resolved_name = candidate
-                return found
-            answer = found
+                return result
+            last_result = result
         if failure is not None:
             raise failure
-        return answer
+        return last_result
 
     async def _query(
         self, conf: ResolvConf, name: str, rtype: str, transports: Iterable[str]
@@ -219,17 +219,17 @@ class SystemResolver:
         The ``transports`` are tried in order until one works, because some home routers
         drop EDNS queries and some networks block TCP.
         """
-        what = f"cannot be looked up ({rtype})"
+        error_prefix = f"cannot be looked up ({rtype})"
         try:
             encode_name(name)
         except ValueError as error:
-            raise LookupFailed(f"{what}: {error}") from error
-        failure = LookupFailed(what)
+            raise LookupFailed(f"{error_prefix}: {error}") from error
+        failure = LookupFailed(error_prefix)
         for transport in transports:
             try:
                 return await self._query_servers(conf, name, rtype, transport)
             except LookupFailed as error:
-                failure = type(error)(f"{what}: {error}")
+                failure = type(error)(f"{error_prefix}: {error}")
         raise failure
 
     async def _query_servers(
@@ -237,9 +237,9 @@ class SystemResolver:
     ) -> _ResolvedRecords | None:
         """Query the servers in rounds until the timeout, dropping each one that fails."""
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
-        rounds = max(conf.attempts - 1, 1) if transport == _PLAIN else 1
+        rounds = max(conf.attempts - 1, 1) if transport == _PLAIN_UDP else 1
         by_tcp = conf.uses_tcp or transport == _TCP
-        pause_s, why = PAUSE_S, ""
+        pause_s, reason = PAUSE_S, ""
         with trio.move_on_after(conf.timeout_s * len(servers) * rounds):
             while servers:
                 for server in tuple(servers):
@@ -254,17 +254,17 @@ class SystemResolver:
                             if response is not None:
                                 return _follow_cnames(response, name, rtype)
                         except _UnusableResponse as error:
-                            why = f"{server} returned {error}"
+                            reason = f"{server} returned {error}"
                             servers.remove(server)
                         except (OSError, trio.BrokenResourceError, BadMessage) as error:
                             cause = error.strerror if isinstance(error, OSError) else ""
                             cause = cause or str(error) or "connection lost"
-                            why = f"no valid response from {server} ({cause})"
+                            reason = f"no valid response from {server} ({cause})"
                             servers.remove(server)
                 if servers:
                     await trio.sleep(pause_s)
                     pause_s = min(2 * pause_s, PAUSE_S_MAX)
-            raise LookupFailed(why)
+            raise LookupFailed(reason)
         raise _LookupTimeout(f"timeout waiting for {', '.join(conf.servers)}")
 
     async def _query_server(
@@ -299,8 +299,8 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
         raise _UnusableResponse(dns.rcode.to_text(response.rcode))
     owner, ttls, aliases = encode_name(name.lower()), list[int](), list[bytes]()
     for _ in range(ALIASES_MAX):
-        if (found := response.find_at(owner, RTYPES[rtype])) is not None:
-            return _ResolvedRecords(owner, min([*ttls, found.ttl]), found.rdatas, tuple(aliases))
+        if (rrset := response.find_at(owner, RTYPES[rtype])) is not None:
+            return _ResolvedRecords(owner, min([*ttls, rrset.ttl]), rrset.rdatas, tuple(aliases))
         if (alias := response.find_at(owner, CNAME)) is None:
             return None
         ttls.append(alias.ttl)
@@ -312,9 +312,9 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
 async def _to_texts(rdatas: list[bytes]) -> list[str]:
     """Format A and AAAA record data as addresses. Raises `LookupFailed` for an unroutable one."""
     texts: list[str] = []
-    for first in range(0, len(rdatas), TURN_MAX):
+    for start in range(0, len(rdatas), RECORDS_PER_SLICE):
         await wait_turn(len(rdatas))
-        for ip in map(ipaddress.ip_address, rdatas[first : first + TURN_MAX]):
+        for ip in map(ipaddress.ip_address, rdatas[start : start + RECORDS_PER_SLICE]):
             if _is_unusable(ip):
                 raise LookupFailed(f"resolves to the unroutable address {ip}")
             texts.append(str(ip))
@@ -323,7 +323,7 @@ async def _to_texts(rdatas: list[bytes]) -> list[str]:
 
 def _to_service(rdata: bytes) -> SrvRecord:
     """Parse SRV record data: priority, weight (ignored), port and target (RFC 2782)."""
-    priority, port = (int.from_bytes(rdata[at : at + 2], "big") for at in (0, 4))
+    priority, port = (int.from_bytes(rdata[offset : offset + 2], "big") for offset in (0, 4))
     return SrvRecord(decode_name(rdata[6:]).lower(), port, priority)
 
 

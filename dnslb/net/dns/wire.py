@@ -46,14 +46,14 @@ _TTL_MAX = 0x7FFF_FFFF
 """The largest valid TTL. Larger values are treated as 0 (RFC 2181 8)."""
 _POINTERS_MAX = 127
 _ADDRESS_BYTES = {A: 4, AAAA: 16}
-_NAMES_IN = {NS: (0, 1, 0), CNAME: (0, 1, 0), DNAME: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0)}
-_NAMES_IN[SOA] = (0, 2, 20)
+_RDATA_LAYOUTS = {NS: (0, 1, 0), CNAME: (0, 1, 0), DNAME: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0)}
+_RDATA_LAYOUTS[SOA] = (0, 2, 20)
 """The layout of record types that contain names: leading bytes, number of names, trailing bytes."""
 _MAY_LACK_QUESTION = frozenset(
     {dns.rcode.FORMERR, dns.rcode.SERVFAIL, dns.rcode.NOTIMP, dns.rcode.REFUSED}
 )
-_LENGTHS = {size: bytes([size]) for size in range(1, 64)}
-_PLAIN = re.compile(rb"[A-Za-z0-9_*-]+")
+_LENGTH_BYTES = {size: bytes([size]) for size in range(1, 64)}
+_PLAIN_LABEL = re.compile(rb"[A-Za-z0-9_*-]+")
 
 
 class BadMessage(ValueError):
@@ -83,7 +83,7 @@ def encode_name(name: str) -> bytes:
     try:
         if "\\" not in name:
             labels = name.encode("ascii").split(b".")
-            wire = b"".join([_LENGTHS[len(label)] + label for label in labels]) + b"\0"
+            wire = b"".join([_LENGTH_BYTES[len(label)] + label for label in labels]) + b"\0"
             if len(wire) <= NAME_BYTES_MAX:
                 return wire
     except (KeyError, UnicodeEncodeError):
@@ -99,11 +99,11 @@ def encode_name(name: str) -> bytes:
 
 def decode_name(wire: bytes) -> str:
     """Decode an uncompressed wire-format name into text, without the trailing dot."""
-    labels, at = [], 0
-    while size := wire[at]:
-        labels.append(wire[at + 1 : at + 1 + size])
-        at += size + 1
-    if _PLAIN.fullmatch(b"".join(labels)):
+    labels, offset = [], 0
+    while size := wire[offset]:
+        labels.append(wire[offset + 1 : offset + 1 + size])
+        offset += size + 1
+    if _PLAIN_LABEL.fullmatch(b"".join(labels)):
         return b".".join(labels).decode("ascii")
     import dns.name  # noqa: PLC0415 - lazy: hardly any name needs it
 
@@ -111,33 +111,33 @@ def decode_name(wire: bytes) -> str:
 
 
 def decompress_name(
-    message: bytes, at: int, suffixes: dict[int, bytes], depth: int = 0
+    message: bytes, offset: int, suffixes: dict[int, bytes], depth: int = 0
 ) -> tuple[bytes, int]:
-    """Decompress the name at offset ``at``; return it and the offset that follows it.
+    """Decompress the name at ``offset``; return it and the offset that follows it.
 
     ``suffixes`` caches the targets of the message's compression pointers. Raises `BadMessage` or
     `IndexError` if the name is malformed.
     """
-    start = at
+    start = offset
     parts: list[bytes] = []
-    while size := message[at]:
+    while size := message[offset]:
         if size >= 0xC0:
-            target = (size & 0x3F) << 8 | message[at + 1]
+            target = (size & 0x3F) << 8 | message[offset + 1]
             # Allow only backward pointers, to a limited depth, to rule out loops (RFC 1035 4.1.4).
             if target >= start or depth > _POINTERS_MAX:
                 raise BadMessage("a name in the response has an invalid compression pointer")
             tail = suffixes.get(target)
             if tail is None:
                 tail = suffixes[target] = decompress_name(message, target, suffixes, depth + 1)[0]
-            return (_joined(parts, tail) if parts else tail), at + 2
+            return (_join_labels(parts, tail) if parts else tail), offset + 2
         if size > 63:
             raise BadMessage("a name in the response is malformed")
-        parts.append(message[at : at + size + 1])
-        at += size + 1
-    return _joined(parts, b"\0"), at + 1
+        parts.append(message[offset : offset + size + 1])
+        offset += size + 1
+    return _join_labels(parts, b"\0"), offset + 1
 
 
-def _joined(labels: list[bytes], tail: bytes) -> bytes:
+def _join_labels(labels: list[bytes], tail: bytes) -> bytes:
     name = b"".join(labels) + tail
     if len(name) > NAME_BYTES_MAX:
         raise BadMessage("a name in the response is too long")
@@ -238,10 +238,10 @@ def sign(wire: bytes, signer: Signer | None, wall: float) -> DnsRequest:
     if signer is None:
         return DnsRequest(wire)
     name, algorithm = signer.name, signer.algorithm
-    when = int(wall).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
-    signed = wire + name + _TSIG_HEAD + algorithm + when + _NO_ERROR
-    mac = hmac.digest(signer.secret, signed, signer.digest)
-    rdata = algorithm + when + len(mac).to_bytes(2, "big") + mac + wire[:2] + _NO_ERROR
+    time_fields = int(wall).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
+    signed_data = wire + name + _TSIG_HEAD + algorithm + time_fields + _NO_ERROR
+    mac = hmac.digest(signer.secret, signed_data, signer.digest)
+    rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + wire[:2] + _NO_ERROR
     count = int.from_bytes(wire[10:12], "big") + 1
     record = name + RECORD.pack(_TSIG, ANY, 0, len(rdata)) + rdata
     return DnsRequest(wire[:10] + count.to_bytes(2, "big") + wire[12:] + record, mac, signer, wall)
@@ -261,7 +261,7 @@ class Tsig(NamedTuple):
 
     owner: bytes
     start: int
-    at: int
+    data_start: int
     end: int
 
 
@@ -278,12 +278,12 @@ class DnsMessageReader:
         self._rclass: int | None = IN
         self._suffixes: dict[int, bytes] = {}
         try:
-            self.id, self.flags, self._questions, *self._counts = HEADER.unpack_from(wire)
+            self.id, self.flags, self._question_count, *self._counts = HEADER.unpack_from(wire)
             self.rcode = self.flags & 15
-            at = HEADER.size
-            for _ in range(self._questions):
-                at = name_end(wire, at) + QUESTION.size
-            self.end = at
+            offset = HEADER.size
+            for _ in range(self._question_count):
+                offset = name_end(wire, offset) + QUESTION.size
+            self.end = offset
         except (IndexError, struct.error) as e:
             raise BadMessage("the response is malformed") from e
 
@@ -293,27 +293,27 @@ class DnsMessageReader:
         The messages of a zone transfer may omit the question (RFC 5936 2.2.1).
         """
         opcode = request.wire[2] << 8 & _OPCODE
-        is_ours = self.id == request.id and self.flags & (RESPONSE | _OPCODE) == RESPONSE | opcode
-        if is_ours and request.is_update:
+        is_match = self.id == request.id and self.flags & (RESPONSE | _OPCODE) == RESPONSE | opcode
+        if is_match and request.is_update:
             self._rclass = None  # An update's response may echo records of any class.
-        elif is_ours:
-            if self._questions:
+        elif is_match:
+            if self._question_count:
                 # Comparing bytes is safe: the first name is never compressed, and lower() does not
                 # change length bytes, which are below 64.
                 question = slice(HEADER.size, self.end)
-                echoed, sent = self.wire[question], request.wire[question]
-                is_same = echoed.lower() == sent.lower() and echoed[-4:] == sent[-4:]
-                is_ours = self._questions == 1 and is_same
-                self._rclass = int.from_bytes(echoed[-2:], "big")
+                echoed_bytes, sent = self.wire[question], request.wire[question]
+                is_same = echoed_bytes.lower() == sent.lower() and echoed_bytes[-4:] == sent[-4:]
+                is_match = self._question_count == 1 and is_same
+                self._rclass = int.from_bytes(echoed_bytes[-2:], "big")
             else:
-                is_ours = is_transfer or self.rcode in _MAY_LACK_QUESTION
-        if not is_ours:
+                is_match = is_transfer or self.rcode in _MAY_LACK_QUESTION
+        if not is_match:
             raise BadMessage("the response does not match the request")
 
     def records(self) -> Iterator[Record]:
         """Yield the records of the answer and authority sections."""
         wire, at, suffixes = self.wire, self.end, self._suffixes
-        *counts, others = self._counts
+        *counts, additional_count = self._counts
         try:
             for section, count in enumerate(counts, ANSWER):
                 for _ in range(count):
@@ -324,73 +324,73 @@ class DnsMessageReader:
                     start = at + RECORD.size
                     at = start + size
                     yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, at
-            self._read_additional(at, others)
+            self._read_additional(at, additional_count)
         except (IndexError, struct.error) as e:
             raise BadMessage("the response is malformed") from e
         if self.end > len(wire):
             raise BadMessage("the response is malformed")
 
-    def _read_additional(self, at: int, count: int) -> None:
+    def _read_additional(self, offset: int, count: int) -> None:
         """Scan the additional section for the TSIG record and the extended rcode."""
         wire = self.wire
-        for left in range(count, 0, -1):
-            start, at = at, name_end(wire, at)
-            rtype, rclass, ttl, size = RECORD.unpack_from(wire, at)
-            at += RECORD.size
+        for remaining_count in range(count, 0, -1):
+            start, offset = offset, name_end(wire, offset)
+            rtype, rclass, ttl, size = RECORD.unpack_from(wire, offset)
+            offset += RECORD.size
             if rtype == _OPT:
                 self.rcode |= ttl >> 24 << 4
             elif rtype == _TSIG:
-                if (left, rclass, ttl) != (1, ANY, 0):
+                if (remaining_count, rclass, ttl) != (1, ANY, 0):
                     raise BadMessage(
                         "the response's TSIG signature is malformed or is not the last record"
                     )
                 owner = decompress_name(wire, start, {})[0]
-                self.tsig = Tsig(owner.lower(), start, at, at + size)
-            at += size
-        self.end = at
+                self.tsig = Tsig(owner.lower(), start, offset, offset + size)
+            offset += size
+        self.end = offset
 
-    def rdata(self, rtype: int, at: int, end: int) -> bytes:
+    def rdata(self, rtype: int, offset: int, end: int) -> bytes:
         """Validate and return a record's data, with any names in it decompressed."""
         wire = self.wire
         if end > len(wire):
             raise BadMessage("the response is malformed")
-        size = end - at
-        if (names_in := _NAMES_IN.get(rtype)) is None:
+        size = end - offset
+        if (layout := _RDATA_LAYOUTS.get(rtype)) is None:
             if size == _ADDRESS_BYTES.get(rtype, size) and (
-                rtype != TXT or _is_text(wire, at, end)
+                rtype != TXT or _is_text(wire, offset, end)
             ):
-                return wire[at:end]
+                return wire[offset:end]
             raise BadMessage("the response is malformed")
-        before, names, behind = names_in
-        parts = [wire[at : at + before]]
-        at += before
+        prefix_size, names, suffix_size = layout
+        parts = [wire[offset : offset + prefix_size]]
+        offset += prefix_size
         try:
             for _ in range(names):
-                name, at = decompress_name(wire, at, self._suffixes)
+                name, offset = decompress_name(wire, offset, self._suffixes)
                 parts.append(name)
         except IndexError as e:
             raise BadMessage("the response is malformed") from e
-        if at + behind != end:
+        if offset + suffix_size != end:
             raise BadMessage("the response is malformed")
-        return b"".join([*parts, wire[at:end]])
+        return b"".join([*parts, wire[offset:end]])
 
 
-def name_end(wire: bytes, at: int) -> int:
-    """Return the offset just past the name at ``at``. Raises `IndexError` if it is truncated."""
-    while size := wire[at]:
+def name_end(wire: bytes, offset: int) -> int:
+    """Return the offset just past the name at ``offset``. Raises `IndexError` if truncated."""
+    while size := wire[offset]:
         if size >= 0xC0:
-            return at + 2
-        at += size + 1
-    return at + 1
+            return offset + 2
+        offset += size + 1
+    return offset + 1
 
 
-def _is_text(wire: bytes, at: int, end: int) -> bool:
+def _is_text(wire: bytes, offset: int, end: int) -> bool:
     """Return whether TXT record data consists of one or more complete strings."""
-    if at == end:
+    if offset == end:
         return False
-    while at < end:
-        at += 1 + wire[at]
-    return at == end
+    while offset < end:
+        offset += 1 + wire[offset]
+    return offset == end
 
 
 class TsigVerifier:
@@ -402,7 +402,7 @@ class TsigVerifier:
         self._wall = request.wall
         self._context: hmac.HMAC | None = None
         self._is_first = True
-        self._unsigned = 0
+        self._unsigned_count = 0
 
     def check(self, message: DnsMessageReader, *, is_last: bool = True) -> int | None:
         """Verify the next message, whose records must already have been read.
@@ -423,15 +423,15 @@ class TsigVerifier:
         if code := int.from_bytes(error[:2], "big"):
             raise TsigRejected(_TSIG_ERRORS.get(code, "TSIG error"))
         count = int.from_bytes(wire[10:12], "big") - 1
-        signed = original_id + wire[2:10] + count.to_bytes(2, "big") + wire[12 : tsig.start]
+        signed_data = original_id + wire[2:10] + count.to_bytes(2, "big") + wire[12 : tsig.start]
         if self._is_first:
-            signed += signer.name + _TSIG_HEAD + signer.algorithm + times + error
+            signed_data += signer.name + _TSIG_HEAD + signer.algorithm + times + error
         else:
-            signed += times
+            signed_data += times
         if self._context is None:
-            expected = hmac.digest(signer.secret, _sized(self._mac) + signed, signer.digest)
+            expected = hmac.digest(signer.secret, _sized(self._mac) + signed_data, signer.digest)
         else:
-            self._context.update(signed)
+            self._context.update(signed_data)
             expected = self._context.digest()
         if algorithm != signer.algorithm or not hmac.compare_digest(expected, mac):
             raise BadMessage("the response's TSIG signature fails to verify")
@@ -439,13 +439,13 @@ class TsigVerifier:
         # Compare with the request's signing time: the local clock may have jumped since then.
         if abs(signed_wall - self._wall) > fudge:
             raise BadMessage("the response's TSIG timestamp is outside the allowed clock skew")
-        self._mac, self._context, self._is_first, self._unsigned = mac, None, False, 0
+        self._mac, self._context, self._is_first, self._unsigned_count = mac, None, False, 0
         return signed_wall
 
     def _add_unsigned(self, wire: bytes, signer: Signer, *, is_last: bool) -> None:
         """Accept an unsigned message of a zone transfer, which the next signature must cover."""
-        self._unsigned += 1
-        if self._is_first or self._unsigned > UNSIGNED_MAX:
+        self._unsigned_count += 1
+        if self._is_first or self._unsigned_count > UNSIGNED_MAX:
             raise NotSigned("the response is not signed")
         if is_last:
             raise NotSigned("the last message of the response is not signed")
@@ -461,15 +461,15 @@ def _sized(mac: bytes) -> bytes:
 def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
     """Split TSIG data into algorithm, time and fudge, MAC, original id, and error with the rest."""
     try:
-        algorithm, at = decompress_name(wire, tsig.at, {})
-        mac_at = at + 10
+        algorithm, offset = decompress_name(wire, tsig.data_start, {})
+        mac_at = offset + 10
         mac_end = mac_at + int.from_bytes(wire[mac_at - 2 : mac_at], "big")
-        other = int.from_bytes(wire[mac_end + 4 : mac_end + 6], "big")
+        other_length = int.from_bytes(wire[mac_end + 4 : mac_end + 6], "big")
     except IndexError as e:
         raise BadMessage("the response's TSIG signature is malformed") from e
-    if mac_end + 6 + other != tsig.end:
+    if mac_end + 6 + other_length != tsig.end:
         raise BadMessage("the response's TSIG signature is malformed")
-    times, original_id = wire[at : at + 8], wire[mac_end : mac_end + 2]
+    times, original_id = wire[offset : offset + 8], wire[mac_end : mac_end + 2]
     return algorithm.lower(), times, wire[mac_at:mac_end], original_id, wire[mac_end + 2 : tsig.end]
 
 
@@ -498,9 +498,9 @@ class DnsResponse(NamedTuple):
 
     def find_at(self, owner: bytes, rtype: int) -> ParsedRRset | None:
         """Return an RRset like `find`, given its owner in lowercase wire format."""
-        for rrs in self.answer:
-            if rrs.rtype == rtype and rrs.owner == owner:
-                return rrs
+        for rrset in self.answer:
+            if rrset.rtype == rtype and rrset.owner == owner:
+                return rrset
         return None
 
 
@@ -519,17 +519,17 @@ def parse_response(
     ttls: dict[tuple[int, bytes, int], int] = {}
     rdatas: dict[tuple[int, bytes, int], dict[bytes, None]] = {}
     is_update = request.is_update
-    for section, owner, rtype, ttl, at, end in message.records():
+    for section, owner, rtype, ttl, start, end in message.records():
         if not is_update:
             key = section, owner, rtype
             if ttl < ttls.setdefault(key, ttl):
                 ttls[key] = ttl
-            rdatas.setdefault(key, {})[message.rdata(rtype, at, end)] = None
+            rdatas.setdefault(key, {})[message.rdata(rtype, start, end)] = None
     signed_at = TsigVerifier(request).check(message)
     if message.end != len(wire) and not ignore_trailing:
         raise BadMessage("the response has trailing bytes")
     sections: dict[int, list[ParsedRRset]] = {ANSWER: [], AUTHORITY: []}
-    for key, found in rdatas.items():
-        sections[key[0]].append(ParsedRRset(key[1], key[2], ttls[key], tuple(found)))
+    for key, rrset_rdatas in rdatas.items():
+        sections[key[0]].append(ParsedRRset(key[1], key[2], ttls[key], tuple(rrset_rdatas)))
     answer, authority = tuple(sections[ANSWER]), tuple(sections[AUTHORITY])
     return DnsResponse(message.flags, to_rcode(message.rcode), answer, authority, signed_at)

@@ -53,13 +53,13 @@ class HttpFailure(DnslbError):
         self,
         sentence: str,
         *,
-        sent: bool = False,
+        was_sent: bool = False,
         partial: ClientResponse | None = None,
         by_proxy: bool = False,
     ) -> None:
         super().__init__(sentence)
         # Whether the server may have received all or part of the request.
-        self.sent = sent
+        self.was_sent = was_sent
         # The part of the response that was received, if any.
         self.partial = partial
         # Whether the proxy refused the request or is misconfigured.
@@ -82,7 +82,7 @@ class HttpClient:
     """An HTTP client with a connection pool for one service.
 
     Without a TLS ``context``, no CA is trusted, which suffices for plain HTTP. Set
-    ``shows_certificate`` if the context has a client certificate, so that errors can mention it.
+    ``has_client_cert`` if the context has a client certificate, so that errors can mention it.
     ``proxy`` is the result of `proxy_for`. Idle connections are kept for ``idle_s_max`` seconds or,
     if that is None, until the server closes them.
     """
@@ -91,14 +91,14 @@ class HttpClient:
         self,
         context: ssl.SSLContext | None = None,
         *,
-        shows_certificate: bool = False,
+        has_client_cert: bool = False,
         proxy: str | None = None,
         connections_max: int = 1,
         connect_s_max: float | None = None,
         idle_s_max: float | None = None,
     ) -> None:
         self._context = context or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._shows_certificate = shows_certificate
+        self._has_client_cert = has_client_cert
         self._proxy = proxy
         self._limits = httpx.Limits(max_connections=connections_max, keepalive_expiry=idle_s_max)
         self._timeout = httpx.Timeout(None, connect=connect_s_max, pool=connect_s_max)
@@ -135,7 +135,7 @@ class HttpClient:
         """
         extensions = {} if server_name is None else {"sni_hostname": server_name}
         try:
-            return self._opened().build_request(
+            return self._ensure_client().build_request(
                 method, url, headers=headers, content=content, extensions=extensions
             )
         except (httpx.InvalidURL, UnicodeError) as error:
@@ -159,19 +159,17 @@ class HttpClient:
         idempotent requests, which are retried once if the server closes an idle connection just as
         it is reused. ``on_sent`` is called once the whole request has been sent.
         """
-        exchange = HttpExchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
+        exchange = HttpExchange(request, bytes_max, self._has_client_cert, may_connect, on_sent)
         with trio.move_on_after(s_max):
             try:
                 return await self._send_once(exchange, head_s_max)
             except _StaleConnection:
                 if not may_repeat:
                     raise
-            exchange = HttpExchange(
-                request, bytes_max, self._shows_certificate, may_connect, on_sent
-            )
+            exchange = HttpExchange(request, bytes_max, self._has_client_cert, may_connect, on_sent)
             return await self._send_once(exchange, head_s_max)
-        what = "response" if exchange.partial is None else "complete response"
-        raise exchange.failure(ResponseTimeout, f"no {what} within {s_max:g} s")
+        missing_part = "response" if exchange.partial is None else "complete response"
+        raise exchange.failure(ResponseTimeout, f"no {missing_part} within {s_max:g} s")
 
     async def _send_once(self, exchange: HttpExchange, head_s_max: float) -> ClientResponse:
         async with self._run(exchange, head_s_max):
@@ -187,7 +185,7 @@ class HttpClient:
         ``bytes_max`` limits each line or, if it is read at once, the whole body. Raises
         `HttpFailure`.
         """
-        exchange = HttpExchange(request, bytes_max, self._shows_certificate)
+        exchange = HttpExchange(request, bytes_max, self._has_client_cert)
         async with self._run(exchange, head_s_max):
             yield exchange
 
@@ -195,7 +193,7 @@ class HttpClient:
     async def _run(self, exchange: HttpExchange, head_s_max: float) -> AsyncIterator[None]:
         try:
             with trio.move_on_after(head_s_max) as scope:
-                await exchange.begin(self._opened())
+                await exchange.begin(self._ensure_client())
             if scope.cancelled_caught:
                 raise exchange.failure(ResponseTimeout, f"no response within {head_s_max:g} s")
             yield
@@ -203,7 +201,7 @@ class HttpClient:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await exchange.aclose()
 
-    def _opened(self) -> httpx.AsyncClient:
+    def _ensure_client(self) -> httpx.AsyncClient:
         if self._client is None:
             self._client = httpx.AsyncClient(
                 transport=self._transport(),
@@ -218,8 +216,8 @@ class HttpClient:
         proxy = None
         try:
             if self._proxy is not None:
-                own_context = self._context if self._proxy.startswith("https:") else None
-                proxy = httpx.Proxy(self._proxy, ssl_context=own_context)
+                proxy_context = self._context if self._proxy.startswith("https:") else None
+                proxy = httpx.Proxy(self._proxy, ssl_context=proxy_context)
             # Without trust_env=False, httpx reads the proxy variables itself and fails on some
             # valid ones.
             return httpx.AsyncHTTPTransport(
@@ -254,7 +252,7 @@ class HttpExchange:
         self,
         request: httpx.Request,
         bytes_max: int,
-        shows_certificate: bool,
+        has_client_cert: bool,
         may_connect: bool = True,
         on_sent: Callable[[], None] = lambda: None,
     ) -> None:
@@ -262,7 +260,7 @@ class HttpExchange:
         self.headers: Mapping[str, str] = {}
         self._request = request
         self._bytes_max = bytes_max
-        self._shows_certificate = shows_certificate
+        self._has_client_cert = has_client_cert
         self._may_connect = may_connect
         self._on_sent = on_sent
         self._has_connected = self._is_sent = False
@@ -284,12 +282,12 @@ class HttpExchange:
     def failure(
         self, kind: type[HttpFailure], sentence: str, *, by_proxy: bool = False
     ) -> HttpFailure:
-        return kind(sentence, sent=self._is_sent, partial=self.partial, by_proxy=by_proxy)
+        return kind(sentence, was_sent=self._is_sent, partial=self.partial, by_proxy=by_proxy)
 
     async def begin(self, client: httpx.AsyncClient) -> None:
         """Send the request and wait for the response headers."""
         self._request.extensions = {**self._request.extensions, "trace": self._on_trace_event}
-        with self._translated():
+        with self._translate_errors():
             response = await client.send(self._request, stream=True)
         self.status = response.status_code
         self.headers = {name.lower(): value for name, value in response.headers.items()}
@@ -315,11 +313,11 @@ class HttpExchange:
 
     async def _receive(self) -> bool:
         """Buffer the next chunk of the body. Return False at the end of the body."""
-        with self._translated():
-            piece = await anext(self._chunks, None)
-        if piece is None:
+        with self._translate_errors():
+            chunk = await anext(self._chunks, None)
+        if chunk is None:
             return False
-        self._buffer += piece
+        self._buffer += chunk
         if len(self._buffer) > self._bytes_max:
             raise self.failure(ResponseTooLarge, f"the response exceeds {self._bytes_max} bytes")
         return True
@@ -360,7 +358,7 @@ class HttpExchange:
             self._on_sent()
 
     @contextmanager
-    def _translated(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         """Convert httpx exceptions into `HttpFailure`."""
         try:
             yield
@@ -375,7 +373,7 @@ class HttpExchange:
             tls = self._request.url.scheme == "https"
             raise self.failure(
                 _StaleConnection if is_stale else HttpFailure,
-                _describe_error(error, tls, self._shows_certificate),
+                _describe_error(error, tls, self._has_client_cert),
                 by_proxy=isinstance(error, httpx.ProxyError),
             ) from error
 
@@ -386,10 +384,10 @@ _DISCONNECT_ERRORS = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolErr
 _DISCONNECT_ERRNOS = frozenset({None, errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED})
 # Phrases in h11's and httpcore's errors that mean that the peer closed the connection.
 _DISCONNECT_PHRASES = ("disconnected", "peer closed connection")
-_LENGTH_MAX = 200
+_MESSAGE_LENGTH_MAX = 200
 
 
-def _describe_error(error: Exception, tls: bool, shows_certificate: bool) -> str:
+def _describe_error(error: Exception, tls: bool, has_client_cert: bool) -> str:
     """Describe an httpx error for the operator.
 
     If a client certificate was presented over TLS, a disconnect may mean that the server rejected
@@ -408,32 +406,32 @@ def _describe_error(error: Exception, tls: bool, shows_certificate: bool) -> str
         elif isinstance(cause, OSError) and cause.errno not in _DISCONNECT_ERRNOS:
             return os.strerror(cause.errno or 0).lower()
     if tls and isinstance(error, httpx.ConnectError):
-        why = "; it may have rejected our certificate" if shows_certificate else ""
-        return f"{describe_handshake_error(error, 'server')}{why}"
+        hint = "; it may have rejected our certificate" if has_client_cert else ""
+        return f"{describe_handshake_error(error, 'server')}{hint}"
     if not isinstance(error, httpx.RemoteProtocolError) or any(
-        w in str(error) for w in _DISCONNECT_PHRASES
+        phrase in str(error) for phrase in _DISCONNECT_PHRASES
     ):
-        if tls and shows_certificate:
+        if tls and has_client_cert:
             return describe_early_disconnect()
-        why = "" if tls else "; it may expect https"
-        return f"the server closed the connection before completing its response{why}"
+        hint = "" if tls else "; it may expect https"
+        return f"the server closed the connection before completing its response{hint}"
     return _one_line(error)
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
     """Yield the error, its causes and the members of any exception groups, breadth first."""
-    seen: set[int] = set()
-    waiting: list[BaseException | None] = [error]
-    while waiting:
-        one = waiting.pop(0)
-        if one is None or id(one) in seen:
+    visited_ids: set[int] = set()
+    queue: list[BaseException | None] = [error]
+    while queue:
+        cause = queue.pop(0)
+        if cause is None or id(cause) in visited_ids:
             continue
-        seen.add(id(one))
-        yield one
-        if isinstance(one, BaseExceptionGroup):
-            waiting.extend(one.exceptions)
-        waiting.extend((one.__cause__, one.__context__))
+        visited_ids.add(id(cause))
+        yield cause
+        if isinstance(cause, BaseExceptionGroup):
+            queue.extend(cause.exceptions)
+        queue.extend((cause.__cause__, cause.__context__))
 
 
 def _one_line(error: Exception) -> str:
-    return single_line(str(error)[:_LENGTH_MAX]).rstrip(".") or type(error).__name__
+    return single_line(str(error)[:_MESSAGE_LENGTH_MAX]).rstrip(".") or type(error).__name__

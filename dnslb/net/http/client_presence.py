@@ -12,7 +12,7 @@ RESET_WAIT_S = 0.5
 """How long to wait for a TCP reset before a client counts as half-closed."""
 _POLL_S = 0.01
 _RESPONSE_START = b"H"
-_GONE = select.POLLHUP | select.POLLERR
+_HANGUP_EVENTS = select.POLLHUP | select.POLLERR
 
 
 class ClientPresence:
@@ -25,22 +25,22 @@ class ClientPresence:
 
     def __init__(self, stream: trio.abc.Stream) -> None:
         self._stream = stream
-        self.sent = b""
+        self.sent_bytes = b""
         """The part of the response that has already been sent."""
         self._reset_due_mono = 0.0
 
-    async def has_left(self) -> bool:
+    async def is_disconnected(self) -> bool:
         """Return whether the client is known to have closed the connection."""
         await trio.lowlevel.checkpoint()
-        if self._events() == select.POLLRDHUP and not self.sent and self._is_tcp():
-            self.sent, self._reset_due_mono = _RESPONSE_START, mono_s() + RESET_WAIT_S
+        if self._events() == select.POLLRDHUP and not self.sent_bytes and self._is_tcp():
+            self.sent_bytes, self._reset_due_mono = _RESPONSE_START, mono_s() + RESET_WAIT_S
             # Cancelling a write would break a TLS stream.
             with trio.move_on_after(RESET_WAIT_S, shield=True):
                 try:
-                    await self._stream.send_all(self.sent)
+                    await self._stream.send_all(self.sent_bytes)
                 except (trio.BrokenResourceError, trio.ClosedResourceError):
                     return True
-        while not self._events() & _GONE:
+        while not self._events() & _HANGUP_EVENTS:
             if mono_s() >= self._reset_due_mono:
                 return False
             await trio.sleep(_POLL_S)
@@ -49,8 +49,8 @@ class ClientPresence:
     @property
     def _socket(self) -> trio.socket.SocketType | None:
         stream = self._stream
-        plain = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
-        return plain.socket if isinstance(plain, trio.SocketStream) else None
+        transport = stream.transport_stream if isinstance(stream, trio.SSLStream) else stream
+        return transport.socket if isinstance(transport, trio.SocketStream) else None
 
     def _is_tcp(self) -> bool:
         return self._socket is not None and self._socket.family != trio.socket.AF_UNIX
@@ -59,7 +59,7 @@ class ClientPresence:
         if (sock := self._socket) is None:
             return 0
         if sock.fileno() < 0:
-            return _GONE
+            return _HANGUP_EVENTS
         poller = select.poll()
         poller.register(sock.fileno(), select.POLLRDHUP)
         return next((events for _, events in poller.poll(0)), 0)

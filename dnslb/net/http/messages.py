@@ -21,7 +21,7 @@ EVENTS = "text/event-stream"
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _VALUE = re.compile(r"[\x21-\x7e\x80-\xff](?:[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff])?|")
 # Handlers may not set these headers: the server controls framing and connection reuse.
-_FRAMING = frozenset({"connection", "content-length", "content-type", "transfer-encoding"})
+_FRAMING_HEADERS = frozenset({"connection", "content-length", "content-type", "transfer-encoding"})
 
 
 class HttpError(Exception):
@@ -99,7 +99,7 @@ class Response:
             if not _TOKEN.fullmatch(name) or not _VALUE.fullmatch(value):
                 raise ValueError(f"not a header: {name!r}: {value!r}")
         for name, _value in self.headers:
-            if name.lower() in _FRAMING:
+            if name.lower() in _FRAMING_HEADERS:
                 raise ValueError(
                     f"a handler must not set the {name} header; it is set by the server"
                 )
@@ -172,20 +172,20 @@ class Routes:
             self._by_path.setdefault(path, {})[method] = handler
 
     async def __call__(self, request: ServerRequest) -> Response:
-        by_method = self._find(request.path)
+        by_method = self._find_handlers(request.path)
         if by_method is None:
             raise HttpError(404, "Not found.")
         method = "GET" if request.method == "HEAD" else request.method
         handler = by_method.get(method)
         if handler is None:
-            allowed = {*by_method, *(["HEAD"] if "GET" in by_method else [])}
-            allow = ", ".join(sorted(allowed))
-            raise HttpError(405, f"Method not allowed; use {allow}.", (("allow", allow),))
+            allowed_methods = {*by_method, *(["HEAD"] if "GET" in by_method else [])}
+            methods = ", ".join(sorted(allowed_methods))
+            raise HttpError(405, f"Method not allowed; use {methods}.", (("allow", methods),))
         return await handler(request)
 
-    def _find(self, path: str) -> dict[str, Handler] | None:
-        found = self._by_path.get(path)
-        while found is None and path:
+    def _find_handlers(self, path: str) -> dict[str, Handler] | None:
+        handlers = self._by_path.get(path)
+        while handlers is None and path:
             path = path.rpartition("/")[0]
-            found = self._by_path.get(f"{path}/*")
-        return found
+            handlers = self._by_path.get(f"{path}/*")
+        return handlers

@@ -14,7 +14,7 @@ from urllib.request import getproxies
 from dnslb.errors import ConfigError
 
 _UPPERCASE_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
-VARIABLES = (*_UPPERCASE_VARIABLES, *map(str.lower, _UPPERCASE_VARIABLES))
+PROXY_VARIABLES = (*_UPPERCASE_VARIABLES, *map(str.lower, _UPPERCASE_VARIABLES))
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _SCHEMES = ("http", "https", "socks5", "socks5h")
 
@@ -25,10 +25,10 @@ def proxy_for(url: str) -> str | None:
     The result may contain a password. Raises `ConfigError`, whose message never does.
     """
     scheme, host, port = _parse_url(url)
-    named = getproxies()
-    variable = scheme if named.get(scheme) else "all"
-    proxy = named.get(variable, "").strip()
-    if not proxy or _is_direct(host.rstrip("."), port, named.get("no", "")):
+    proxies = getproxies()
+    variable = scheme if proxies.get(scheme) else "all"
+    proxy = proxies.get(variable, "").strip()
+    if not proxy or _is_direct(host.rstrip("."), port, proxies.get("no", "")):
         return None
     if "://" not in proxy:
         proxy = f"http://{proxy}"
@@ -72,7 +72,7 @@ def _is_direct(host: str, port: int, no_proxy: str) -> bool:
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
     for entry in no_proxy.lower().replace(",", " ").split():
-        name, only_port = _split(entry)
+        name, only_port = _split_host_port(entry)
         if only_port not in (None, port):
             continue
         if entry == "*" or (_is_in(address, name) if address else _matches_domain(host, name)):
@@ -80,7 +80,7 @@ def _is_direct(host: str, port: int, no_proxy: str) -> bool:
     return False
 
 
-def _split(entry: str) -> tuple[str, int | None]:
+def _split_host_port(entry: str) -> tuple[str, int | None]:
     """Split a `NO_PROXY` entry into host and port.
 
     Networks and bare IPv6 addresses have no port.

@@ -72,11 +72,11 @@ class HttpServer:
         """Serve until `shutdown`, then close the listeners and let requests finish within the grace
         period.
         """
-        async with trio.open_nursery() as clients, trio.open_nursery() as accepting:
-            accepting.start_soon(self._accept, listeners, clients)
+        async with trio.open_nursery() as clients, trio.open_nursery() as acceptors:
+            acceptors.start_soon(self._accept, listeners, clients)
             task_status.started()
             await self._service.closing.wait()
-            accepting.cancel_scope.cancel()
+            acceptors.cancel_scope.cancel()
 
     async def _accept(
         self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], clients: trio.Nursery
@@ -96,7 +96,7 @@ class HttpServer:
         for clients in self._clients.values():
             for client in clients:
                 client.end_idle()
-                client.whole.deadline = deadline
+                client.connection_scope.deadline = deadline
 
     async def serve_stream(
         self, stream: trio.abc.Stream, *, received: bytes = b"", peer: PeerIdentity | None = None
@@ -109,26 +109,26 @@ class HttpServer:
         """
         service = self._service
         try:
-            peer_at_first = peer or read_peer(stream)
+            initial_peer = peer or read_peer(stream)
         except OSError:
             return await trio.aclose_forcefully(stream)  # The client has already disconnected.
-        client = ClientState(service, peer_at_first)
+        client = ClientState(service, initial_peer)
         refusal = self._make_room(client)
         if refusal is not None:
             client.report_rejection(refusal, "connection limit reached, and no connection is idle")
             return await _reject_busy(stream)
-        self._enter(client)
+        self._add_client(client)
         try:
-            with client.whole:
+            with client.connection_scope:
                 if await self._handshake(client, stream, peer):
                     await HttpServerConnection(client, stream, received).run()
                     await _close(stream, service.limits.linger_s)
-            if client.whole.cancelled_caught:
+            if client.connection_scope.cancelled_caught:
                 client.report_rejection(RejectionReason.GRACE_ENDED, "closed by server shutdown")
         except* Exception as group:  # noqa: BLE001  # one connection's fault ends one connection
             client.report_error(RejectionReason.STREAM_FAILED, group, "serving a connection")
         finally:
-            self._leave(client)
+            self._remove_client(client)
             await trio.aclose_forcefully(stream)
         return None
 
@@ -141,33 +141,33 @@ class HttpServer:
         """
         if not isinstance(stream, trio.SSLStream):
             return True
-        done = False
+        is_complete = False
         try:
-            with client.idling(self._service.limits.handshake_s) as waiting:
+            with client.idling(self._service.limits.handshake_s) as idle_scope:
                 await stream.do_handshake()
                 client.peer = peer or read_peer(stream)
-                done = True
+                is_complete = True
         except (*_CLOSED_ERRORS, OSError) as error:
             client.report_rejection(
                 RejectionReason.HANDSHAKE_FAILED, describe_handshake_error(error, "client")
             )
             return False
-        if not done and mono_s() >= waiting.deadline:
+        if not is_complete and mono_s() >= idle_scope.deadline:
             client.report_rejection(
                 RejectionReason.HANDSHAKE_TIMEOUT, "the TLS handshake took too long"
             )
-        return done
+        return is_complete
 
     # ---------------------------------------------------------------------------- the places
 
-    def _enter(self, client: ClientState) -> None:
+    def _add_client(self, client: ClientState) -> None:
         self._clients.setdefault(client.account, {})[client] = None
         self._service.stats.open += 1
-        self._service.stats.accepted += 1
+        self._service.stats.accepted_connections += 1
         if self._service.closing.is_set():
-            client.whole.deadline = mono_s() + self._service.limits.grace_s
+            client.connection_scope.deadline = mono_s() + self._service.limits.grace_s
 
-    def _leave(self, client: ClientState) -> None:
+    def _remove_client(self, client: ClientState) -> None:
         del self._clients[client.account][client]
         if not self._clients[client.account]:
             del self._clients[client.account]
@@ -179,23 +179,23 @@ class HttpServer:
         Return the limit that applies if none is idle.
         """
         limits = self._service.limits
-        of_account = self._clients.get(client.account, {})
-        if len(of_account) >= limits.connections_per_peer_max:
-            return None if _evict_one(of_account) else RejectionReason.PEER_CONNECTIONS
+        account_clients = self._clients.get(client.account, {})
+        if len(account_clients) >= limits.connections_per_peer_max:
+            return None if _evict_idle_client(account_clients) else RejectionReason.PEER_CONNECTIONS
         if self._service.stats.open >= limits.connections_max:
             by_size = sorted(self._clients.values(), key=len, reverse=True)
-            return None if any(map(_evict_one, by_size)) else RejectionReason.CONNECTIONS
+            return None if any(map(_evict_idle_client, by_size)) else RejectionReason.CONNECTIONS
         return None
 
 
-def _evict_one(clients: dict[ClientState, None]) -> bool:
+def _evict_idle_client(clients: dict[ClientState, None]) -> bool:
     """Close the connection that has been idle longest. Return False if none is idle."""
-    idle = [client for client in clients if client.idle_since is not None]
-    if not idle:
+    idle_clients = [client for client in clients if client.idle_since is not None]
+    if not idle_clients:
         return False
-    longest = min(idle, key=lambda client: client.idle_since or 0.0)
-    longest.end_idle()
-    longest.report_rejection(
+    longest_idle = min(idle_clients, key=lambda client: client.idle_since or 0.0)
+    longest_idle.end_idle()
+    longest_idle.report_rejection(
         RejectionReason.EVICTED, "idle connection closed to make room for a new one"
     )
     return True

@@ -114,11 +114,11 @@ class HttpStats:
 
     open: int = 0
     bodies_bytes: int = 0
-    accepted: int = 0
+    accepted_connections: int = 0
     requests: int = 0
     answers: Counter[int] = field(default_factory=Counter)
     """Responses by status code, including the server's own rejections."""
-    refused: Counter[RejectionReason] = field(default_factory=Counter)
+    rejections: Counter[RejectionReason] = field(default_factory=Counter)
 
 
 Throttle = Callable[[PeerIdentity], float]
@@ -149,7 +149,7 @@ class ClientState:
         self.service = service
         self.peer = peer
         self.account = peer.limit_key
-        self.whole = trio.CancelScope()
+        self.connection_scope = trio.CancelScope()
         """The cancel scope of the whole connection. Shutdown gives it a deadline."""
         self.idle_since: float | None = None
         self._idle_scope: trio.CancelScope | None = None
@@ -178,13 +178,13 @@ class ClientState:
 
     def report_rejection(self, kind: RejectionReason, sentence: str) -> None:
         """Count and report a rejection."""
-        self.service.stats.refused[kind] += 1
+        self.service.stats.rejections[kind] += 1
         self.service.on_refused(kind, self.peer, sentence)
 
     def report_error(self, kind: RejectionReason, error: Exception, activity: str) -> None:
         """Count and report an exception, noting what the server was doing for which peer."""
         error.add_note(f"while {activity} for {self.peer}")
-        self.service.stats.refused[kind] += 1
+        self.service.stats.rejections[kind] += 1
         self.service.on_error(error)
 
 
@@ -197,43 +197,43 @@ class _Sender:
     def __init__(self, send: Send) -> None:
         self._send = send
         self._lock = trio.Lock()
-        self.last_at = mono_s()
+        self.last_send_at = mono_s()
 
     async def send(self, data: bytes) -> None:
         async with self._lock:
             await self._send(data)
-            self.last_at = mono_s()
+            self.last_send_at = mono_s()
 
 
 async def send_stream(
     body: AsyncIterator[bytes],
     send: Send,
-    wait_left: Callable[[], Awaitable[None]],
+    wait_disconnect: Callable[[], Awaitable[None]],
     *,
     heartbeat: bytes = b"",
     heartbeat_s: float = 0.0,
 ) -> bool:
     """Stream ``body`` item by item, with heartbeats in between.
 
-    Returns True if everything was sent, and False if ``wait_left`` reports a disconnect first.
-    Exceptions from ``send`` or ``body`` are raised directly, not in an exception group, and no task
-    is left running. ``body`` is not closed; use `close_stream`.
+    Returns True if everything was sent, and False if ``wait_disconnect`` reports a disconnect
+    first. Exceptions from ``send`` or ``body`` are raised directly, not in an exception group, and
+    no task is left running. ``body`` is not closed; use `close_stream`.
     """
     sender = _Sender(send)
     failures: list[Exception] = []
-    complete = False
+    is_complete = False
 
     async def send_heartbeats() -> None:
         while True:
-            due_at = sender.last_at + heartbeat_s
+            due_at = sender.last_send_at + heartbeat_s
             if mono_s() < due_at:
                 await trio.sleep_until(due_at)
             else:
                 await sender.send(heartbeat)
 
-    async def until_left() -> None:
+    async def watch_for_disconnect() -> None:
         # Without this task, an idle stream would never notice that the client disconnected.
-        await wait_left()
+        await wait_disconnect()
         nursery.cancel_scope.cancel()
 
     async def heartbeat_until_failure() -> None:
@@ -244,20 +244,20 @@ async def send_stream(
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(until_left)
+        nursery.start_soon(watch_for_disconnect)
         if heartbeat:
             nursery.start_soon(heartbeat_until_failure)
         try:
             async for item in body:
                 if item:  # Skip empty items, because an empty chunk would end a chunked response.
                     await sender.send(item)
-            complete = True
+            is_complete = True
         except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
             failures.append(error)
         nursery.cancel_scope.cancel()
     if failures:
         raise failures[0]
-    return complete
+    return is_complete
 
 
 async def close_stream(body: AsyncIterator[bytes], limit_s: float) -> None:
@@ -309,7 +309,7 @@ class HttpServerConnection:
     async def run(self) -> None:
         """Serve requests until the connection should be closed. Raises only on cancellation."""
         try:
-            while await self._exchange():
+            while await self._serve_request():
                 self._h11.start_next_cycle()
             if self._is_refused or self._h11.trailing_data[0]:
                 await self._linger()
@@ -319,7 +319,7 @@ class HttpServerConnection:
 
     # ---------------------------------------------------------------- one request, one answer
 
-    async def _exchange(self) -> bool:
+    async def _serve_request(self) -> bool:
         """Serve one request. Return whether the connection can be reused for another."""
         try:
             if not await self._wait_first_byte():
@@ -332,7 +332,7 @@ class HttpServerConnection:
             await self._refuse(refusal)
             return False
         except h11.RemoteProtocolError as error:
-            await self._refuse(_malformed(error))
+            await self._refuse(_to_rejection(error))
             return False
         finally:
             self._release_body()
@@ -343,22 +343,22 @@ class HttpServerConnection:
         if self._h11.trailing_data[0]:
             self._is_first_request = False
             return not self._service.closing.is_set()
-        first, self._is_first_request = self._is_first_request, False
-        limit_s = self._limits.header_s if first else self._limits.idle_s
+        is_first, self._is_first_request = self._is_first_request, False
+        limit_s = self._limits.header_s if is_first else self._limits.idle_s
         has_data = False
         try:
-            with self._client.idling(limit_s) as idle:
-                await self._fill()
+            with self._client.idling(limit_s) as idle_scope:
+                await self._receive_data()
                 has_data = True
         except Disconnected:
             return False
-        if first and not has_data and mono_s() >= idle.deadline:
+        if is_first and not has_data and mono_s() >= idle_scope.deadline:
             self._client.report_rejection(
                 RejectionReason.HEADER_TIMEOUT, "the client connected but sent no request"
             )
         return has_data
 
-    async def _fill(self) -> None:
+    async def _receive_data(self) -> None:
         """Read from the stream once and feed the data to h11.
 
         Raises `Disconnected` at end of file.
@@ -375,15 +375,15 @@ class HttpServerConnection:
         # Yield to other tasks at each event, so that many tiny chunks do not stall the event loop.
         await trio.lowlevel.checkpoint()
         while not isinstance(event := self._h11.next_event(), h11.Event):
-            await self._fill()
+            await self._receive_data()
         return event
 
     # ----------------------------------------------------------------------------- the request
 
     async def _read_request(self) -> ServerRequest:
-        with trio.move_on_after(self._limits.header_s) as in_time:
+        with trio.move_on_after(self._limits.header_s) as timeout_scope:
             head = await self._next_event()
-        if in_time.cancelled_caught:
+        if timeout_scope.cancelled_caught:
             raise RequestRejected(
                 RejectionReason.HEADER_TIMEOUT, 408, "Timed out reading the request headers."
             )
@@ -405,7 +405,7 @@ class HttpServerConnection:
             body=body,
             peer=self._client.peer,
             closing=self._service.closing,
-            has_left=self._presence.has_left,
+            has_left=self._presence.is_disconnected,
         )
 
     def _check_head(self, head: h11.Request) -> Mapping[str, str]:
@@ -413,10 +413,10 @@ class HttpServerConnection:
 
         Raises `RequestRejected` if the request must not be handled.
         """
-        raw = head.headers.raw_items()
+        raw_headers = head.headers.raw_items()
         # h11 enforces the size limit only on incomplete headers, so check the size of headers that
         # arrived in a single read.
-        size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw)
+        size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw_headers)
         if size > self._limits.header_bytes_max:
             raise RequestRejected(
                 RejectionReason.HEADER_SIZE, 431, "The request headers are too large."
@@ -442,9 +442,9 @@ class HttpServerConnection:
             raise RequestRejected(RejectionReason.UNSUPPORTED, 417, "Unsupported Expect header.")
         wait_s = self._service.throttle(self._client.peer) if self._service.throttle else 0.0
         if wait_s > 0:
-            retry = (("retry-after", str(ceil(wait_s))),)
+            retry_headers = (("retry-after", str(ceil(wait_s))),)
             raise RequestRejected(
-                RejectionReason.THROTTLED, 429, "Too many requests; try again later.", retry
+                RejectionReason.THROTTLED, 429, "Too many requests; try again later.", retry_headers
             )
         self._check_size(int(headers.get("content-length", 0)))
         return MappingProxyType(headers)
@@ -456,7 +456,7 @@ class HttpServerConnection:
 
     async def _read_body(self) -> bytes:
         body = bytearray()
-        with trio.move_on_after(self._limits.body_s) as in_time:
+        with trio.move_on_after(self._limits.body_s) as timeout_scope:
             while isinstance(event := await self._next_event(), h11.Data):
                 self._check_size(len(body) + len(event.data))
                 body += event.data
@@ -469,7 +469,7 @@ class HttpServerConnection:
                         "The server is receiving too much data; try again.",
                         (("retry-after", "1"),),
                     )
-        if in_time.cancelled_caught:
+        if timeout_scope.cancelled_caught:
             raise RequestRejected(
                 RejectionReason.BODY_TIMEOUT, 408, "Timed out reading the request body."
             )
@@ -503,7 +503,7 @@ class HttpServerConnection:
         body = response.body
         if isinstance(body, bytes):
             content = b"" if method == "HEAD" else body
-            head = self._head(response, len(body), last=self._service.closing.is_set())
+            head = self._head(response, len(body), is_last=self._service.closing.is_set())
             await self._send(head, h11.Data(data=content), h11.EndOfMessage())
             return
         self._release_body()
@@ -518,34 +518,35 @@ class HttpServerConnection:
         self, method: str, response: Response, body: AsyncIterator[bytes]
     ) -> None:
         try:
-            head = self._head(response, None, last=True)
+            head = self._head(response, None, is_last=True)
             if method == "HEAD":
                 await self._send(head, h11.EndOfMessage())
                 return
             await self._send(head)
-            complete = await send_stream(
+            is_complete = await send_stream(
                 body,
                 self._send_data,
                 self._wait_for_disconnect,
                 heartbeat=response.heartbeat,
                 heartbeat_s=response.heartbeat_s,
             )
-            if complete:
+            if is_complete:
                 await self._send(h11.EndOfMessage())
         finally:
             await close_stream(body, self._limits.linger_s)
 
-    def _head(self, response: Response, length: int | None, *, last: bool) -> h11.Response:
+    def _head(self, response: Response, length: int | None, *, is_last: bool) -> h11.Response:
         """Build the status line and headers.
 
-        ``length`` is None for a streamed body. ``last`` closes the connection after this response.
+        ``length`` is None for a streamed body. ``is_last`` closes the connection after this
+        response.
         """
         headers = [("content-type", response.content_type), *response.headers]
         if length is None:
             headers.append(("cache-control", "no-store"))
         elif response.status not in {204, 304}:
             headers.append(("content-length", str(length)))
-        if last:
+        if is_last:
             headers.append(("connection", "close"))
         return h11.Response(
             status_code=response.status,
@@ -566,15 +567,15 @@ class HttpServerConnection:
 
     async def _send(self, *events: h11.Event) -> None:
         data = b"".join([part for event in events if (part := self._h11.send(event))])
-        data, self._presence.sent = data.removeprefix(self._presence.sent), b""
-        with trio.move_on_after(self._limits.send_s) as in_time:
+        data, self._presence.sent_bytes = data.removeprefix(self._presence.sent_bytes), b""
+        with trio.move_on_after(self._limits.send_s) as timeout_scope:
             try:
                 await self._stream.send_all(data)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
                 raise Disconnected(
                     "the client disconnected before the response was sent"
                 ) from error
-        if in_time.cancelled_caught:
+        if timeout_scope.cancelled_caught:
             sentence = f"the client stopped reading the response for {self._limits.send_s:g} s"
             self._client.report_rejection(RejectionReason.SEND_TIMEOUT, sentence)
             raise Disconnected
@@ -591,7 +592,7 @@ class HttpServerConnection:
         text = f"{refusal}\n".encode()
         response = Response(refusal.status, text, TEXT, refusal.headers)
         self._stats.answers[refusal.status] += 1
-        head = self._head(response, len(text), last=True)
+        head = self._head(response, len(text), is_last=True)
         await self._send(head, h11.Data(data=text), h11.EndOfMessage())
 
     async def _linger(self) -> None:
@@ -605,14 +606,14 @@ class HttpServerConnection:
                 # TLS streams cannot be half-closed; their clients rely on Content-Length.
                 if isinstance(self._stream, trio.abc.HalfCloseableStream):
                     await self._stream.send_eof()
-                left = self._limits.linger_bytes_max
-                while left > 0 and (data := await self._stream.receive_some(READ_BYTES)):
-                    left -= len(data)
+                remaining_bytes = self._limits.linger_bytes_max
+                while remaining_bytes > 0 and (data := await self._stream.receive_some(READ_BYTES)):
+                    remaining_bytes -= len(data)
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 pass
 
 
-def _malformed(error: h11.RemoteProtocolError) -> RequestRejected:
+def _to_rejection(error: h11.RemoteProtocolError) -> RequestRejected:
     """Convert an h11 parse error into a rejection.
 
     h11 suggests 431 for oversized headers and 501 for an unknown transfer coding.

@@ -136,7 +136,7 @@ def _package_client(kubeconfig: Path, context: str) -> _Client:
         # The package reruns a credential plugin when its token has expired.
         with config_errors():
             settings: dict[str, Any] = dict(configuration.auth_settings())
-        values = (str(one["value"] or "") for one in settings.values() if one["in"] == "header")
+        values = (str(auth["value"] or "") for auth in settings.values() if auth["in"] == "header")
         # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip it.
         return next((value.strip() for value in values if len(value.split()) > 1), "")
 
@@ -160,15 +160,15 @@ class ApiServerConnection:
 
     ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
     ``service_account`` directory holds the token and CA certificate. Raises `ConfigError` if the
-    configuration is unusable; ``outside_pod`` is that error's advice if no service account exists.
-    ``context`` defaults to the kubeconfig's current one.
+    configuration is unusable; ``outside_pod_advice`` is that error's advice if no service account
+    exists. ``context`` defaults to the kubeconfig's current one.
     """
 
     def __init__(
         self,
         kubeconfig: Path | None,
         service_account: Path = SERVICE_ACCOUNT,
-        outside_pod: str = "Outside a pod, set --k8s-kubeconfig.",
+        outside_pod_advice: str = "Outside a pod, set --k8s-kubeconfig.",
         context: str = "",
     ) -> None:
         self._kubeconfig = kubeconfig
@@ -176,15 +176,15 @@ class ApiServerConnection:
         self._credentials_label = (
             f"The kubeconfig {kubeconfig}" if kubeconfig else _POD_CREDENTIALS_LABEL
         )
-        self._outside_pod = outside_pod
+        self._outside_pod_advice = outside_pod_advice
         self._lock = threading.Lock()
         self._last_plugin_error = ""
         try:
-            with captured_root_log() as words:
+            with captured_root_log() as log_messages:
                 if kubeconfig is None:
                     self._client = _static_client(read_service_account(service_account))
-                elif (static := read_kubeconfig(kubeconfig, context)) is not None:
-                    self._client = _static_client(static)
+                elif (static_config := read_kubeconfig(kubeconfig, context)) is not None:
+                    self._client = _static_client(static_config)
                 else:
                     self._client = _package_client(kubeconfig, context)
             self._pool = _install_connection_classes(self._client.pool)
@@ -193,17 +193,17 @@ class ApiServerConnection:
             # The kubernetes package can raise any exception from YAML, base64, TLS or its own
             # lookups.
             raise ConfigError(self._config_error_message(e)) from e
-        is_plain = self.server.startswith("http://")
+        is_plaintext = self.server.startswith("http://")
         sent_credentials = "authorization" in headers or self._client.has_certificate
-        if kubeconfig and not sent_credentials and not is_plain:
+        if kubeconfig and not sent_credentials and not is_plaintext:
             # Reject a configuration without credentials: the server would treat us as anonymous,
             # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
             # only used with a proxy that adds its own credentials.
             raise ConfigError(
                 f"{self._credentials_label} provided no credentials. "
-                f"{credentials_advice(kubeconfig, context, words)}"
+                f"{credentials_advice(kubeconfig, context, log_messages)}"
             )
-        self._warn_plugin_failure(words)
+        self._warn_plugin_failure(log_messages)
 
     @property
     def server(self) -> str:
@@ -224,12 +224,12 @@ class ApiServerConnection:
         with _translate_errors(call), self._send(call, call.target, body, cancellable) as response:
             return _read_response(call, response, cancellable)
 
-    def open_watch(self, call: Request, since: str, cancellable: CancellableCall) -> WatchLines:
-        """Open a watch from resource version ``since``. Raises the same errors as any read."""
+    def open_watch(self, call: Request, version: str, cancellable: CancellableCall) -> WatchLines:
+        """Open a watch from the resource ``version``. Raises the same errors as any read."""
         query = urlencode(
             {
                 "watch": "1",
-                "resourceVersion": since,
+                "resourceVersion": version,
                 "allowWatchBookmarks": "true",
                 "timeoutSeconds": str(WATCH_S),
             }
@@ -257,15 +257,15 @@ class ApiServerConnection:
             raise KubernetesRefusal(self._config_error_message(e)) from e
         if body is not None:
             headers["Content-Type"] = "application/json"
-        remaining = cancellable.remaining_s
-        if remaining <= 0:
+        remaining_s = cancellable.remaining_s
+        if remaining_s <= 0:
             raise KubernetesTemporary(f"The {call} timed out before it was sent.")
         return self._pool.request(
             _METHODS[call.verb],
             self.server + target,
             body=body,
             headers=headers,
-            timeout=urllib3.Timeout(connect=min(CONNECT_S_MAX, remaining), read=remaining),
+            timeout=urllib3.Timeout(connect=min(CONNECT_S_MAX, remaining_s), read=remaining_s),
             # The caller does the retrying, because only it knows which retries are safe.
             retries=False,
             redirect=False,
@@ -275,16 +275,16 @@ class ApiServerConnection:
     def _headers(self) -> dict[str, str]:
         """Return the request headers with current credentials."""
         headers = dict(_HEADERS)
-        with self._lock, captured_root_log() as words:
+        with self._lock, captured_root_log() as log_messages:
             if authorization := self._client.authorization():
                 headers["authorization"] = authorization
-        self._warn_plugin_failure(words)
+        self._warn_plugin_failure(log_messages)
         if not all(value.isprintable() for value in headers.values()):
             # The error with which `http.client` rejects such a header would quote the token.
             raise ConfigError("its token contains a line break or another control character")
         return headers
 
-    def _warn_plugin_failure(self, words: list[str]) -> None:
+    def _warn_plugin_failure(self, log_messages: list[str]) -> None:
         """Log a warning if the credential plugin failed while other credentials are still
         available.
 
@@ -292,14 +292,14 @@ class ApiServerConnection:
         """
         if (
             self._kubeconfig
-            and words
-            and (why := describe_plugin_failure(words)) != self._last_plugin_error
+            and log_messages
+            and (reason := describe_plugin_failure(log_messages)) != self._last_plugin_error
         ):
-            self._last_plugin_error = why
+            self._last_plugin_error = reason
             log.warning(
                 "%s did not provide fresh credentials, so dnslb is trying the existing ones. %s",
                 self._credentials_label,
-                credentials_advice(self._kubeconfig, self._context, words),
+                credentials_advice(self._kubeconfig, self._context, log_messages),
             )
 
     def _config_error_message(self, error: Exception) -> str:
@@ -309,11 +309,11 @@ class ApiServerConnection:
                 f"{credentials_advice(self._kubeconfig, self._context, [message])}"
             )
         if isinstance(error, UnreadableFile) and error.path == self._kubeconfig:
-            return f"{self._credentials_label} cannot be read: {error.why}."
+            return f"{self._credentials_label} cannot be read: {error.reason}."
         problem = f"{self._credentials_label} cannot be used: {_describe_config_error(error)}"
         if isinstance(error, NotInPod):
             problem = f"dnslb is not running in a pod ({error})."
-        return problem if self._kubeconfig else f"{problem} {self._outside_pod}".rstrip()
+        return problem if self._kubeconfig else f"{problem} {self._outside_pod_advice}".rstrip()
 
 
 class _SocketKeeper(HTTPConnection):
@@ -356,10 +356,10 @@ class _CurlTrustConnection(HTTPSConnection):
 def _install_connection_classes(manager: urllib3.PoolManager) -> urllib3.PoolManager:
     """Mix `_SocketKeeper` and `_CurlTrustConnection` into the pools' connection classes."""
     pools = {}
-    known: dict[str, type[urllib3.HTTPConnectionPool]] = manager.pool_classes_by_scheme
-    for scheme, pool in known.items():
-        ours = (_SocketKeeper, _CurlTrustConnection) if scheme == "https" else (_SocketKeeper,)
-        connection = type("Connection", (*ours, pool.ConnectionCls), {})
+    pool_classes: dict[str, type[urllib3.HTTPConnectionPool]] = manager.pool_classes_by_scheme
+    for scheme, pool in pool_classes.items():
+        mixins = (_SocketKeeper, _CurlTrustConnection) if scheme == "https" else (_SocketKeeper,)
+        connection = type("Connection", (*mixins, pool.ConnectionCls), {})
         pools[scheme] = type(pool.__name__, (pool,), {"ConnectionCls": connection})
     manager.pool_classes_by_scheme = pools
     return manager
@@ -400,8 +400,8 @@ class WatchLines:
                 raise KubernetesInvalidResponse(
                     f"The response to the {self._call} contains a line that exceeds the size limit."
                 )
-            if found := [line for line in lines if line.strip()]:
-                return found
+            if nonblank_lines := [line for line in lines if line.strip()]:
+                return nonblank_lines
         return None
 
     def _finish_reading(self) -> None:
@@ -444,9 +444,9 @@ def _read_response(
     parts: list[bytes] = []
     size = 0
     # Use `read1`: `stream` would wait for a full chunk, however slowly its bytes arrive.
-    while part := response.read1(_CHUNK_BYTES, decode_content=False):
-        parts.append(part)
-        size += len(part)
+    while chunk := response.read1(_CHUNK_BYTES, decode_content=False):
+        parts.append(chunk)
+        size += len(chunk)
         if size > BYTES_MAX:
             sentence = f"The response to the {call} is larger than {BYTES_MAX} bytes."
             raise (
@@ -478,8 +478,8 @@ def _translate_errors(call: Request) -> Iterator[None]:
 def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
     # urllib3 also classifies a refused connection or a failed DNS lookup as a timeout.
     was_sent = not isinstance(error, NewConnectionError | ConnectTimeoutError)
-    is_late = isinstance(error, LateError) and not isinstance(error, NewConnectionError)
-    what = f"The {call} timed out" if is_late else f"No response to the {call}"
+    is_timeout = isinstance(error, LateError) and not isinstance(error, NewConnectionError)
+    summary = f"The {call} timed out" if is_timeout else f"No response to the {call}"
     if _is_certificate_error(error):
         raise KubernetesTemporary(
             f"The API server's certificate failed verification for the {call}: "
@@ -488,14 +488,14 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
         ) from error
     peer, failure = "the API server", error
     if isinstance(error, ProxyError):
-        peer, failure, what = "the proxy", error.original_error, f"{what} through the proxy"
+        peer, failure, summary = "the proxy", error.original_error, f"{summary} through the proxy"
     if isinstance(failure, NewConnectionError) and isinstance(cause := failure.__cause__, OSError):
         # urllib3's own message contains the repr of its connection object.
         raise KubernetesTemporary(
             f"Cannot connect to {peer} at {failure.conn.host}:{failure.conn.port} for the "
             f"{call}: {one_line(cause.strerror or str(cause))}"
         ) from error
-    sentence = f"{what}: {_plain_reason(error)}"
+    sentence = f"{summary}: {_plain_reason(error)}"
     if call.writes and was_sent:
         raise KubernetesOutcomeUnknown(f"{sentence} The write may have been applied.") from error
     raise KubernetesTemporary(sentence) from error
@@ -503,8 +503,8 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
 
 def _plain_reason(error: BaseException) -> str:
     """Describe the innermost error, because urllib3's wrappers print the repr of their cause."""
-    while inner := next((one for one in error.args if isinstance(one, BaseException)), None):
-        error = inner
+    while inner_error := next((arg for arg in error.args if isinstance(arg, BaseException)), None):
+        error = inner_error
     return one_line(getattr(error, "strerror", None) or str(error)) or type(error).__name__
 
 

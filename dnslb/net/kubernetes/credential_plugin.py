@@ -11,8 +11,8 @@ from types import SimpleNamespace
 from typing import Any
 
 PLUGIN_S_MAX = 15.0
-_KILLED_S_MAX = 2.0
-_running: set[int] = set()
+_KILL_WAIT_S_MAX = 2.0
+_running_groups: set[int] = set()
 """The process groups of the plugins that are running."""
 
 
@@ -25,17 +25,17 @@ class _Plugin(subprocess.Popen[Any]):
 
     def communicate(self, *_: Any, **__: Any) -> tuple[Any, Any]:
         """Return the plugin's output. The package passes no input and no timeout."""
-        _running.add(self.pid)
+        _running_groups.add(self.pid)
         try:
             return super().communicate(timeout=PLUGIN_S_MAX)
         except subprocess.TimeoutExpired:
             _kill(self.pid)
             with suppress(subprocess.TimeoutExpired):
-                super().communicate(timeout=_KILLED_S_MAX)
+                super().communicate(timeout=_KILL_WAIT_S_MAX)
             # Drop the original error, which quotes the plugin's arguments.
             raise TimeoutError(f"exec: process timed out after {PLUGIN_S_MAX:g} s") from None
         finally:
-            _running.discard(self.pid)
+            _running_groups.discard(self.pid)
 
 
 BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _Plugin})
@@ -50,5 +50,5 @@ def _kill(group: int) -> None:
 
 @atexit.register
 def _kill_all() -> None:
-    for group in _running.copy():
+    for group in _running_groups.copy():
         _kill(group)

@@ -25,13 +25,13 @@ _RUN_MANUALLY_ADVICE = "Run it manually, with the same user, arguments and envir
 class _RootLogCapture(threading.local):
     """A per-thread logging filter that captures and suppresses the root logger's messages."""
 
-    words: list[str] | None = None
+    messages: list[str] | None = None
     """The captured messages, or None while this thread is not capturing."""
 
     def filter(self, record: logging.LogRecord) -> bool:
-        if self.words is None:
+        if self.messages is None:
             return True
-        self.words.append(record.getMessage())
+        self.messages.append(record.getMessage())
         return False
 
 
@@ -44,25 +44,25 @@ logging.getLogger().addFilter(_capture.filter)
 @contextmanager
 def captured_root_log() -> Iterator[list[str]]:
     """Capture and suppress the messages that this thread sends to the root logger."""
-    words: list[str] = []
-    before, _capture.words = _capture.words, words
+    messages: list[str] = []
+    outer_messages, _capture.messages = _capture.messages, messages
     try:
-        yield words
+        yield messages
     finally:
-        _capture.words = before
+        _capture.messages = outer_messages
 
 
-def describe_plugin_failure(words: list[str]) -> str:
+def describe_plugin_failure(log_messages: list[str]) -> str:
     """Describe how a credential plugin failed, without its output; "" if nothing was logged."""
-    if not words:
+    if not log_messages:
         return ""
-    text = words[-1]
-    if ended := _EXIT_STATUS.match(text):
-        return f"it exited with {ended[1]}"
-    if timed_out := _TIMED_OUT.match(text):
-        return f"it did not finish within {timed_out[1]} and was killed"
-    if not_started := _NOT_STARTED.match(text):
-        return f"it could not be started ({not_started[1].strip()})"
+    text = log_messages[-1]
+    if exit_match := _EXIT_STATUS.match(text):
+        return f"it exited with {exit_match[1]}"
+    if timeout_match := _TIMED_OUT.match(text):
+        return f"it did not finish within {timeout_match[1]} and was killed"
+    if errno_match := _NOT_STARTED.match(text):
+        return f"it could not be started ({errno_match[1].strip()})"
     return "its output is invalid"
 
 
@@ -71,12 +71,12 @@ def is_about_plugin(text: str) -> bool:
     return text.startswith(("exec:", "cmd-path:"))
 
 
-def credentials_advice(kubeconfig: Path, context: str, words: list[str]) -> str:
+def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) -> str:
     """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
     user = user_entry(kubeconfig, context)
-    why = describe_plugin_failure(words)
+    reason = describe_plugin_failure(log_messages)
     if command := _command(user):
-        detail = f": {why}" if why else ""
+        detail = f": {reason}" if reason else ""
         return (
             f"Its credential plugin {command} failed{detail}. {_RUN_MANUALLY_ADVICE}, and check "
             "its output."

@@ -18,49 +18,49 @@ class KubeconfigChoice:
     """
 
     def __init__(self, default: Path | None = None) -> None:
-        self._defaults = (default,) if default else _from_environment()
+        self._default_paths = (default,) if default else _from_environment()
         self._first_contexts: dict[tuple[Path, ...], str] = {}
 
-    def remember_context(self, given: str) -> str:
+    def remember_context(self, explicit_path: str) -> str:
         """Return the first valid current context seen in a source's kubeconfig, or "". Blocks."""
-        paths = self._paths(given)
+        paths = self._paths(explicit_path)
         files = [] if paths in self._first_contexts else list(map(_read, paths))
-        name = next(filter(None, (whole.get("current-context") for whole in files)), "")
-        if any(_entry(whole, "context", name) for whole in files):
+        name = next(filter(None, (document.get("current-context") for document in files)), "")
+        if any(_entry(document, "context", name) for document in files):
             self._first_contexts.setdefault(paths, str(name))
         return self._first_contexts.get(paths, "")
 
-    def choose(self, given: str, context: str) -> tuple[Path | None, str]:
+    def choose(self, explicit_path: str, context: str) -> tuple[Path | None, str]:
         """Return the file and the context for a source's parameters; no file in a pod. Blocks.
 
         Raises `ConfigError` if the context does not exist.
         """
-        if not (paths := self._paths(given)):
+        if not (paths := self._paths(explicit_path)):
             if context:
                 raise ConfigError(f"The context {context!r} needs a kubeconfig.")
             return None, ""
-        name = context or self.remember_context(given)
-        files = {path: whole for path in paths if (whole := _read(path))}
+        name = context or self.remember_context(explicit_path)
+        files = {path: document for path in paths if (document := _read(path))}
         if not (name and files):
             return paths[0], name  # Loading this file reports what is wrong with it.
-        for path, whole in files.items():
-            if _entry(whole, "context", name):
+        for path, document in files.items():
+            if _entry(document, "context", name):
                 return path, name
-        why = (
+        advice = (
             "" if context else ", which dnslb has used since it started; set context= to change it"
         )
-        shown = os.pathsep.join(map(str, paths))
-        raise ConfigError(f"The kubeconfig {shown} has no context {name!r}{why}.")
+        path_list = os.pathsep.join(map(str, paths))
+        raise ConfigError(f"The kubeconfig {path_list} has no context {name!r}{advice}.")
 
-    def _paths(self, given: str) -> tuple[Path, ...]:
-        return (Path(given),) if given else self._defaults
+    def _paths(self, explicit_path: str) -> tuple[Path, ...]:
+        return (Path(explicit_path),) if explicit_path else self._default_paths
 
 
 def user_entry(kubeconfig: Path, context: str) -> Mapping[str, object]:
     """Return the user of a context, by default the current one; {} if it cannot be found."""
-    whole = _read(kubeconfig)
-    user = _entry(whole, "context", context or whole.get("current-context")).get("user")
-    return _entry(whole, "user", user)
+    document = _read(kubeconfig)
+    user = _entry(document, "context", context or document.get("current-context")).get("user")
+    return _entry(document, "user", user)
 
 
 def as_mapping(value: object) -> Mapping[str, object]:
@@ -83,8 +83,8 @@ def _read(kubeconfig: Path) -> Mapping[str, object]:
         return {}  # Loading the client configuration reports this error.
 
 
-def _entry(whole: Mapping[str, object], kind: str, name: object) -> Mapping[str, object]:
-    items = whole.get(f"{kind}s")
+def _entry(document: Mapping[str, object], kind: str, name: object) -> Mapping[str, object]:
+    items = document.get(f"{kind}s")
     for item in map(as_mapping, items if isinstance(items, list) else ()):
         if item.get("name") == name:
             return as_mapping(item.get(kind))

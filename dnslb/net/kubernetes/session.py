@@ -51,7 +51,7 @@ class ApiSession:
         """The number of threads in calls and watches, including those of cancelled callers."""
         return int(self._calls.borrowed_tokens + self._watches.borrowed_tokens)
 
-    async def connected(self) -> ApiServerConnection:
+    async def ensure_connected(self) -> ApiServerConnection:
         """Return the connection, loading its configuration if necessary. Raises `ConfigError`."""
         async with self._load_lock:
             if self._connection is None:
@@ -70,36 +70,36 @@ class ApiSession:
         connection = await self._connect_or_refuse()
         cancellable = cancellable_call()
         send = partial(connection.request, call, body, cancellable)
-        answer = await run_in_thread(send, self._calls, cancellable)
-        if answer.status == 401:
+        response = await run_in_thread(send, self._calls, cancellable)
+        if response.status == 401:
             self._discard(connection)
             connection = await self._connect_or_refuse()
             send = partial(connection.request, call, body, cancellable)
-            answer = await run_in_thread(send, self._calls, cancellable)
-        return answer
+            response = await run_in_thread(send, self._calls, cancellable)
+        return response
 
-    async def open_watch(self, call: Request, since: str) -> WatchStream:
-        """Open a watch from resource version ``since``. Raises `KubernetesError`."""
+    async def open_watch(self, call: Request, version: str) -> WatchStream:
+        """Open a watch from the resource ``version``. Raises `KubernetesError`."""
         connection = await self._connect_or_refuse()
         try:
-            return await self._open_watch(connection, call, since)
+            return await self._open_watch(connection, call, version)
         except KubernetesRefusal as refusal:
             if refusal.status != 401:
                 raise
         self._discard(connection)
-        return await self._open_watch(await self._connect_or_refuse(), call, since)
+        return await self._open_watch(await self._connect_or_refuse(), call, version)
 
     async def _open_watch(
-        self, connection: ApiServerConnection, call: Request, since: str
+        self, connection: ApiServerConnection, call: Request, version: str
     ) -> WatchStream:
         cancellable = cancellable_call()
-        follow = partial(connection.open_watch, call, since, cancellable)
-        lines = await run_in_thread(follow, self._watches, cancellable)
+        start_watch = partial(connection.open_watch, call, version, cancellable)
+        lines = await run_in_thread(start_watch, self._watches, cancellable)
         return WatchStream(lines, cancellable, self._watches)
 
     async def _connect_or_refuse(self) -> ApiServerConnection:
         try:
-            return await self.connected()
+            return await self.ensure_connected()
         except ConfigError as error:
             raise KubernetesRefusal(str(error)) from error
 
@@ -119,12 +119,12 @@ class WatchStream:
         self._cancellable = cancellable
         self._limiter = limiter
         self._lines: deque[bytes] = deque()
-        self._since = mono_s()
+        self._opened_mono = mono_s()
 
     @property
     def is_long_lived(self) -> bool:
         """Whether the stream has been open long enough for its end to count as a normal timeout."""
-        return mono_s() - self._since >= HEALTHY_WATCH_S_MIN
+        return mono_s() - self._opened_mono >= HEALTHY_WATCH_S_MIN
 
     async def next_line(self) -> bytes | None:
         """Return the next event as JSON, or None at the end of the stream."""

@@ -50,7 +50,7 @@ class UnreadableFile(ConfigError):
     def __init__(self, path: Path, error: OSError) -> None:
         super().__init__(f"cannot read {path}: {error.strerror}")
         self.path = path
-        self.why = error.strerror
+        self.reason = error.strerror
 
 
 class NotInPod(ConfigError):
@@ -102,10 +102,10 @@ def read_kubeconfig(path: Path, name: str = "") -> StaticConfig | None:
     cannot be read.
     """
     try:
-        whole = yaml.safe_load(_read_text(path))
-        context = _named(whole, "context", name or whole["current-context"])
-        cluster = msgspec.convert(_named(whole, "cluster", context["cluster"]), _Cluster)
-        user = msgspec.convert(_named(whole, "user", context["user"]), _User)
+        document = yaml.safe_load(_read_text(path))
+        context = _named(document, "context", name or document["current-context"])
+        cluster = msgspec.convert(_named(document, "cluster", context["cluster"]), _Cluster)
+        user = msgspec.convert(_named(document, "user", context["user"]), _User)
         return _build_config(path.absolute().parent, cluster, user)
     except (yaml.YAMLError, msgspec.ValidationError, LookupError, TypeError, ValueError):
         return None  # The `kubernetes` package then loads the file and reports any error.
@@ -133,7 +133,7 @@ def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConf
 
 def _named(whole: Mapping[str, list[dict[str, object]]], kind: str, name: object) -> dict[str, str]:
     """Return the only entry of this kind and name. Raises `ValueError` for none or several."""
-    (entry,) = (one[kind] for one in whole[f"{kind}s"] if one["name"] == name)
+    (entry,) = (item[kind] for item in whole[f"{kind}s"] if item["name"] == name)
     if not isinstance(entry, dict):
         raise TypeError(f"the {kind} is not a mapping")
     return entry

@@ -48,11 +48,11 @@ class BackgroundCall(Generic[T]):
         if self._error is not None:
             raise self._error
         if not self._results:
-            why = (
+            message = (
                 "file access timed out; check for a hung mount, or a named pipe that nothing "
                 "writes to"
             )
-            raise TimeoutError(errno.ETIMEDOUT, why)
+            raise TimeoutError(errno.ETIMEDOUT, message)
         return self._results[0]
 
 
@@ -106,10 +106,10 @@ class SecretFile(NamedTuple):
 def format_path_with_mtime(path: str | Path) -> str:
     """Format ``path`` with its modification time, for use in a message. Uses blocking I/O."""
     try:
-        changed = datetime.fromtimestamp(call_with_timeout(lambda: os.stat(path).st_mtime), UTC)
+        modified_at = datetime.fromtimestamp(call_with_timeout(lambda: os.stat(path).st_mtime), UTC)
     except OSError:
         return str(path)
-    return f"{path} (last changed {changed:%Y-%m-%d %H:%M:%S}Z)"
+    return f"{path} (last changed {modified_at:%Y-%m-%d %H:%M:%S}Z)"
 
 
 def sync_directory(directory: Path) -> None:

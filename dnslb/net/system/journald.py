@@ -15,14 +15,14 @@ _LEVELS = ((logging.CRITICAL, 2), (logging.ERROR, _ERROR), (logging.WARNING, 4),
 
 def is_journald_stream(stream: TextIO) -> bool:
     """Return whether the stream is connected to journald (JOURNAL_STREAM in systemd.exec(5))."""
-    declared = os.environ.get("JOURNAL_STREAM")
-    if not declared:
+    journal_stream = os.environ.get("JOURNAL_STREAM")
+    if not journal_stream:
         return False
     try:
-        found = os.fstat(stream.fileno())
+        stream_stat = os.fstat(stream.fileno())
     except (OSError, ValueError):
         return False
-    return declared == f"{found.st_dev}:{found.st_ino}"
+    return journal_stream == f"{stream_stat.st_dev}:{stream_stat.st_ino}"
 
 
 def print_error(text: str, stream: TextIO) -> None:
@@ -38,8 +38,8 @@ class JournaldFormatter(logging.Formatter):
         self._lines = lines
 
     def format(self, record: logging.LogRecord) -> str:
-        found = (priority for level, priority in _LEVELS if record.levelno >= level)
-        return _with_priority(self._lines.format(record), next(found, 7))
+        priorities = (priority for level, priority in _LEVELS if record.levelno >= level)
+        return _with_priority(self._lines.format(record), next(priorities, 7))
 
 
 def _with_priority(text: str, priority: int) -> str:

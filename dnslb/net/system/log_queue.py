@@ -31,12 +31,12 @@ class LogQueue(io.TextIOBase):
         self._encoding = encoding
         self._bytes_max = bytes_max
         # The condition's lock is reentrant, so a finalizer may log while its thread holds it.
-        self._changed = threading.Condition()
-        self._queued: list[bytes] = []
+        self._condition = threading.Condition()
+        self._queued_chunks: list[bytes] = []
         # The size of the queued lines and of those being written.
         self._unwritten_bytes = 0
         self._is_stopped = False
-        self.dropped = 0
+        self.dropped_lines = 0
         """The total number of dropped lines."""
         # A daemon thread, because it may be stuck in a write when the process exits.
         threading.Thread(target=self._run, name="dnslb log", daemon=True).start()
@@ -46,59 +46,59 @@ class LogQueue(io.TextIOBase):
 
     def write(self, text: str) -> int:
         data = text.encode(self._encoding, "backslashreplace")
-        with self._changed:
+        with self._condition:
             if self._unwritten_bytes + len(data) > self._bytes_max:
-                self.dropped += data.count(b"\n")
+                self.dropped_lines += data.count(b"\n")
             else:
-                self._queued.append(data)
+                self._queued_chunks.append(data)
                 self._unwritten_bytes += len(data)
-                self._changed.notify_all()
+                self._condition.notify_all()
         return len(text)
 
     def drain(self, timeout_s: float) -> None:
         """Wait up to ``timeout_s`` for the queue to empty."""
-        with self._changed:
-            self._changed.wait_for(lambda: not self._unwritten_bytes, timeout_s)
+        with self._condition:
+            self._condition.wait_for(lambda: not self._unwritten_bytes, timeout_s)
 
     def stop(self) -> None:
         """End the thread once the queue is empty."""
-        with self._changed:
+        with self._condition:
             self._is_stopped = True
-            self._changed.notify_all()
+            self._condition.notify_all()
 
     def _run(self) -> None:
-        reported = 0
+        reported_count = 0
         # All queued lines go out in one write, because after each system call this thread may have
         # to wait 5 ms for the interpreter lock.
         while batch := self._next_batch():
-            rejected = self._write_all(batch)
-            with self._changed:
-                self.dropped += rejected.count(b"\n")
+            rejected_data = self._write_all(batch)
+            with self._condition:
+                self.dropped_lines += rejected_data.count(b"\n")
                 self._unwritten_bytes -= len(batch)
-                has_caught_up = not rejected and not self._unwritten_bytes
-                self._changed.notify_all()
+                has_caught_up = not rejected_data and not self._unwritten_bytes
+                self._condition.notify_all()
             # Log without the lock, which other threads take while they hold the log handler's.
-            if has_caught_up and (count := self.dropped - reported):
-                reported += count
+            if has_caught_up and (count := self.dropped_lines - reported_count):
+                reported_count += count
                 log.warning("log lines dropped while standard error was not writable: %d", count)
 
     def _next_batch(self) -> bytes:
-        with self._changed:
-            self._changed.wait_for(lambda: self._unwritten_bytes or self._is_stopped)
-            lines, self._queued = self._queued, []
+        with self._condition:
+            self._condition.wait_for(lambda: self._unwritten_bytes or self._is_stopped)
+            lines, self._queued_chunks = self._queued_chunks, []
         return b"".join(lines)
 
     def _write_all(self, data: bytes) -> bytes:
         """Write ``data``, and return the part that an error kept from being written."""
-        rest = memoryview(data)
-        while rest:
+        remainder = memoryview(data)
+        while remainder:
             try:
-                rest = rest[os.write(self._descriptor, rest) :]
+                remainder = remainder[os.write(self._descriptor, remainder) :]
             except BlockingIOError:  # Another process has made the shared descriptor non-blocking.
                 select.select([], [self._descriptor], [])
             except OSError:
                 break
-        return bytes(rest)
+        return bytes(remainder)
 
 
 @contextlib.contextmanager
@@ -127,4 +127,4 @@ def drain_stderr(timeout_s: float) -> None:
 
 def dropped_log_lines() -> int:
     """Return the number of lines that this process has dropped."""
-    return sys.stderr.dropped if isinstance(sys.stderr, LogQueue) else 0
+    return sys.stderr.dropped_lines if isinstance(sys.stderr, LogQueue) else 0

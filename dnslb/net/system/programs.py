@@ -19,10 +19,10 @@ _HEADER_BYTES_MAX = 256
 def why_not_executable(program: str) -> str | None:
     """Return why ``program``, a path or a name in ``PATH``, cannot be run; None if it can."""
     try:
-        why = call_with_timeout(partial(_problem, program))
+        reason = call_with_timeout(partial(_problem, program))
     except OSError as error:
-        why = error.strerror
-    return why and f"{program!r} cannot be run: {why}"
+        reason = error.strerror
+    return reason and f"{program!r} cannot be run: {reason}"
 
 
 def _problem(program: str) -> str | None:
@@ -37,11 +37,11 @@ def _problem(program: str) -> str | None:
     line = header[2:].partition(b"\n")[0]
     if line.endswith(b"\r"):
         return "its first line ends in CRLF; convert the file to Unix line endings"
-    words = [word for word in os.fsdecode(line).split() if word != "-S"]
+    argv = [argument for argument in os.fsdecode(line).split() if argument != "-S"]
     # `env` looks up the real interpreter, unless an option or a variable comes first.
-    is_env = len(words) > 1 and os.path.basename(words[0]) == "env"
-    is_looked_up = is_env and not words[1].startswith("-") and "=" not in words[1]
-    for interpreter in words[: 2 if is_looked_up else 1]:
+    is_env = len(argv) > 1 and os.path.basename(argv[0]) == "env"
+    is_looked_up = is_env and not argv[1].startswith("-") and "=" not in argv[1]
+    for interpreter in argv[: 2 if is_looked_up else 1]:
         if shutil.which(interpreter) is None:
             return f"its interpreter {interpreter!r}: {_why_not_found(interpreter)}"
     return None

@@ -19,7 +19,7 @@ STATUS_CHARACTERS_MAX = 400
 """Maximum length of a status. systemd drops messages larger than one page (NOTIFY_BUFFER_MAX)."""
 STATUS_POLL_S = 1.0
 """How often `SystemdNotifier.run` checks whether the status has changed."""
-AGAIN_S = 0.05
+RETRY_S = 0.05
 TRIES_MAX = 20
 
 
@@ -39,8 +39,8 @@ class SystemdNotifier:
         """
         address = environ.get("NOTIFY_SOCKET") or None
         usec = environ.get("WATCHDOG_USEC", "")
-        for_us = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
-        if address is None or not for_us or not usec.isdecimal() or int(usec) == 0:
+        is_own_pid = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
+        if address is None or not is_own_pid or not usec.isdecimal() or int(usec) == 0:
             return cls(address)
         return cls(address, int(usec) / 1_000_000)
 
@@ -83,7 +83,7 @@ class SystemdNotifier:
         for _ in range(TRIES_MAX):
             if self._address is None or notify():
                 return self._address is not None
-            await trio.sleep(AGAIN_S)
+            await trio.sleep(RETRY_S)
         return False
 
     async def run(self, describe: Callable[[], str]) -> None:

@@ -22,7 +22,7 @@ STDERR_BYTES_MAX = 4096
 OUTPUT_GRACE_S = 0.1
 """How long to wait for the rest of a command's output, which a background process may keep open."""
 START_S_MAX = 2.0
-KILLED_S_MAX = 5.0
+KILL_WAIT_S_MAX = 5.0
 """How long to wait for a killed process. One that is stuck in the kernel is then abandoned."""
 _SAFE_ENV_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
 _DISCARD_INPUT = ("/bin/sh", "-c", "command -v cat && exec 3<&0 && { cat <&3 & }")
@@ -34,7 +34,7 @@ class SubprocessResult(NamedTuple):
 
     code: int | None
     """The exit status, or None if the command timed out and was killed."""
-    last_words: str
+    output_tail: str
     """The end of the command's output, as a single line."""
 
 
@@ -69,10 +69,10 @@ async def run_command(
     inherits this process's. Raises `OSError` or ValueError if the command cannot be started, and
     `TimeoutError` if starting takes too long.
     """
-    with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as given:
-        given.write(stdin)
-        given.seek(0)
-        process = await _start(arguments, environment, given, output, subprocess.STDOUT)
+    with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as input_file:
+        input_file.write(stdin)
+        input_file.seek(0)
+        process = await _start(arguments, environment, input_file, output, subprocess.STDOUT)
         code = await _wait_ended(process, timeout_s, grace_s)
         return SubprocessResult(code, _output_tail(output))
 
@@ -100,23 +100,23 @@ async def capture_command(
     stdout, stderr = _Pipe(process.stdout), _Pipe(process.stderr)
     try:
         async with trio.open_nursery() as nursery:
-            limit = nursery.cancel_scope
-            limit.relative_deadline = timeout_s
-            nursery.start_soon(stdout.read_up_to, bytes_max, limit)
+            timeout_scope = nursery.cancel_scope
+            timeout_scope.relative_deadline = timeout_s
+            nursery.start_soon(stdout.read_up_to, bytes_max, timeout_scope)
             nursery.start_soon(stderr.keep_tail)
             if await process.wait() == 0 and needs_all_output:
-                await stdout.ended.wait()
-            limit.relative_deadline = OUTPUT_GRACE_S
+                await stdout.eof_event.wait()
+            timeout_scope.relative_deadline = OUTPUT_GRACE_S
     finally:
         code = process.poll()
-        is_left_open = code == 0 and needs_all_output and not stdout.ended.is_set()
+        is_left_open = code == 0 and needs_all_output and not stdout.eof_event.is_set()
         if is_left_open:
             code = None
         if code != 0:
             await _kill(process)
         with trio.CancelScope(shield=True):
-            for one in (stdout, stderr):
-                await one.close(keeps_writers=code == 0)
+            for output_pipe in (stdout, stderr):
+                await output_pipe.close(keeps_writers=code == 0)
     return CapturedOutput(code, bytes(stdout.data), bytes(stderr.data), is_left_open)
 
 
@@ -127,7 +127,7 @@ class _Pipe:
         assert isinstance(stream, trio.lowlevel.FdStream)
         self._stream = stream
         self.data = bytearray()
-        self.ended = trio.Event()
+        self.eof_event = trio.Event()
 
     async def read_up_to(self, bytes_max: int, on_excess: trio.CancelScope) -> None:
         async for data in self._stream:
@@ -135,13 +135,13 @@ class _Pipe:
             if len(self.data) > bytes_max:
                 on_excess.cancel()
                 return
-        self.ended.set()
+        self.eof_event.set()
 
     async def keep_tail(self) -> None:
         async for data in self._stream:
             self.data += data
             del self.data[:-STDERR_BYTES_MAX]
-        self.ended.set()
+        self.eof_event.set()
 
     async def close(self, *, keeps_writers: bool) -> None:
         """Close the pipe. With ``keeps_writers``, leave a reader behind if it is still in use.
@@ -149,7 +149,7 @@ class _Pipe:
         A process that writes to a pipe without a reader is killed by SIGPIPE. The reader is a
         process of its own, because the writer may outlive this one. It exits with the last writer.
         """
-        if keeps_writers and not self.ended.is_set():
+        if keeps_writers and not self.eof_event.is_set():
             os.set_blocking(self._stream.fileno(), True)
             try:
                 null, path = subprocess.DEVNULL, {"PATH": os.defpath}
@@ -185,7 +185,7 @@ async def _kill(process: trio.Process) -> None:
     # All processes of the group may have exited, or may run as another user.
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
-    with trio.move_on_after(KILLED_S_MAX, shield=True):
+    with trio.move_on_after(KILL_WAIT_S_MAX, shield=True):
         await process.wait()
 
 

@@ -35,7 +35,7 @@ class PasswordExpiry:
 
     expires_wall: float | None
     """The expiry as Unix time, or None if AutoDNS reports no date."""
-    expired: bool = False
+    is_expired: bool = False
     """Whether AutoDNS reports the password as already expired."""
 
     def severity(self, wall: float) -> Severity | None:
@@ -51,15 +51,15 @@ class PasswordExpiry:
             return "the expiry date of the AutoDNS password is unknown"
         if days <= 0:
             return "the AutoDNS password has expired: AutoDNS may reject all DNS updates"
-        whole = int(days)
-        when = "in less than a day" if not whole else f"in {plural(whole, 'day')}"
+        whole_days = int(days)
+        when = "in less than a day" if not whole_days else f"in {plural(whole_days, 'day')}"
         return (
             f"the AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates"
         )
 
     def _days_left(self, wall: float) -> float | None:
         """Return the days left until the password expires, or None if that is unknown."""
-        if self.expired:
+        if self.is_expired:
             return 0.0
         return None if self.expires_wall is None else (self.expires_wall - wall) / _DAY_S
 
@@ -76,36 +76,36 @@ async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
         "POST", "/login", "checking the password expiry", body, aside=True, headers={}
     )
     async with http.connection() as connection:
-        answer = await connection.request(login, RequestPriority.ROUTINE)
-        if session_id := answer.headers.get(SESSION_HEADER.lower()):
+        response = await connection.request(login, RequestPriority.ROUTINE)
+        if session_id := response.headers.get(SESSION_HEADER.lower()):
             headers = {SESSION_HEADER: session_id, CONTEXT_HEADER: str(http.context)}
-            end = AutoDnsRequest("DELETE", "/logout", "logging out", aside=True, headers=headers)
+            logout = AutoDnsRequest("DELETE", "/logout", "logging out", aside=True, headers=headers)
             try:
-                await connection.request(end, RequestPriority.ROUTINE)
+                await connection.request(logout, RequestPriority.ROUTINE)
             except ProviderError as error:
                 # A failed logout is only logged, because the session expires by itself after ten
                 # minutes.
                 log.info(
                     "could not log out of AutoDNS after checking the password expiry: %s", error
                 )
-    return _parse_expiry(answer)
+    return _parse_expiry(response)
 
 
-def _parse_expiry(answer: AutoDnsResponse) -> PasswordExpiry:
-    user = answer.data[0] if answer.data and isinstance(answer.data[0], dict) else {}
+def _parse_expiry(response: AutoDnsResponse) -> PasswordExpiry:
+    user = response.data[0] if response.data and isinstance(response.data[0], dict) else {}
     text = user.get("passwordExpires")
     wall = None
     if isinstance(text, str):
         try:
-            at = datetime.fromisoformat(text)
+            expiry = datetime.fromisoformat(text)
         except ValueError:
             log.warning("AutoDNS returned an invalid password expiry date: %.40r", text)
         else:
-            wall = (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp()
+            wall = (expiry if expiry.tzinfo else expiry.replace(tzinfo=UTC)).timestamp()
     return PasswordExpiry(wall, user.get("passwordExpired") is True)
 
 
-REJECTED, PASSWORD, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
+REJECTED_KIND, PASSWORD, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
 FIRST_CHECK_S = 60.0
 CHECK_INTERVAL_S = 86_400.0
 CHECK_RETRY_S = 3600.0
@@ -131,17 +131,17 @@ class AccountMonitor:
             nursery.start_soon(self._check_password_daily)
 
     async def _alert_on_rejected_credentials(self) -> None:
-        rejected = self._http.rejected
+        rejection = self._http.credentials_error
         while True:
-            revision = rejected.revision
-            if rejected.value is None:
-                self._alerts.clear(REJECTED)
+            revision = rejection.revision
+            if rejection.value is None:
+                self._alerts.clear(REJECTED_KIND)
             else:
                 step = await self._next_step()
-                error = str(rejected.value)
+                error = str(rejection.value)
                 facts = AlertFacts(provider_error=error)
-                self._alerts.put("critical", REJECTED, SUBJECT, error, step, facts)
-            await rejected.wait_changed(revision)
+                self._alerts.put("critical", REJECTED_KIND, SUBJECT, error, step, facts)
+            await rejection.wait_changed(revision)
 
     async def _next_step(self) -> str:
         step = (

@@ -62,23 +62,23 @@ def bulk_body(changes: Iterable[PendingEdits]) -> Mapping[str, object]:
     """
     objects = []
     for view, edits in changes:
-        head = metadata_of(view.contents)
-        named = {"origin": head.origin, "virtualNameServer": head.name_server}
-        objects.append({**named, **patch_body(view.zone, edits)})
+        metadata = metadata_of(view.contents)
+        zone_fields = {"origin": metadata.origin, "virtualNameServer": metadata.name_server}
+        objects.append({**zone_fields, **patch_body(view.zone, edits)})
     return {"objects": objects}
 
 
 def bulk_errors(
-    answer: AutoDnsResponse, zones: Iterable[str]
+    response: AutoDnsResponse, zones: Iterable[str]
 ) -> Mapping[str, ProviderError | None]:
     """Return the error of each zone in a bulk response, or None if its change was accepted.
 
     A zone that is missing from the response, or has contradictory results, gets `OutcomeUnknown`.
     """
     responses: dict[str, list[AutoDnsResponse]] = {}
-    for envelope in _envelopes(answer.data):
+    for envelope in _envelopes(response.data):
         responses.setdefault(_zone_of(envelope), []).append(
-            with_envelope(AutoDnsResponse(answer.status), envelope)
+            with_envelope(AutoDnsResponse(response.status), envelope)
         )
     return {zone: _zone_error(responses.get(zone, ()), zone) for zone in zones}
 
@@ -102,9 +102,9 @@ def _envelopes(data: Iterable[object]) -> Iterator[Mapping[str, object]]:
     The API specification nests the list, while AutoDNS's own client expects a flat one.
     """
     for item in data:
-        for one in item if isinstance(item, list) else (item,):
-            if isinstance(one, dict):
-                yield one
+        for envelope in item if isinstance(item, list) else (item,):
+            if isinstance(envelope, dict):
+                yield envelope
 
 
 def _zone_of(envelope: Mapping[str, object]) -> str:
@@ -113,8 +113,8 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
     AutoDNS identifies the object as ``NAME`` or ``NAME@NAMESERVER``.
     """
     data, subject = envelope.get("data"), envelope.get("object")
-    whole = data[0] if isinstance(data, list) and data else None
-    origin = whole.get("origin") if isinstance(whole, dict) else None
+    zone_object = data[0] if isinstance(data, list) and data else None
+    origin = zone_object.get("origin") if isinstance(zone_object, dict) else None
     if origin is None and isinstance(subject, dict):
         origin = str(subject.get("value") or "").partition("@")[0]
     try:
@@ -125,8 +125,8 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
 
 log = logging.getLogger(__name__)
 
-REFUSED = Kind.BULK_REFUSED
-ZONES_FIRST, ZONES_MIN, ZONES_MAX = 10, 2, 100
+REFUSED_KIND = Kind.BULK_REFUSED
+ZONES_INITIAL, ZONES_MIN, ZONES_MAX = 10, 2, 100
 CHANGES_MAX = 1000
 BATCH_S = WRITE_S_MAX * 0.4
 """The target duration of a bulk request.
@@ -148,28 +148,28 @@ class QueuedZoneWrite:
     """One zone's write, waiting to be included in a bulk request."""
 
     write: ZoneWrite
-    compared: PendingEdits | None = None
+    pending_edits: PendingEdits | None = None
     """The zone's snapshot and edits; None until the zone has been read."""
-    called: trio.Event = field(default_factory=trio.Event)
+    result_ready: trio.Event = field(default_factory=trio.Event)
     """Set once ``result`` is available."""
     result: PreparedWrite | ProviderError | None = None
     turn: Turn = field(default_factory=CURRENT_TURN.get)
 
     def resolve(self, result: PreparedWrite | ProviderError) -> None:
         self.result = result
-        self.called.set()
+        self.result_ready.set()
 
 
 class _SharedTurn(Turn):
     """The scheduler's own turn, which counts as a failover while one is waiting for it."""
 
-    def __init__(self, waiting: Collection[QueuedZoneWrite]) -> None:
+    def __init__(self, queued_writes: Collection[QueuedZoneWrite]) -> None:
         super().__init__()
-        self._waiting = waiting
+        self._queued_writes = queued_writes
 
     @property
     def is_failover(self) -> bool:
-        return any(member.turn.is_failover for member in self._waiting)
+        return any(member.turn.is_failover for member in self._queued_writes)
 
 
 class BulkWriteScheduler:
@@ -179,7 +179,7 @@ class BulkWriteScheduler:
     open and the rate limit allows a request. All writes of the batch then pass their gates in the
     same event loop iteration, and the request includes those that passed.
 
-    - ``work_on``: wraps a session so that its reads are cached in ``readings``.
+    - ``wrap_session``: wraps a session so that its reads are cached in ``zone_cache``.
     - ``refusal``: why AutoDNS refused a bulk request. While it is set, zones are written one by
       one.
     - ``urgency``: the priority of the reads for zones that have no usable snapshot.
@@ -189,8 +189,8 @@ class BulkWriteScheduler:
     def __init__(
         self,
         service: AutoDnsService,
-        work_on: Callable[[ServiceSession], ZoneSession],
-        readings: ZoneCache,
+        wrap_session: Callable[[ServiceSession], ZoneSession],
+        zone_cache: ZoneCache,
         refusal: Watchable[str | None],
         urgency: RequestPriority = RequestPriority.FINISH,
         gather_s: float = GATHER_S,
@@ -198,11 +198,11 @@ class BulkWriteScheduler:
         self._urgency = urgency
         self._gather_s = gather_s
         self._service = service
-        self._work_on = work_on
-        self._readings = readings
-        self._waiting: dict[QueuedZoneWrite, None] = {}
+        self._wrap_session = wrap_session
+        self._zone_cache = zone_cache
+        self._queue: dict[QueuedZoneWrite, None] = {}
         self._not_empty = trio.Event()
-        self._size = ZONES_FIRST
+        self._size = ZONES_INITIAL
         self._is_running = False
         self._refusal = refusal
 
@@ -219,16 +219,16 @@ class BulkWriteScheduler:
         member = QueuedZoneWrite(
             write, None if known is None else PendingEdits(known, write.edits(known))
         )
-        self._waiting[member] = None
+        self._queue[member] = None
         self._not_empty.set()
         try:
-            await member.called.wait()
+            await member.result_ready.wait()
         except BaseException:
             if member.result is not None and not isinstance(member.result, ProviderError):
                 await member.result.aclose()
             raise
         finally:
-            self._waiting.pop(member, None)
+            self._queue.pop(member, None)
         assert member.result is not None
         if isinstance(member.result, ProviderError):
             raise member.result
@@ -237,22 +237,22 @@ class BulkWriteScheduler:
     async def run(self) -> None:
         """Form batches from the waiting writes until cancelled."""
         self._is_running = True
-        CURRENT_TURN.set(_SharedTurn(self._waiting))
+        CURRENT_TURN.set(_SharedTurn(self._queue))
         try:
             while True:
-                while not self._waiting:
+                while not self._queue:
                     self._not_empty = trio.Event()
                     await self._not_empty.wait()
                 await self._dispatch_batch()
         finally:
             self._is_running = False
-            for member in list(self._waiting):
+            for member in list(self._queue):
                 self._resolve(
                     member, ProviderTemporary("the update was not sent: dnslb is shutting down")
                 )
 
     def _resolve(self, member: QueuedZoneWrite, result: PreparedWrite | ProviderError) -> None:
-        self._waiting.pop(member, None)
+        self._queue.pop(member, None)
         member.resolve(result)
 
     async def _dispatch_batch(self) -> None:
@@ -261,7 +261,7 @@ class BulkWriteScheduler:
         More zones can join while it waits for the rate limit.
         """
         session = self._service.session(urgency=self._urgency)
-        work = self._work_on(session)
+        work = self._wrap_session(session)
         try:
             if not await self._read_waiting_zones(work):
                 await work.aclose()
@@ -273,16 +273,16 @@ class BulkWriteScheduler:
         members = self._select_zones()
         if len(members) == 1:
             (member,) = members
-            assert member.compared is not None
+            assert member.pending_edits is not None
             session.purpose = member.write.purpose
-            self._resolve(member, PreparedDirectWrite(work, member.write, member.compared))
+            self._resolve(member, PreparedDirectWrite(work, member.write, member.pending_edits))
             return
         try:
             if members:
-                batch = BulkRequest(session, members, self._readings)
+                batch = BulkRequest(session, members, self._zone_cache)
                 for member in members:
                     self._resolve(member, BatchedWrite(batch, member))
-                await batch.ended.wait()
+                await batch.done_event.wait()
                 self._adapt_batch_size(batch)
         finally:
             await work.aclose()
@@ -294,28 +294,28 @@ class BulkWriteScheduler:
         the ownership markers.
         """
         began_mono, is_fresh = mono_s(), False
-        while self._waiting:
-            unread = [member for member in self._failovers_first() if member.compared is None]
-            ready = len(self._waiting) - len(unread)
-            is_due = ready >= self._size or mono_s() - began_mono > self._gather_s
-            if any(member.turn.is_failover for member in self._waiting):
+        while self._queue:
+            unread = [member for member in self._failovers_first() if member.pending_edits is None]
+            ready_count = len(self._queue) - len(unread)
+            is_due = ready_count >= self._size or mono_s() - began_mono > self._gather_s
+            if any(member.turn.is_failover for member in self._queue):
                 is_due |= not (unread and unread[0].turn.is_failover)
-            if is_fresh and ready and (is_due or not unread):
+            if is_fresh and ready_count and (is_due or not unread):
                 return True
-            member = unread[0] if unread else next(iter(self._waiting))
+            member = unread[0] if unread else next(iter(self._queue))
             try:
-                compared = await session.compute_edits(member.write)
+                pending_edits = await session.compute_edits(member.write)
             except ProviderError as error:
                 self._resolve(member, error)
                 continue
-            if compared.edits:
-                member.compared, is_fresh = compared, True
+            if pending_edits.edits:
+                member.pending_edits, is_fresh = pending_edits, True
             else:
                 self._resolve(member, NoOpWrite(member.write))
         return False
 
     def _failovers_first(self) -> list[QueuedZoneWrite]:
-        return sorted(self._waiting, key=lambda member: not member.turn.is_failover)
+        return sorted(self._queue, key=lambda member: not member.turn.is_failover)
 
     def _select_zones(self) -> list[QueuedZoneWrite]:
         """Select the first waiting zones that fit into one request.
@@ -323,60 +323,60 @@ class BulkWriteScheduler:
         A zone protected by DomainSafe is sent alone: it requires a PIN and would fail the whole
         request.
         """
-        chosen: list[QueuedZoneWrite] = []
+        selected_writes: list[QueuedZoneWrite] = []
         changes = 0
         for member in self._failovers_first():
-            if member.compared is None:
+            if member.pending_edits is None:
                 continue
-            view, edits = member.compared
+            view, edits = member.pending_edits
             if metadata_of(view.contents).domainsafe:
-                if not chosen:
+                if not selected_writes:
                     return [member]
                 continue
             changes += len(edits)
-            if chosen and (len(chosen) >= self._size or changes > CHANGES_MAX):
+            if selected_writes and (len(selected_writes) >= self._size or changes > CHANGES_MAX):
                 break
-            chosen.append(member)
-        return chosen
+            selected_writes.append(member)
+        return selected_writes
 
     def _adapt_batch_size(self, batch: BulkRequest) -> None:
         """Adapt the batch size to the last request, or stop batching if AutoDNS refused it."""
         if batch.refusal is not None:
             self._refusal.set(batch.refusal)
-            for member in list(self._waiting):
+            for member in list(self._queue):
                 self._resolve(
                     member,
                     ProviderTemporary(
                         "AutoDNS refused bulk updates; this update will be sent separately"
                     ),
                 )
-        elif batch.is_unknown:
+        elif batch.is_outcome_unknown:
             self._size = max(ZONES_MIN, batch.sent // 4)
         elif batch.sent:
-            fitting = int(batch.sent * BATCH_S / max(batch.took_s, 0.001))
+            target_size = int(batch.sent * BATCH_S / max(batch.took_s, 0.001))
             limit = min(ZONES_MAX, max(self._size, 2 * batch.sent))
-            self._size = max(ZONES_MIN, min(fitting, limit))
+            self._size = max(ZONES_MIN, min(target_size, limit))
 
 
 class BulkRequest:
     """One bulk request that carries the changes of several zones."""
 
     def __init__(
-        self, session: AutoDnsSession, members: list[QueuedZoneWrite], readings: ZoneCache
+        self, session: AutoDnsSession, members: list[QueuedZoneWrite], zone_cache: ZoneCache
     ) -> None:
         self._session = session
-        self._readings = readings
-        self._awaited = set(members)
-        self._arrived: list[QueuedZoneWrite] = []
+        self._zone_cache = zone_cache
+        self._awaited_writes = set(members)
+        self._ready_writes: list[QueuedZoneWrite] = []
         self._all_arrived = trio.Event()
         self._errors: Mapping[str, ProviderError | None] = {}
-        self.ended = trio.Event()
+        self.done_event = trio.Event()
         # The number of zones that the request carried; 0 until it is sent.
         self.sent = 0
         # The time from sending the request to its response.
         self.took_s = 0.0
         # Whether the outcome of the whole request is unknown.
-        self.is_unknown = False
+        self.is_outcome_unknown = False
         # The error message, if AutoDNS refused the request as a whole.
         self.refusal: str | None = None
 
@@ -384,11 +384,11 @@ class BulkRequest:
         """Stop holding the batch back for one zone's write, which is now ready to be sent or was
         abandoned.
         """
-        self._awaited.discard(member)
-        if not self._awaited:
+        self._awaited_writes.discard(member)
+        if not self._awaited_writes:
             self._all_arrived.set()
-            if not self._arrived:
-                self.ended.set()
+            if not self._ready_writes:
+                self.done_event.set()
 
     async def send(self, member: QueuedZoneWrite) -> None:
         """Send one zone's queued write as part of the batch; raise its error unless it was
@@ -396,17 +396,17 @@ class BulkRequest:
 
         The first caller sends the request for all zones, and the others wait for the response.
         """
-        if self.sent or self.ended.is_set():
+        if self.sent or self.done_event.is_set():
             raise ProviderTemporary(
                 f"the update of {member.write.zone} was not sent: it missed the current bulk "
                 "request to AutoDNS, and will be retried"
             )
-        self._arrived.append(member)
+        self._ready_writes.append(member)
         self.stop_waiting_for(member)
-        if self._arrived[0] is member:
+        if self._ready_writes[0] is member:
             await self._send()
         else:
-            await self.ended.wait()
+            await self.done_event.wait()
         error = self._errors[member.write.zone]
         if error is not None:
             raise error
@@ -418,29 +418,29 @@ class BulkRequest:
         try:
             with trio.move_on_after(PASS_S_MAX):
                 await self._all_arrived.wait()
-            self.sent = len(self._arrived)
+            self.sent = len(self._ready_writes)
             began_mono = mono_s()
             self._errors = await self._exchange()
             self.took_s = mono_s() - began_mono
         finally:
-            self.ended.set()
-        for member in self._arrived:
+            self.done_event.set()
+        for member in self._ready_writes:
             # Read back only changes to records. A write of the ownership marker is verified by
             # the controller's next read of the zone.
             if self._errors[member.write.zone] is None and isinstance(member.write, PlanWrite):
-                self._readings.schedule_read_back(member.write)
+                self._zone_cache.schedule_read_back(member.write)
 
     async def _exchange(self) -> Mapping[str, ProviderError | None]:
         """Send the bulk request, and return each zone's error (None if accepted)."""
         changes = []
-        for member in self._arrived:
-            assert member.compared is not None
-            self._readings.invalidate(member.write.zone)
-            changes.append(member.compared)
+        for member in self._ready_writes:
+            assert member.pending_edits is not None
+            self._zone_cache.invalidate(member.write.zone)
+            changes.append(member.pending_edits)
         action = f"updating {len(changes)} zones"
-        ctid = self._session.purpose = self._arrived[0].write.purpose
+        ctid = self._session.purpose = self._ready_writes[0].write.purpose
         try:
-            answer = await self._session.patch(PATH, action, bulk_body(changes), several=True)
+            response = await self._session.patch(PATH, action, bulk_body(changes), is_bulk=True)
         except CredentialsRejected as error:
             return self._error_for_all_zones(error)
         except (ProviderRefusal, ProviderConflict, ZoneMissing) as error:
@@ -451,15 +451,15 @@ class BulkRequest:
                 OutcomeUnknown(f"{error}; the zones will be read again")
             )
         except ProviderError as error:
-            self.is_unknown = isinstance(error, OutcomeUnknown)
+            self.is_outcome_unknown = isinstance(error, OutcomeUnknown)
             return self._error_for_all_zones(error)
-        zones = [member.write.zone for member in self._arrived]
-        fields = {"zones": len(zones), "stid": answer.stid, "ctid": ctid}
+        zones = [member.write.zone for member in self._ready_writes]
+        fields = {"zones": len(zones), "stid": response.stid, "ctid": ctid}
         log.info("AutoDNS responded to the bulk request for %s", action, extra={"fields": fields})
-        return bulk_errors(answer, zones)
+        return bulk_errors(response, zones)
 
     def _error_for_all_zones(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
-        return {member.write.zone: copy(error) for member in self._arrived}
+        return {member.write.zone: copy(error) for member in self._ready_writes}
 
 
 class BatchedWrite:
@@ -499,11 +499,11 @@ async def alert_on_bulk_refusal(refusal: Watchable[str | None], alerts: Alerts) 
     while True:
         revision = refusal.revision
         if refusal.value is None:
-            alerts.clear(REFUSED)
+            alerts.clear(REFUSED_KIND)
         else:
             alerts.put(
                 "warning",
-                REFUSED,
+                REFUSED_KIND,
                 "autodns",
                 "AutoDNS refuses bulk updates, so zones are updated one at a time: "
                 f"{refusal.value}",

@@ -21,12 +21,12 @@ HALF_LIMITS = CallLimits((RateLimit(15, 10.0),))
 
 In bulk mode, routine reads and background polling each get this much.
 """
-LAPSE_S = 2.0
+PERMIT_TTL_S = 2.0
 """How long a permit to send a request stays valid.
 
 After that, the next permit may be issued even if this one was never released.
 """
-CALLS_PER_S_BESIDE_DAEMON = 0.5
+CALLS_PER_S_WITH_DAEMON = 0.5
 """The AutoDNS call rate for a process that runs alongside a daemon.
 
 AutoDNS allows 3 calls per second, and the daemon uses 2.5.
@@ -49,16 +49,16 @@ class Permit:
     As a context manager, released on exit.
     """
 
-    def __init__(self, budget: AutoDnsRateLimiter) -> None:
-        self._budget = budget
+    def __init__(self, limiter: AutoDnsRateLimiter) -> None:
+        self._limiter = limiter
         self.is_in_use = False
 
-    def use(self) -> bool:
+    def consume(self) -> bool:
         """Consume the permit just before sending. Return False if it has expired or was used.
 
         After False, the request must not be sent.
         """
-        return self._budget._use(self)
+        return self._limiter._consume(self)
 
     def release(self) -> None:
         """Release the permit once the request has been sent or abandoned.
@@ -66,7 +66,7 @@ class Permit:
         The interval until the next permit starts now, because connecting can take longer than that
         interval.
         """
-        self._budget._release(self)
+        self._limiter._release(self)
 
     def __enter__(self) -> Self:
         return self
@@ -78,21 +78,21 @@ class Permit:
 class _Ticket:
     """A request waiting for a permit, ordered by its priority-adjusted arrival time."""
 
-    def __init__(self, priority: RequestPriority, number: int) -> None:
-        self._priority, self._number = priority, number
+    def __init__(self, priority: RequestPriority, sequence: int) -> None:
+        self._priority, self._sequence = priority, sequence
         self._arrived_mono, self._turn = mono_s(), CURRENT_TURN.get()
         self.wakeup = trio.Event()
 
     @property
-    def order(self) -> tuple[float, int]:
+    def sort_key(self) -> tuple[float, int]:
         """The sort key. A change while the request waits applies from the next permit."""
         offset_s = self._priority.value
         if self._turn.is_failover:
             offset_s = min(offset_s, RequestPriority.FAILOVER.value)
-        return self._arrived_mono + offset_s, self._number
+        return self._arrived_mono + offset_s, self._sequence
 
     def __lt__(self, other: _Ticket) -> bool:
-        return self.order < other.order
+        return self.sort_key < other.sort_key
 
 
 class AutoDnsRateLimiter:
@@ -114,15 +114,15 @@ class AutoDnsRateLimiter:
         self._due_mono = -1.0
         self._active_permit: Permit | None = None
         self._permit_expires_mono = 0.0
-        self._waiting: list[_Ticket] = []
-        self._numbers = itertools.count()
+        self._tickets: list[_Ticket] = []
+        self._sequence_numbers = itertools.count()
 
     async def acquire(self, urgency: RequestPriority) -> Permit:
         """Wait for a permit and return it. A cancelled wait consumes no token."""
         await trio.lowlevel.checkpoint()
         self._ensure_started()
-        ticket = _Ticket(urgency, next(self._numbers))
-        heapq.heappush(self._waiting, ticket)
+        ticket = _Ticket(urgency, next(self._sequence_numbers))
+        heapq.heappush(self._tickets, ticket)
         self._wake_next()
         try:
             while (free_mono := self._earliest_mono(ticket)) > mono_s():
@@ -130,11 +130,11 @@ class AutoDnsRateLimiter:
                     await ticket.wakeup.wait()
                 ticket.wakeup = trio.Event()
             self._active_permit = Permit(self)
-            self._permit_expires_mono = mono_s() + LAPSE_S
+            self._permit_expires_mono = mono_s() + PERMIT_TTL_S
             return self._active_permit
         finally:
-            self._waiting.remove(ticket)
-            heapq.heapify(self._waiting)
+            self._tickets.remove(ticket)
+            heapq.heapify(self._tickets)
             self._wake_next()
 
     def pause_for(self, seconds: float) -> None:
@@ -151,7 +151,7 @@ class AutoDnsRateLimiter:
         """Return the earliest time at which ``ticket`` may get a permit; infinity unless it is
         first.
         """
-        if self._waiting[0] is not ticket:
+        if self._tickets[0] is not ticket:
             return float("inf")
         return (
             self._due_mono
@@ -160,10 +160,10 @@ class AutoDnsRateLimiter:
         )
 
     def _wake_next(self) -> None:
-        if self._waiting:
-            self._waiting[0].wakeup.set()
+        if self._tickets:
+            self._tickets[0].wakeup.set()
 
-    def _use(self, permit: Permit) -> bool:
+    def _consume(self, permit: Permit) -> bool:
         if (
             permit is not self._active_permit
             or permit.is_in_use

@@ -81,12 +81,12 @@ class AutoDnsResponse:
         if self.code:
             parts.append(self.code)
         parts += sorted(self.details)
-        shown = ", ".join(parts)
+        description = ", ".join(parts)
         if self.text:
             text = self.text
-            cut = truncate(text, TEXT_SHOWN_MAX, "...")
-            shown += f" ({cut})"
-        return f"{shown}, stid {self.stid}" if self.stid else shown
+            excerpt = truncate(text, TEXT_SHOWN_MAX, "...")
+            description += f" ({excerpt})"
+        return f"{description}, stid {self.stid}" if self.stid else description
 
 
 def parse_response(status: int, headers: Mapping[str, str], body: bytes) -> AutoDnsResponse:
@@ -97,26 +97,26 @@ def parse_response(status: int, headers: Mapping[str, str], body: bytes) -> Auto
         status, retry_after_s=retry_after_s, keep_alive=keep_alive, headers=headers
     )
     try:
-        whole = msgspec.json.decode(body)
+        envelope = msgspec.json.decode(body)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return base_response
-    return with_envelope(base_response, whole)
+    return with_envelope(base_response, envelope)
 
 
-def with_envelope(base_response: AutoDnsResponse, whole: object) -> AutoDnsResponse:
+def with_envelope(base_response: AutoDnsResponse, envelope: object) -> AutoDnsResponse:
     """Return the response ``base_response`` with the status, messages and data from its JSON body,
-    ``whole``.
+    ``envelope``.
 
     If the body is not an AutoDNS response envelope, return ``base_response`` unchanged.
     """
-    if not isinstance(whole, dict) or not isinstance(whole.get("status"), dict):
+    if not isinstance(envelope, dict) or not isinstance(envelope.get("status"), dict):
         return base_response
-    status_object = whole["status"]
-    messages = list(_messages(whole.get("messages"), 0))[:MESSAGES_MAX]
+    status_object = envelope["status"]
+    messages = list(_messages(envelope.get("messages"), 0))[:MESSAGES_MAX]
     texts = [_printable_text(message.get("text")) for message in messages] + [
         _printable_text(status_object.get("text"))
     ]
-    data, subject = whole.get("data"), whole.get("object")
+    data, subject = envelope.get("data"), envelope.get("object")
     summary = subject.get("summary") if isinstance(subject, dict) else None
     return replace(
         base_response,
@@ -125,30 +125,30 @@ def with_envelope(base_response: AutoDnsResponse, whole: object) -> AutoDnsRespo
         code=_matching(_CODE, status_object.get("code") or status_object.get("resultCode")),
         details=frozenset(_matching(_CODE, m.get("code")) for m in messages) - {""},
         text=next(filter(None, texts), ""),
-        stid=_matching(_STID, whole.get("stid")),
+        stid=_matching(_STID, envelope.get("stid")),
         data=tuple(data) if isinstance(data, list) else (),
         summary=summary if isinstance(summary, int) and not isinstance(summary, bool) else None,
     )
 
 
-def error_for_read(answer: AutoDnsResponse, action: str) -> ProviderError | None:
+def error_for_read(response: AutoDnsResponse, action: str) -> ProviderError | None:
     """Return the error for the response to a read, or None if the read succeeded.
 
     ``action`` names the operation in the message, such as "reading example.org".
     """
-    if answer.is_success:
+    if response.is_success:
         return None
-    if (known := _common_error(answer, action)) is not None:
-        return known
-    if answer.status >= 500 or answer.status == 408:
+    if (error := _common_error(response, action)) is not None:
+        return error
+    if response.status >= 500 or response.status == 408:
         return ProviderTemporary(
-            f"AutoDNS server error while {action} ({answer}); will retry",
-            answer.retry_after_s or SERVER_TROUBLE_S,
+            f"AutoDNS server error while {action} ({response}); will retry",
+            response.retry_after_s or SERVER_TROUBLE_S,
         )
-    if 400 <= answer.status < 500:
-        return _refusal(answer, action)
+    if 400 <= response.status < 500:
+        return _refusal(response, action)
     return ProviderTemporary(
-        f"AutoDNS returned an invalid response while {action} ({answer})", answer.retry_after_s
+        f"AutoDNS returned an invalid response while {action} ({response})", response.retry_after_s
     )
 
 
@@ -161,8 +161,8 @@ def error_for_write(answer: AutoDnsResponse, action: str) -> ProviderError | Non
     """
     if answer.is_success:
         return None
-    if (known := _common_error(answer, action)) is not None:
-        return known
+    if (error := _common_error(answer, action)) is not None:
+        return error
     if answer.status >= 500 or answer.status == 408:
         return OutcomeUnknown(
             f"AutoDNS server error while {action} ({answer}); the outcome is unknown, so the zone "
@@ -183,61 +183,61 @@ def error_for_write(answer: AutoDnsResponse, action: str) -> ProviderError | Non
     return _refusal(answer, action)
 
 
-def _common_error(answer: AutoDnsResponse, action: str) -> ProviderError | None:
+def _common_error(response: AutoDnsResponse, action: str) -> ProviderError | None:
     """Return the error for statuses that mean "nothing changed" for reads and writes alike."""
     # AutoDNS is only known to respond with its JSON envelope, so a response without one may come
     # from a proxy.
-    service = "AutoDNS" if answer.kind else "AutoDNS, or a proxy in front of it,"
-    if answer.status == 429:
+    service = "AutoDNS" if response.kind else "AutoDNS, or a proxy in front of it,"
+    if response.status == 429:
         return RateLimited(
-            f"{service} returned 'too many requests' while {action} ({answer}); backing off (all "
+            f"{service} returned 'too many requests' while {action} ({response}); backing off (all "
             "clients with the same IP address share the rate limit)",
-            answer.retry_after_s,
+            response.retry_after_s,
         )
-    if answer.status in (401, 403):
+    if response.status in (401, 403):
         return CredentialsRejected(
-            f"{service} rejected the credentials while {action} ({answer}), so requests are "
+            f"{service} rejected the credentials while {action} ({response}), so requests are "
             "suspended to avoid locking the account; check autodns-username, autodns-password and "
             "autodns-context, whether the password has expired, and the account's IP "
             "restrictions"
         )
-    if answer.status == 404:
-        advice = "" if answer.kind else "; if this happens for all zones, check autodns-url"
-        return ZoneMissing(f"{service} returned 'not found' while {action} ({answer}){advice}")
-    if 300 <= answer.status < 400:
+    if response.status == 404:
+        advice = "" if response.kind else "; if this happens for all zones, check autodns-url"
+        return ZoneMissing(f"{service} returned 'not found' while {action} ({response}){advice}")
+    if 300 <= response.status < 400:
         return ProviderRefusal(
-            f"{service} returned a redirect while {action} ({answer}), which dnslb does not "
+            f"{service} returned a redirect while {action} ({response}), which dnslb does not "
             "follow, to protect your credentials; check autodns-url"
         )
     return None
 
 
-def _refusal(answer: AutoDnsResponse, action: str) -> ProviderRefusal:
-    advice = _advice(answer)
-    why = f": {advice}" if advice else ""
-    return ProviderRefusal(f"AutoDNS refused the request while {action} ({answer}){why}")
+def _refusal(response: AutoDnsResponse, action: str) -> ProviderRefusal:
+    advice = _advice(response)
+    suffix = f": {advice}" if advice else ""
+    return ProviderRefusal(f"AutoDNS refused the request while {action} ({response}){suffix}")
 
 
-def _advice(answer: AutoDnsResponse) -> str:
-    return "; ".join(_ADVICE[code] for code in sorted(answer.details & _ADVICE.keys()))
+def _advice(response: AutoDnsResponse) -> str:
+    return "; ".join(_ADVICE[code] for code in sorted(response.details & _ADVICE.keys()))
 
 
-def _messages(found: object, depth: int) -> Iterator[Mapping[str, object]]:
+def _messages(value: object, depth: int) -> Iterator[Mapping[str, object]]:
     """Yield the messages of a response envelope, including nested ones."""
-    if not isinstance(found, list) or depth > _DEPTH_MAX:
+    if not isinstance(value, list) or depth > _DEPTH_MAX:
         return
-    for message in found[:MESSAGES_MAX]:
+    for message in value[:MESSAGES_MAX]:
         if isinstance(message, dict):
             yield message
             yield from _messages(message.get("messages"), depth + 1)
 
 
-def _matching(pattern: re.Pattern[str], found: object) -> str:
-    return found if isinstance(found, str) and pattern.fullmatch(found) else ""
+def _matching(pattern: re.Pattern[str], value: object) -> str:
+    return value if isinstance(value, str) and pattern.fullmatch(value) else ""
 
 
-def _printable_text(found: object) -> str:
-    return single_line(found[:TEXT_LENGTH_MAX]) if isinstance(found, str) else ""
+def _printable_text(value: object) -> str:
+    return single_line(value[:TEXT_LENGTH_MAX]) if isinstance(value, str) else ""
 
 
 def _retry_after_s(text: str) -> float | None:

@@ -22,7 +22,7 @@ from dnslb.model.names import is_within, marker_name, to_name
 from dnslb.providers.autodns.responses import AutoDnsResponse
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
-Raw = Mapping[str, object]
+JsonObject = Mapping[str, object]
 PAGE = 1000
 SETTLED_S = 5.0
 """The minimum age of a zone's modification timestamp before it is used to detect changes."""
@@ -78,17 +78,17 @@ def search_body(offset: int) -> dict[str, object]:
     }
 
 
-def parse_zone_list(answer: AutoDnsResponse) -> tuple[ListedZone, ...]:
+def parse_zone_list(response: AutoDnsResponse) -> tuple[ListedZone, ...]:
     """Parse one page of the zone list.
 
     Raises `ProviderTemporary` if an entry lacks its name or name server.
     """
-    return tuple(_parse_listed_zone(item) for item in answer.data)
+    return tuple(_parse_listed_zone(item) for item in response.data)
 
 
 def _parse_listed_zone(item: object) -> ListedZone:
-    listed: Raw = item if isinstance(item, dict) else {}
-    origin, name_server = listed.get("origin"), listed.get("virtualNameServer")
+    fields: JsonObject = item if isinstance(item, dict) else {}
+    origin, name_server = fields.get("origin"), fields.get("virtualNameServer")
     if not isinstance(origin, str) or not isinstance(name_server, str) or not name_server:
         raise ProviderTemporary(
             "AutoDNS returned an invalid zone list: a zone has no name or name server"
@@ -99,43 +99,43 @@ def _parse_listed_zone(item: object) -> ListedZone:
         # Keep a zone name that dnslb cannot normalize, such as 0/25.2.0.192.in-addr.arpa (RFC
         # 2317), as it is. Such a zone cannot contain a managed name.
         zone = origin
-    return ListedZone(zone, name_server, _text(listed.get("updated")))
+    return ListedZone(zone, name_server, _text(fields.get("updated")))
 
 
-def _text(found: object) -> str:
-    return found if isinstance(found, str) else ""
+def _text(value: object) -> str:
+    return value if isinstance(value, str) else ""
 
 
 # -------------------------------------------------------------------------------------- a zone
 
 
 def to_contents(
-    answer: AutoDnsResponse, zone: str, name_server: str, names: Collection[str]
+    response: AutoDnsResponse, zone: str, name_server: str, names: Collection[str]
 ) -> ZoneContents:
     """Extract the records at ``names`` from the response to a zone read.
 
     Raises `ProviderTemporary` unless the response is the complete zone, and `ProviderRefusal` if it
     is a secondary zone.
     """
-    whole = _validated_zone_object(answer, zone, name_server)
-    found = whole.get("resourceRecords")
-    raws = [] if found is None else found
+    whole = _validated_zone_object(response, zone, name_server)
+    records_field = whole.get("resourceRecords")
+    raws = [] if records_field is None else records_field
     if not isinstance(raws, list):
         raise _invalid_response(zone, "its records are not a list")
     reader = _ZoneParser(zone, names, whole)
     records = [*reader.records(raws), *reader.main_address()]
     reader.block_free_text_names()
-    head = ZoneMetadata(
+    metadata = ZoneMetadata(
         origin=str(whole["origin"]),
         name_server=name_server,
         name_servers=_name_servers(whole["nameServers"]),
         domainsafe=whole.get("domainsafe") is True,
-        updated=_stable_timestamp(_text(whole.get("updated")), answer.headers.get("date", "")),
+        updated=_stable_timestamp(_text(whole.get("updated")), response.headers.get("date", "")),
     )
     wildcards = find_wildcards(zone, names, reader.owners)
-    unready = domainsafe_blocker(zone) if head.domainsafe else None
+    blocker = domainsafe_blocker(zone) if metadata.domainsafe else None
     return ZoneContents(
-        records, len(raws), reader.refused, head, unready, wildcards, no_cname=reader.no_cname
+        records, len(raws), reader.blockers, metadata, blocker, wildcards, no_cname=reader.no_cname
     )
 
 
@@ -154,52 +154,52 @@ def _stable_timestamp(updated: str, date: str) -> str:
     therefore be at least `SETTLED_S` older than ``date``, the time of AutoDNS's response.
     """
     try:
-        passed_s = parsedate_to_datetime(date) - datetime.fromisoformat(updated)
+        age = parsedate_to_datetime(date) - datetime.fromisoformat(updated)
     except (ValueError, TypeError):
         return ""
-    return updated if passed_s.total_seconds() >= SETTLED_S else ""
+    return updated if age.total_seconds() >= SETTLED_S else ""
 
 
-def _validated_zone_object(answer: AutoDnsResponse, zone: str, name_server: str) -> Raw:
-    """Return the zone object in ``answer``; raise unless it is the complete, expected zone."""
-    if len(answer.data) != 1 or not isinstance(whole := answer.data[0], dict):
-        raise _invalid_response(zone, f"it contains {len(answer.data)} zones instead of one")
+def _validated_zone_object(response: AutoDnsResponse, zone: str, name_server: str) -> JsonObject:
+    """Return the zone object in ``response``; raise unless it is the complete, expected zone."""
+    if len(response.data) != 1 or not isinstance(zone_json := response.data[0], dict):
+        raise _invalid_response(zone, f"it contains {len(response.data)} zones instead of one")
     try:
-        origin = to_name(str(whole.get("origin") or ""))
+        origin = to_name(str(zone_json.get("origin") or ""))
     except InvalidValue:
         origin = ""
     if origin != zone:
         raise _invalid_response(zone, "it describes another zone")
-    received = whole.get("virtualNameServer")
-    if received is not None and str(received).lower() != name_server.lower():
+    actual_server = zone_json.get("virtualNameServer")
+    if actual_server is not None and str(actual_server).lower() != name_server.lower():
         raise _invalid_response(
             zone, "it describes a zone with the same name on another name server"
         )
-    if whole.get("action") == "SECONDARY":
+    if zone_json.get("action") == "SECONDARY":
         raise ProviderRefusal(
             f"{zone} is a secondary zone at AutoDNS and cannot be updated there; point dnslb "
             "at its primary server, or remove its names from the configuration"
         )
-    if not isinstance(whole.get("soa"), dict) or not whole.get("nameServers"):
+    if not isinstance(zone_json.get("soa"), dict) or not zone_json.get("nameServers"):
         raise _invalid_response(zone, "it is incomplete (no SOA or no name servers)")
-    return whole
+    return zone_json
 
 
-def _name_servers(found: object) -> tuple[str, ...]:
+def _name_servers(servers: object) -> tuple[str, ...]:
     """Return the host names of a zone's name servers, skipping invalid entries.
 
     Skipping is safe: the names are used only to verify changes, never to write them.
     """
     names = []
-    for server in found if isinstance(found, list) else ():
+    for server in servers if isinstance(servers, list) else ():
         name = server.get("name") if isinstance(server, dict) else None
         with suppress(InvalidValue):
             names.append(to_name(name if isinstance(name, str) else ""))
     return tuple(names)
 
 
-def _invalid_response(zone: str, why: str) -> ProviderTemporary:
-    return ProviderTemporary(f"AutoDNS returned an invalid response for {zone}: {why}")
+def _invalid_response(zone: str, reason: str) -> ProviderTemporary:
+    return ProviderTemporary(f"AutoDNS returned an invalid response for {zone}: {reason}")
 
 
 class _ZoneParser:
@@ -207,45 +207,45 @@ class _ZoneParser:
     file lines ("free text").
     """
 
-    def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
+    def __init__(self, zone: str, names: Collection[str], zone_json: JsonObject) -> None:
         # The names that dnslb must not write, because the zone's "main" address setting or its raw
         # zone file lines define them.
-        self.refused: dict[str, Blocker] = {}
+        self.blockers: dict[str, Blocker] = {}
         # The names that have any raw zone file line, and therefore cannot hold a CNAME.
         self.no_cname: dict[str, Blocker] = {}
         self.owners: set[tuple[str, str]] = set()
         """The name and type of every record that was read."""
         self._zone = zone
         self._names = names
-        self._whole = whole
-        soa = whole["soa"]
+        self._zone_json = zone_json
+        soa = zone_json["soa"]
         self._default_ttl = soa.get("ttl") if isinstance(soa, dict) else None
 
-    def records(self, raws: Iterable[object]) -> Iterator[ServiceRecord]:
-        for raw in raws:
-            if not isinstance(raw, dict) or not isinstance(rtype := raw.get("type"), str):
+    def records(self, raw_records: Iterable[object]) -> Iterator[ServiceRecord]:
+        for entry in raw_records:
+            if not isinstance(entry, dict) or not isinstance(rtype := entry.get("type"), str):
                 raise _invalid_response(self._zone, "a record has no type")
-            name = self._owner(raw.get("name"))
+            name = self._owner(entry.get("name"))
             self.owners.add((name, rtype.upper()))
             if name in self._names:
-                yield self._record(name, rtype.upper(), raw)
+                yield self._record(name, rtype.upper(), entry)
 
-    def _record(self, name: str, rtype: str, raw: Raw) -> ServiceRecord:
-        value = raw.get("value")
+    def _record(self, name: str, rtype: str, raw_record: JsonObject) -> ServiceRecord:
+        value = raw_record.get("value")
         if rtype not in MANAGED_RTYPES and (rtype != "TXT" or name != marker_name(self._zone)):
             return ServiceRecord(name, rtype, 0, str(value or "?"))
         if not isinstance(value, str):
             raise _invalid_response(self._zone, f"a record at {name} has no value")
         if rtype == CNAME:
-            value = self._absolute(value)
-        return ServiceRecord(name, rtype, self._ttl(raw.get("ttl")), value, raw)
+            value = self._absolute_name(value)
+        return ServiceRecord(name, rtype, self._ttl(raw_record.get("ttl")), value, raw_record)
 
     def main_address(self) -> Iterator[ServiceRecord]:
         """Yield records for the zone's legacy "main" address, and block the names that it serves.
 
         That address is a zone setting, not a record. It applies to the apex and usually to www.
         """
-        main = self._whole.get("main")
+        main = self._zone_json.get("main")
         text = main.get("address") if isinstance(main, dict) else main
         if text in (None, ""):
             return
@@ -255,12 +255,12 @@ class _ZoneParser:
         if (address := address_of(text, rtype)) is None:
             raise _invalid_response(self._zone, "its main address is not an IP address")
         # wwwInclude is documented to default to true, so assume that if the field is missing.
-        is_www = self._whole.get("wwwInclude") is not False
+        is_www = self._zone_json.get("wwwInclude") is not False
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
             self.owners.add((name, rtype))
             if name in self._names:
                 yield ServiceRecord(name, rtype, self._ttl(main.get("ttl")), address)
-                self.refused[name] = Blocker(
+                self.blockers[name] = Blocker(
                     f"{name} gets its address {address} from the legacy 'main' setting of "
                     f"{self._zone} at AutoDNS, which dnslb cannot change",
                     "in the AutoDNS web interface, move that address into a record, clear "
@@ -273,19 +273,19 @@ class _ZoneParser:
         Free text consists of raw zone file lines that AutoDNS publishes in addition to the records,
         and that a PATCH cannot change.
         """
-        lines = self._whole.get("freeText")
+        lines = self._zone_json.get("freeText")
         if lines is None:
             return
         if not isinstance(lines, list) or not all(isinstance(line, str) for line in lines):
             raise _invalid_response(self._zone, "its freeText field is not a list of lines")
         owner = self._zone
         for line in "\n".join(lines).splitlines():
-            words = line.partition(";")[0].split()
-            if not words or words[0].upper() == "$TTL":
+            tokens = line.partition(";")[0].split()
+            if not tokens or tokens[0].upper() == "$TTL":
                 continue
-            types = {word.upper() for word in words}
+            types = {token.upper() for token in tokens}
             if not line[0].isspace():
-                owner = self._owner(words[0])
+                owner = self._owner(tokens[0])
             if owner in self._names:
                 self.no_cname[owner] = Blocker(
                     f"{owner} has a free-text entry at AutoDNS ({line.strip()[:60]!r}), and a "
@@ -293,15 +293,15 @@ class _ZoneParser:
                     "delete that line, or use another name",
                 )
             # $ORIGIN, $INCLUDE and $GENERATE can affect any name.
-            is_any = words[0].startswith("$") or owner == marker_name(self._zone)
+            blocks_all = tokens[0].startswith("$") or owner == marker_name(self._zone)
             for name in self._names:
                 is_below = owner != self._zone and is_within(name, owner)
                 if (
-                    is_any
+                    blocks_all
                     or (name == owner and not _TYPES_BLOCKING_NAME.isdisjoint(types))
                     or (is_below and not _TYPES_BLOCKING_SUBTREE.isdisjoint(types))
                 ):
-                    self.refused[name] = Blocker(
+                    self.blockers[name] = Blocker(
                         f"{name} is affected by a free-text entry of {self._zone} at AutoDNS "
                         f"({line.strip()[:60]!r}), and dnslb cannot change such entries",
                         "convert that line into a regular record",
@@ -319,18 +319,18 @@ class _ZoneParser:
             raise _invalid_response(self._zone, "a record name is not a string")
         if name == "@":
             return self._zone
-        lower = _to_ascii(name).lower()
-        return lower[:-1] if lower[-1] == "." else f"{lower}.{self._zone}"
+        lower_name = _to_ascii(name).lower()
+        return lower_name[:-1] if lower_name[-1] == "." else f"{lower_name}.{self._zone}"
 
-    def _absolute(self, target: str) -> str:
+    def _absolute_name(self, target: str) -> str:
         return target[:-1] if target.endswith(".") else f"{target}.{self._zone}"
 
     def _ttl(self, ttl: object) -> int:
         """Return a record's TTL, or the zone's default TTL if it is missing or 0."""
-        found = self._default_ttl if ttl is None or ttl == 0 else ttl
-        if not isinstance(found, int) or isinstance(found, bool) or found < 0:
+        actual_ttl = self._default_ttl if ttl is None or ttl == 0 else ttl
+        if not isinstance(actual_ttl, int) or isinstance(actual_ttl, bool) or actual_ttl < 0:
             raise _invalid_response(self._zone, "the TTL of a record or of the SOA is not a number")
-        return found
+        return actual_ttl
 
 
 def _to_ascii(name: str) -> str:
@@ -354,17 +354,17 @@ def patch_body(zone: str, edits: Iterable[RRsetEdit]) -> Body:
     Records to remove are sent exactly as they were read, because AutoDNS does not document whether
     their TTL and preference must match.
     """
-    adds: list[object] = []
-    rems: list[object] = []
+    additions: list[object] = []
+    removals: list[object] = []
     for edit in edits:
         name, rtype = edit.key
-        relative = "" if name == zone else name.removesuffix(f".{zone}")
-        right = {record.value for record in edit.present if record.ttl == edit.ttl}
-        kept_values = right & set(edit.values)
-        rems += [r.raw for r in edit.present if r.value not in kept_values or r.ttl != edit.ttl]
-        adds += [
-            {"name": relative, "ttl": edit.ttl, "type": rtype, "value": value}
+        relative_name = "" if name == zone else name.removesuffix(f".{zone}")
+        same_ttl_values = {record.value for record in edit.present if record.ttl == edit.ttl}
+        kept_values = same_ttl_values & set(edit.values)
+        removals += [r.raw for r in edit.present if r.value not in kept_values or r.ttl != edit.ttl]
+        additions += [
+            {"name": relative_name, "ttl": edit.ttl, "type": rtype, "value": value}
             for value in edit.values
             if value not in kept_values
         ]
-    return {"resourceRecordsAdd": adds, "resourceRecordsRem": rems}
+    return {"resourceRecordsAdd": additions, "resourceRecordsRem": removals}

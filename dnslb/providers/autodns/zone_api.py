@@ -43,7 +43,7 @@ class AutoDnsService:
 
     def __init__(self, http: AutoDnsHttp, name_server: str | None = None) -> None:
         self.http = http
-        self.zones: AsyncCache[Mapping[str, tuple[ListedZone, ...]]] = AsyncCache(self._list)
+        self.zones: AsyncCache[Mapping[str, tuple[ListedZone, ...]]] = AsyncCache(self._list_zones)
         self._preferred = name_server.lower().rstrip(".") if name_server else None
 
     def session(self, purpose: str = "", urgency: RequestPriority | None = None) -> AutoDnsSession:
@@ -57,30 +57,30 @@ class AutoDnsService:
         Raises `ProviderRefusal` if the account has no such zone, or several that cannot be told
         apart.
         """
-        listed = (await self.zones.get(age_s_max)).get(zone)
-        listed = listed or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(zone, ())
-        found = [one.name_server for one in listed]
-        if len(found) > 1:
-            found = [s for s in found if s.lower().rstrip(".") == self._preferred] or found
-        if len(found) == 1:
-            return found[0]
-        if not found:
+        listings = (await self.zones.get(age_s_max)).get(zone)
+        listings = listings or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(zone, ())
+        servers = [listing.name_server for listing in listings]
+        if len(servers) > 1:
+            servers = [s for s in servers if s.lower().rstrip(".") == self._preferred] or servers
+        if len(servers) == 1:
+            return servers[0]
+        if not servers:
             raise ProviderRefusal(
                 f"AutoDNS has no zone {zone} in this account (context {self.http.context}): it "
                 "was deleted or moved to another account, or the user has no access to it"
             )
         raise ProviderRefusal(
             f"AutoDNS has several zones named {zone}, on different name servers "
-            f"({', '.join(found)}), so dnslb cannot tell which to update; delete the one that "
+            f"({', '.join(servers)}), so dnslb cannot tell which to update; delete the one that "
             "is not delegated"
         )
 
     async def modification_times(self, age_s_max: float) -> Mapping[str, str]:
         """Return each zone's last-modified timestamp as AutoDNS formats it; "" if it has none."""
-        zones = await self.zones.get(age_s_max, lambda: self._list(RequestPriority.UNREAD))
-        return {zone: listed[-1].updated for zone, listed in zones.items()}
+        zones = await self.zones.get(age_s_max, lambda: self._list_zones(RequestPriority.UNREAD))
+        return {zone: listings[-1].updated for zone, listings in zones.items()}
 
-    async def _list(
+    async def _list_zones(
         self, urgency: RequestPriority = RequestPriority.ROUTINE
     ) -> Mapping[str, tuple[ListedZone, ...]]:
         """Fetch all pages of the account's zone list, grouped by zone name.
@@ -88,23 +88,23 @@ class AutoDnsService:
         Raises unless the list is complete and consistent, because only then does it prove that a
         zone is absent.
         """
-        listed: dict[ListedZone, None] = {}
+        listings: dict[ListedZone, None] = {}
         total = count = 0
         async with self.http.connection() as connection:
             for page in range(PAGES_MAX):
                 call = AutoDnsRequest(
                     "POST", "/zone/_search", "listing the zones", search_body(count)
                 )
-                answer = await connection.request(call, urgency)
-                zones = parse_zone_list(answer)
+                response = await connection.request(call, urgency)
+                zones = parse_zone_list(response)
                 if page == 0:
-                    total = len(zones) if answer.summary is None else answer.summary
+                    total = len(zones) if response.summary is None else response.summary
                     # If the response has no total count, only an empty page marks the end.
-                    has_no_total = answer.summary is None
-                elif answer.summary is not None and answer.summary != total:
+                    has_no_total = response.summary is None
+                elif response.summary is not None and response.summary != total:
                     raise _inconsistent_list_error()
                 count += len(zones)
-                listed.update(dict.fromkeys(zones))
+                listings.update(dict.fromkeys(zones))
                 if not zones or (not has_no_total and count >= total):
                     break
             else:
@@ -112,16 +112,16 @@ class AutoDnsService:
                     f"AutoDNS lists more than {count} zones; use an account with access to "
                     "fewer zones"
                 )
-        if len(listed) != count or (not has_no_total and count != total):
+        if len(listings) != count or (not has_no_total and count != total):
             raise _inconsistent_list_error()
-        if not listed:
+        if not listings:
             raise ProviderRefusal(
                 f"AutoDNS lists no zones for this user in context {self.http.context}; check "
                 "autodns-context and the user's permissions"
             )
         by_name: dict[str, tuple[ListedZone, ...]] = {}
-        for one in listed:
-            by_name[one.zone] = (*by_name.get(one.zone, ()), one)
+        for listing in listings:
+            by_name[listing.zone] = (*by_name.get(listing.zone, ()), listing)
         return by_name
 
 
@@ -159,24 +159,24 @@ class AutoDnsSession:
         After a 404, check whether the zone has moved to another name server, unless a change is
         waiting for this read.
         """
-        before = await self._name_server_of(zone)
+        cached_server = await self._name_server_of(zone)
         try:
-            return await self._read(zone, before, names)
-        except ZoneMissing as missing:
+            return await self._read(zone, cached_server, names)
+        except ZoneMissing as error:
             if self._urgency in (RequestPriority.CHANGE, RequestPriority.FINISH):
                 raise
             now = await self._name_server_of(zone, age_s_max=0.0)
-            if now == before:
+            if now == cached_server:
                 raise ProviderTemporary(
                     f"AutoDNS lists {zone} on the name server {now}, but reports it as missing "
-                    f"when dnslb reads it: {missing}"
-                ) from missing
+                    f"when dnslb reads it: {error}"
+                ) from error
         return await self._read(zone, now, names)
 
     async def _read(self, zone: str, name_server: str, names: Collection[str]) -> ZoneContents:
         call = AutoDnsRequest("GET", _path(zone, name_server), f"reading {zone}", ctid=self.purpose)
-        answer = await self._connection.request(call, self._urgency)
-        return to_contents(answer, zone, name_server, names)
+        response = await self._connection.request(call, self._urgency)
+        return to_contents(response, zone, name_server, names)
 
     async def prepare_edits(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
@@ -189,26 +189,26 @@ class AutoDnsSession:
 
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Send ``edits`` as one PATCH. The caller must read the zone back to confirm the change."""
-        head = metadata_of(contents)
-        path = _path(zone, head.name_server)
+        metadata = metadata_of(contents)
+        path = _path(zone, metadata.name_server)
         try:
-            answer = await self.patch(path, f"updating {zone}", patch_body(zone, edits))
+            response = await self.patch(path, f"updating {zone}", patch_body(zone, edits))
         except ProviderRefusal as error:
-            if head.domainsafe:
+            if metadata.domainsafe:
                 raise ProviderRefusal(f"{error}; {domainsafe_blocker(zone)}") from error
             raise
-        fields = {"zone": zone, "stid": answer.stid, "ctid": self.purpose}
+        fields = {"zone": zone, "stid": response.stid, "ctid": self.purpose}
         log.info("AutoDNS accepted the update of %s", zone, extra={"fields": fields})
 
     async def patch(
-        self, path: str, action: str, body: Mapping[str, object], *, several: bool = False
+        self, path: str, action: str, body: Mapping[str, object], *, is_bulk: bool = False
     ) -> AutoDnsResponse:
         """Send a PATCH request immediately, using the permit that `acquire_permit` acquired."""
         assert self._permit is not None
-        call = AutoDnsRequest("PATCH", path, action, body, self.purpose, several=several)
-        answer = await self._connection.send(call, self._permit)
+        call = AutoDnsRequest("PATCH", path, action, body, self.purpose, is_bulk=is_bulk)
+        response = await self._connection.send(call, self._permit)
         self._urgency = RequestPriority.FINISH
-        return answer
+        return response
 
     async def aclose(self) -> None:
         if self._permit is not None:

@@ -30,8 +30,8 @@ from dnslb.providers.common.service_zone import ZoneSnapshot
 log = logging.getLogger("dnslb.providers.autodns.readings")
 
 _ONE_CALL = Cost(1)
-LIST_EVERY_S = 60.0
-WHOLE_S_MAX = 3600.0
+LIST_INTERVAL_S = 60.0
+FULL_READ_AGE_S_MAX = 3600.0
 """Each zone is read in full at least this often, even if the zone list shows no change."""
 COMPARED_S_MAX = 900.0
 """Routine reads are served from the cache only if the zone list was fetched within this time.
@@ -50,14 +50,14 @@ class ZoneCache:
     zone list, which returns the modification times of a thousand zones per request. Routine reads
     therefore do not queue up in the rate limiter ahead of a change.
 
-    ``work_on`` wraps a session in `CachingZoneSession`.
+    ``wrap_session`` wraps a session in `CachingZoneSession`.
     """
 
     def __init__(
-        self, service: AutoDnsService, work_on: Callable[[ServiceSession], ZoneSession]
+        self, service: AutoDnsService, wrap_session: Callable[[ServiceSession], ZoneSession]
     ) -> None:
         self._service = service
-        self._work_on = work_on
+        self._wrap_session = wrap_session
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
         self._snapshots: dict[str, ZoneSnapshot] = {}
@@ -66,7 +66,7 @@ class ZoneCache:
         # A write counter for each zone, to detect a write that overlaps a read.
         self._write_counts: dict[str, int] = {}
         self._names: dict[str, frozenset[str]] = {}
-        self._unconfirmed: dict[str, PlanWrite] = {}
+        self._unconfirmed_writes: dict[str, PlanWrite] = {}
         # The zones that may have changed and must be read again, as an ordered set.
         self._stale_zones: dict[str, None] = {}
         self._wakeup = trio.Event()
@@ -77,7 +77,7 @@ class ZoneCache:
     @property
     def unconfirmed_count(self) -> int:
         """The number of zones that were written but not yet read back."""
-        return len(self._unconfirmed)
+        return len(self._unconfirmed_writes)
 
     # --------------------------------------------------------------------------- what is known
 
@@ -110,13 +110,13 @@ class ZoneCache:
         read: Callable[[str, frozenset[str]], Awaitable[ZoneSnapshot]],
     ) -> ZoneSnapshot:
         """Read the zone with ``read`` and cache the result, unless a write overlapped the read."""
-        writes = self._write_counts.get(zone, 0)
+        write_count = self._write_counts.get(zone, 0)
         view = await read(zone, names | self._names.get(zone, frozenset()))
         self.name_servers[zone] = metadata_of(view.contents).name_servers
-        if writes == self._write_counts.get(zone, 0):
+        if write_count == self._write_counts.get(zone, 0):
             self._snapshots[zone] = view
             self._read_mono[zone] = mono_s()
-            self._unconfirmed.pop(zone, None)
+            self._unconfirmed_writes.pop(zone, None)
             self._stale_zones.pop(zone, None)
         return view
 
@@ -124,12 +124,12 @@ class ZoneCache:
         """Invalidate the snapshot and any running read of a zone that is about to be written."""
         self._write_counts[zone] = self._write_counts.get(zone, 0) + 1
         self._snapshots.pop(zone, None)
-        self._unconfirmed.pop(zone, None)
+        self._unconfirmed_writes.pop(zone, None)
         self._stale_zones.pop(zone, None)
 
     def schedule_read_back(self, write: PlanWrite) -> None:
         """Schedule a read-back for a write that AutoDNS has accepted."""
-        self._unconfirmed[write.zone] = write
+        self._unconfirmed_writes[write.zone] = write
         self._wakeup.set()
 
     # -------------------------------------------------------------------------- the background
@@ -143,15 +143,15 @@ class ZoneCache:
         self._is_watching = True
         try:
             while True:
-                if mono_s() - self._listed_mono >= LIST_EVERY_S and listener.zones():
+                if mono_s() - self._listed_mono >= LIST_INTERVAL_S and listener.zones():
                     self._routine_budget.spend(_ONE_CALL, mono_s())
                     await self._poll_zone_list()
                 ready_mono = (
                     self._routine_budget.ready_mono(_ONE_CALL) if self._stale_zones else math.inf
                 )
-                if self._unconfirmed:
+                if self._unconfirmed_writes:
                     await self._recheck_zone(
-                        next(iter(self._unconfirmed)), RequestPriority.CHANGE, listener
+                        next(iter(self._unconfirmed_writes)), RequestPriority.CHANGE, listener
                     )
                 elif ready_mono <= mono_s():
                     self._routine_budget.spend(_ONE_CALL, mono_s())
@@ -160,7 +160,7 @@ class ZoneCache:
                     )
                 else:
                     self._wakeup = trio.Event()
-                    with trio.move_on_at(min(ready_mono, mono_s() + LIST_EVERY_S)):
+                    with trio.move_on_at(min(ready_mono, mono_s() + LIST_INTERVAL_S)):
                         await self._wakeup.wait()
         finally:
             self._is_watching = False
@@ -169,7 +169,7 @@ class ZoneCache:
         """Fetch the zone list, and queue the zones that may have changed since their last read."""
         self._listed_mono = mono_s()
         try:
-            updated = await self._service.modification_times(LIST_EVERY_S / 2)
+            modification_times = await self._service.modification_times(LIST_INTERVAL_S / 2)
         except ProviderError as error:
             log.warning(
                 "could not check the AutoDNS zones for external changes; will retry: %s", error
@@ -177,36 +177,36 @@ class ZoneCache:
             return
         self._compared_mono = self._listed_mono
         for zone, view in self._snapshots.items():
-            is_due = self._listed_mono - self._read_mono[zone] > WHOLE_S_MAX
-            as_read = metadata_of(view.contents).updated
-            if is_due or not as_read or updated.get(zone) != as_read:
+            is_due = self._listed_mono - self._read_mono[zone] > FULL_READ_AGE_S_MAX
+            cached_mtime = metadata_of(view.contents).updated
+            if is_due or not cached_mtime or modification_times.get(zone) != cached_mtime:
                 self._stale_zones.setdefault(zone)
 
     async def _recheck_zone(
         self, zone: str, urgency: RequestPriority, listener: ZoneChangeListener
     ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
-        write, before = self._unconfirmed.get(zone), self._snapshots.get(zone)
-        writes = self._write_counts.get(zone, 0)
+        write, previous = self._unconfirmed_writes.get(zone), self._snapshots.get(zone)
+        write_count = self._write_counts.get(zone, 0)
         if zone in listener.zones():
-            why = "it has changed since it was last read"
+            reason = "it has changed since it was last read"
             try:
-                async with self._work_on(self._service.session(urgency=urgency)) as session:
+                async with self._wrap_session(self._service.session(urgency=urgency)) as session:
                     view = await session.read(zone, frozenset())
                 if write is not None:
                     write.confirm(view)
-                if before is None or _comparable_state(view) == _comparable_state(before):
+                if previous is None or _comparable_state(view) == _comparable_state(previous):
                     return
             except ProviderError as error:
-                why = str(error)
-            if writes != self._write_counts.get(zone, 0):
+                reason = str(error)
+            if write_count != self._write_counts.get(zone, 0):
                 return  # Our own write overlapped this read, so the result proves nothing.
-            log.warning("reading %s again: %s", zone, why)
+            log.warning("reading %s again: %s", zone, reason)
             listener.report_changed((zone,))
         # Dequeue the zone even if the read was skipped because this instance no longer manages it.
         # The instance that took over reads the zone itself.
-        if self._unconfirmed.get(zone) is write:
-            self._unconfirmed.pop(zone, None)
+        if self._unconfirmed_writes.get(zone) is write:
+            self._unconfirmed_writes.pop(zone, None)
         self._stale_zones.pop(zone, None)
 
 
@@ -229,15 +229,15 @@ class CachingZoneSession(ZoneSession):
         self,
         service: AutoDnsService,
         session: ServiceSession,
-        held_records: set[str],
-        readings: ZoneCache,
+        nonempty_zones: set[str],
+        cache: ZoneCache,
     ) -> None:
-        super().__init__(service, session, held_records)
-        self._readings = readings
+        super().__init__(service, session, nonempty_zones)
+        self._cache = cache
 
     async def read(self, zone: str, names: frozenset[str]) -> ZoneSnapshot:
-        return await self._readings.read_and_cache(zone, names, super().read)
+        return await self._cache.read_and_cache(zone, names, super().read)
 
     async def apply_and_confirm(self, write: ZoneWrite, compared: PendingEdits) -> WriteReceipt:
-        self._readings.invalidate(write.zone)
+        self._cache.invalidate(write.zone)
         return await super().apply_and_confirm(write, compared)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from dnslb.model.dns.readiness import Blocker
-from dnslb.providers.bind.reader import NAMES_AT_ONCE, ObservedRecords, PrimaryZoneReader
+from dnslb.providers.bind.reader import NAMES_PER_BATCH, ObservedRecords, PrimaryZoneReader
 from dnslb.providers.bind.update_messages import Prerequisite
 from dnslb.providers.common.cname import cname_conflict
 
@@ -26,24 +26,24 @@ async def find_cname_conflicts(
 ) -> dict[str, Blocker]:
     """Return the reason for each of ``names`` that cannot hold a CNAME. Raises `ProviderError`."""
     conflicts: dict[str, Blocker] = {}
-    unchecked: list[str] = []
+    unchecked_names: list[str] = []
     for name in sorted(names):
         if conflict := _known_conflict(name, zone, observed):
             conflicts[name] = conflict
         else:
-            unchecked.append(name)
-    present: dict[str, set[str]] = {}
-    for start in range(0, len(unchecked), NAMES_AT_ONCE):
-        part = unchecked[start : start + NAMES_AT_ONCE]
-        absent = [one for name in part for one in _other_records_absent(name, observed)]
-        failed = await reader.failed_prerequisites(zone, absent)
-        if failed is None:
+            unchecked_names.append(name)
+    rtypes_by_name: dict[str, set[str]] = {}
+    for start in range(0, len(unchecked_names), NAMES_PER_BATCH):
+        batch = unchecked_names[start : start + NAMES_PER_BATCH]
+        prereqs = [check for name in batch for check in _other_records_absent(name, observed)]
+        failures = await reader.failed_prerequisites(zone, prereqs)
+        if failures is None:
             # The server refuses updates, as for a frozen zone. Queries find the common types.
-            queried = await reader.read_records(zone, dict.fromkeys(part, _COMMON_TYPES))
-            failed = [Prerequisite(*key) for key in queried.found if queried.records(*key).rdatas]
-        for one in failed:
-            present.setdefault(one.name, set()).add(one.rtype)
-    for name, rtypes in present.items():
+            records = await reader.read_records(zone, dict.fromkeys(batch, _COMMON_TYPES))
+            failures = [Prerequisite(*key) for key in records.found if records.records(*key).rdatas]
+        for prerequisite in failures:
+            rtypes_by_name.setdefault(prerequisite.name, set()).add(prerequisite.rtype)
+    for name, rtypes in rtypes_by_name.items():
         if conflict := cname_conflict(name, zone, rtypes - {"ANY"} or {"other"}):
             conflicts[name] = conflict
     return conflicts
@@ -51,9 +51,9 @@ async def find_cname_conflicts(
 
 def _known_conflict(name: str, zone: str, observed: ObservedRecords) -> Blocker | None:
     """Return a conflict that needs no further request: the apex, a subzone or a DNAME."""
-    if why := observed.other_zone_message(name):
-        return Blocker(why, is_conflict=True)
-    if (alias := observed.alias(name)) and alias.renamed:
+    if reason := observed.other_zone_message(name):
+        return Blocker(reason, is_conflict=True)
+    if (alias := observed.alias(name)) and alias.is_from_dname:
         return Blocker(
             f"{name} is below a DNAME record in {zone}, so the zone does not serve it",
             "delete that record, or remove the name from dnslb",

@@ -38,7 +38,7 @@ from dnslb.net.dns.wire import (
     sign,
 )
 from dnslb.providers.bind.primary_server import (
-    NO_UPDATES,
+    NO_UPDATES_HINT,
     KeyRefused,
     PrimaryServer,
     TsigKey,
@@ -51,7 +51,7 @@ from dnslb.providers.bind.primary_server import (
 from dnslb.providers.common.call_order import CURRENT_TURN
 
 CONNECT_S_MAX = 3.0
-ANSWER_S_MAX = 5.0
+RESPONSE_S_MAX = 5.0
 UPDATE_S_MAX = 10.0
 """The timeout for the response to an update, after which its outcome is unknown."""
 UPDATES_MAX = 16
@@ -85,7 +85,7 @@ class DnsConnection:
         self._stream = stream
         self._messages = MessageStream(stream)
         # Whether the connection is reusable: no exchange is unfinished and no data is unread.
-        self.clean = True
+        self.is_clean = True
         # Whether the connection was used before, in which case the server may have closed it since.
         self.is_reused = False
         self.idle_since_mono = 0.0
@@ -96,18 +96,18 @@ class DnsConnection:
         stream = self._stream
         return isinstance(stream, trio.SocketStream) and stream.socket.is_readable()
 
-    async def exchange(self, wire: bytes, limit_s: float) -> bytes:
+    async def exchange(self, wire: bytes, timeout_s: float) -> bytes:
         """Send one message without delay and return the response. Raises `ConnectionLost`."""
-        (answer,) = await self.exchange_all([wire], limit_s)
-        return answer
+        (response,) = await self.exchange_all([wire], timeout_s)
+        return response
 
-    async def exchange_all(self, wires: Sequence[bytes], limit_s: float) -> list[bytes]:
+    async def exchange_all(self, wires: Sequence[bytes], timeout_s: float) -> list[bytes]:
         """Pipeline several messages and return their responses, which may be in any order."""
-        with _ExchangeTimeout(limit_s):
+        with _ExchangeTimeout(timeout_s):
             await self._send(wires)
-            answers = [await self._messages.receive() for _ in wires]
-        self.clean, self.is_reused = not self._messages.has_buffered_data, True
-        return answers
+            responses = [await self._messages.receive() for _ in wires]
+        self.is_clean, self.is_reused = not self._messages.has_buffered_data, True
+        return responses
 
     async def send(self, *wires: bytes, limit_s: float) -> None:
         with _ExchangeTimeout(limit_s):
@@ -118,7 +118,7 @@ class DnsConnection:
             return await self._messages.receive()
 
     async def _send(self, wires: Sequence[bytes]) -> None:
-        self.clean = False
+        self.is_clean = False
         await self._messages.send(wires)
 
     async def aclose(self) -> None:
@@ -132,11 +132,11 @@ class _ExchangeTimeout:
     It is a class because a generator-based one would cost more than the rest of a short exchange.
     """
 
-    __slots__ = ("_limit_s", "_scope")
+    __slots__ = ("_scope", "_timeout_s")
 
-    def __init__(self, limit_s: float) -> None:
-        self._limit_s = limit_s
-        self._scope = trio.move_on_after(limit_s)
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._scope = trio.move_on_after(timeout_s)
 
     def __enter__(self) -> None:
         self._scope.__enter__()
@@ -149,7 +149,7 @@ class _ExchangeTimeout:
     ) -> None:
         self._scope.__exit__(kind, error, traceback)
         if self._scope.cancelled_caught:
-            raise ConnectionLost(f"timed out after {self._limit_s:g} s") from error
+            raise ConnectionLost(f"timed out after {self._timeout_s:g} s") from error
         if isinstance(error, trio.BrokenResourceError | trio.ClosedResourceError):
             in_order = isinstance(error, ClosedByServer)
             raise ConnectionLost(str(error) if in_order else "the connection was lost") from error
@@ -172,26 +172,26 @@ class DnsServerClient:
         read_key: Callable[[], TsigKey] | None = None,
     ) -> None:
         self.server = server
-        self.on_move: Callable[[], None] = lambda: None
+        self.on_server_switch: Callable[[], None] = lambda: None
         self.read_key = read_key
-        self.updates = trio.CapacityLimiter(UPDATES_MAX)
+        self.update_limiter = trio.CapacityLimiter(UPDATES_MAX)
         self._query_limiter = trio.CapacityLimiter(QUERIES_MAX)
         self._clock = clock or Clock()
         self._connect = connect or _connect_tcp
-        self._idle: deque[DnsConnection] = deque()
+        self._idle_connections: deque[DnsConnection] = deque()
         self.clock_skew_s: float | None = None
         self.updates_done: Counter[bytes] = Counter()
         """The number of our successful updates, each of which raised the serial, by wire-format
         zone name.
         """
-        self.updates_under_way: Counter[bytes] = Counter()
+        self.updates_in_flight: Counter[bytes] = Counter()
         """The number of unanswered updates by zone, which may already have raised the serial."""
 
     def switch_server(self, server: PrimaryServer) -> None:
-        """Switch to ``server`` and call `on_move`; do nothing if it is unchanged."""
+        """Switch to ``server`` and call `on_server_switch`; do nothing if it is unchanged."""
         if server != self.server:
             self.server = server
-            self.on_move()
+            self.on_server_switch()
 
     @asynccontextmanager
     async def guard_server_switch(
@@ -259,15 +259,15 @@ class DnsServerClient:
 
     async def query(self, write: Write) -> DnsResponse:
         """Send a query, or an update that changes nothing, and return the verified response."""
-        await CURRENT_TURN.get().give_way()
+        await CURRENT_TURN.get().yield_to_failovers()
         async with self._query_limiter, self.checkout() as checkout:
             return await checkout.query(write)
 
-    async def query_all(self, writes: Sequence[Write]) -> list[DnsResponse]:
+    async def query_all(self, builders: Sequence[Write]) -> list[DnsResponse]:
         """Pipeline up to `PIPELINE_MAX` queries, and return their verified responses in order."""
-        await CURRENT_TURN.get().give_way()
+        await CURRENT_TURN.get().yield_to_failovers()
         async with self._query_limiter, self.checkout() as checkout:
-            return await checkout.query_all(writes)
+            return await checkout.query_all(builders)
 
     def checkout(self) -> ConnectionCheckout:
         """Return an async context manager that gives exclusive use of one pooled connection."""
@@ -279,14 +279,14 @@ class DnsServerClient:
         Only `ConnectionCheckout` may call this.
         """
         now_mono = self._clock.now().mono
-        while self._idle and (
-            self._idle[0].server is not self.server
-            or self._idle[0].idle_since_mono < now_mono - IDLE_S_MAX
+        while self._idle_connections and (
+            self._idle_connections[0].server is not self.server
+            or self._idle_connections[0].idle_since_mono < now_mono - IDLE_S_MAX
         ):
-            await self._idle.popleft().aclose()
-        if not self._idle:
+            await self._idle_connections.popleft().aclose()
+        if not self._idle_connections:
             return await self.connect(), False
-        connection = self._idle.pop()
+        connection = self._idle_connections.pop()
         is_recent = connection.idle_since_mono > now_mono - ASSUME_ALIVE_S
         return connection, is_recent and not connection.is_closed_by_peer
 
@@ -297,15 +297,15 @@ class DnsServerClient:
             with trio.fail_after(CONNECT_S_MAX):
                 return DnsConnection(await self._connect(server.host, server.port), server)
         except trio.TooSlowError as e:
-            why = f"connection timed out after {CONNECT_S_MAX:g} s"
-            raise unreachable_error(server, why) from e
+            reason = f"connection timed out after {CONNECT_S_MAX:g} s"
+            raise unreachable_error(server, reason) from e
         except (OSError, trio.BrokenResourceError) as e:
             raise unreachable_error(server, _root_cause_text(e)) from e
 
     def check_in(self, connection: DnsConnection) -> None:
         """Return a reusable connection to the pool."""
         connection.idle_since_mono = self._clock.now().mono
-        self._idle.append(connection)
+        self._idle_connections.append(connection)
 
     @property
     def signer(self) -> Signer | None:
@@ -315,12 +315,12 @@ class DnsServerClient:
     @property
     def has_waiting_updates(self) -> bool:
         """Whether so many updates are in progress that others probably wait for their turn."""
-        return self.updates.borrowed_tokens >= UPDATES_MAX // 2
+        return self.update_limiter.borrowed_tokens >= UPDATES_MAX // 2
 
     @property
     def idle_count(self) -> int:
         """The number of idle connections in the pool."""
-        return len(self._idle)
+        return len(self._idle_connections)
 
     def sign(self, write: Write, message_id: int | None = None) -> DnsRequest:
         if message_id is None:
@@ -334,20 +334,20 @@ class DnsServerClient:
         Raises `BadMessage` if it is invalid, and `ProviderError` if the server rejected the key.
         """
         try:
-            answer = parse_response(wire, request)
+            response = parse_response(wire, request)
         except BadMessage as e:
-            if (refused := tsig_error(self.server, e)) is not None:
-                raise refused from e
+            if (refusal := tsig_error(self.server, e)) is not None:
+                raise refusal from e
             if isinstance(e, NotSigned) and wire[3] & 15 == dns.rcode.NOTAUTH:
                 raise unsigned_notauth(self.server) from e
             raise BadMessage(_with_rcode(str(e), wire)) from e
-        if answer.signed_at is not None:
-            self.clock_skew_s = answer.signed_at - self._clock.now().wall
-        return answer
+        if response.signed_at is not None:
+            self.clock_skew_s = response.signed_at - self._clock.now().wall
+        return response
 
     async def aclose(self) -> None:
-        while self._idle:
-            await self._idle.popleft().aclose()
+        while self._idle_connections:
+            await self._idle_connections.popleft().aclose()
 
 
 class ConnectionCheckout:
@@ -355,12 +355,12 @@ class ConnectionCheckout:
 
     def __init__(self, client: DnsServerClient) -> None:
         # Whether the connection is known to be open, because the server responded on it recently.
-        self.is_lively = False
+        self.is_assumed_alive = False
         self._client = client
         self._connection: DnsConnection | None = None
 
     async def open(self) -> None:
-        self._connection, self.is_lively = await self._client.take_connection()
+        self._connection, self.is_assumed_alive = await self._client.take_connection()
 
     async def __aenter__(self) -> Self:
         await self.open()
@@ -379,33 +379,33 @@ class ConnectionCheckout:
 
         async def exchange(connection: DnsConnection) -> DnsResponse:
             request = client.sign(write)
-            wire = await connection.exchange(request.wire, ANSWER_S_MAX)
+            wire = await connection.exchange(request.wire, RESPONSE_S_MAX)
             return client.verify_response(wire, request)
 
         return await self._with_reconnect(exchange)
 
-    async def query_all(self, writes: Sequence[Write]) -> list[DnsResponse]:
+    async def query_all(self, builders: Sequence[Write]) -> list[DnsResponse]:
         """Pipeline up to `PIPELINE_MAX` queries; otherwise like `query`."""
 
         async def exchange(connection: DnsConnection) -> list[DnsResponse]:
-            pairs = await self._exchange_all(connection, writes)
+            pairs = await self._exchange_all(connection, builders)
             return [self._client.verify_response(wire, request) for request, wire in pairs]
 
         return await self._with_reconnect(exchange)
 
-    async def query_unverified(self, writes: Sequence[Write]) -> list[bytes]:
+    async def query_unverified(self, builders: Sequence[Write]) -> list[bytes]:
         """Pipeline queries like `query_all`, but return the raw responses without verifying them.
 
         Their signatures are not checked, so they may be used only as hints.
         """
 
         async def exchange(connection: DnsConnection) -> list[bytes]:
-            return [wire for _, wire in await self._exchange_all(connection, writes)]
+            return [wire for _, wire in await self._exchange_all(connection, builders)]
 
         return await self._with_reconnect(exchange)
 
     async def query_all_with_hint(
-        self, writes: Sequence[Write], soa_query: Write
+        self, builders: Sequence[Write], soa_query: Write
     ) -> tuple[list[DnsResponse], bytes]:
         """Pipeline several queries plus one extra query, ``soa_query``, and return the responses.
 
@@ -414,20 +414,20 @@ class ConnectionCheckout:
         """
 
         async def exchange(connection: DnsConnection) -> tuple[list[DnsResponse], bytes]:
-            pairs = await self._exchange_all(connection, [*writes, soa_query])
-            answers = [self._client.verify_response(wire, request) for request, wire in pairs[:-1]]
-            return answers, pairs[-1][1]
+            pairs = await self._exchange_all(connection, [*builders, soa_query])
+            replies = [self._client.verify_response(wire, request) for request, wire in pairs[:-1]]
+            return replies, pairs[-1][1]
 
         return await self._with_reconnect(exchange)
 
     async def _exchange_all(
-        self, connection: DnsConnection, writes: Sequence[Write]
+        self, connection: DnsConnection, builders: Sequence[Write]
     ) -> list[tuple[DnsRequest, bytes]]:
         """Pipeline requests, and return each with its response, in the order of the requests."""
         first_id = random.getrandbits(16)
-        requests = [self._client.sign(w, (first_id + i) & 0xFFFF) for i, w in enumerate(writes)]
-        answers = await connection.exchange_all([r.wire for r in requests], ANSWER_S_MAX)
-        by_id = {int.from_bytes(answer[:2], "big"): answer for answer in answers}
+        requests = [self._client.sign(w, (first_id + i) & 0xFFFF) for i, w in enumerate(builders)]
+        responses = await connection.exchange_all([r.wire for r in requests], RESPONSE_S_MAX)
+        by_id = {int.from_bytes(response[:2], "big"): response for response in responses}
         if by_id.keys() != {request.id for request in requests}:
             raise BadMessage("its message id matches no query")
         return [(request, by_id[request.id]) for request in requests]
@@ -447,7 +447,7 @@ class ConnectionCheckout:
                 if not is_reused:
                     raise no_response_error(server, str(e)) from e
             except BadMessage as e:
-                connection.clean = False
+                connection.is_clean = False
                 raise untrusted_response_error(server, str(e)) from e
             self._connection = None
             await connection.aclose()
@@ -460,10 +460,10 @@ class ConnectionCheckout:
         """
         client, connection = self._client, self._require_connection()
         client.raise_if_switched(connection.server)
-        client.updates_under_way[request.zone] += 1
+        client.updates_in_flight[request.zone] += 1
         try:
             wire = await connection.exchange(request.wire, UPDATE_S_MAX)
-            answer = client.verify_response(wire, request)
+            response = client.verify_response(wire, request)
         except ConnectionLost as e:
             raise OutcomeUnknown(
                 f"the server {client.server} did not respond to an update ({e}); the outcome is "
@@ -472,25 +472,25 @@ class ConnectionCheckout:
         except (BadMessage, ProviderError) as e:
             # A response that rejects our TSIG key is unsigned and could be forged, so it does not
             # prove that the update failed.
-            connection.clean = False
+            connection.is_clean = False
             raise OutcomeUnknown(
                 f"the server {client.server} sent an invalid response to an update ({e}); the "
                 "outcome is unknown, so the zone will be read again"
             ) from e
         finally:
-            client.updates_under_way[request.zone] -= 1
-            if not client.updates_under_way[request.zone]:
-                del client.updates_under_way[request.zone]
-        if answer.rcode == dns.rcode.NOERROR:
+            client.updates_in_flight[request.zone] -= 1
+            if not client.updates_in_flight[request.zone]:
+                del client.updates_in_flight[request.zone]
+        if response.rcode == dns.rcode.NOERROR:
             client.updates_done[request.zone] += 1
-        return answer
+        return response
 
     async def aclose(self) -> None:
         """Return the connection to the pool, or close it if it is not reusable. Idempotent."""
         connection, self._connection = self._connection, None
         if connection is None:
             return
-        if connection.clean and connection.server is self._client.server:
+        if connection.is_clean and connection.server is self._client.server:
             self._client.check_in(connection)
         else:
             await connection.aclose()
@@ -505,14 +505,14 @@ async def _connect_tcp(host: str, port: int) -> Stream:
     return await trio.open_tcp_stream(host, port)
 
 
-def _with_rcode(why: str, wire: bytes) -> str:
-    """Append the rcode of an unverified response to the message ``why``, as a hint."""
+def _with_rcode(reason: str, wire: bytes) -> str:
+    """Append the rcode of an unverified response to the message ``reason``, as a hint."""
     if not wire[3:]:
-        return why
+        return reason
     rcode = dns.rcode.Rcode(wire[3] & 15)
     # NSD does not sign its NOTIMP response to an update.
-    hint = f": {NO_UPDATES}" if rcode == dns.rcode.NOTIMP else ""
-    return f"{why} (rcode {dns.rcode.to_text(rcode)}{hint})"
+    hint = f": {NO_UPDATES_HINT}" if rcode == dns.rcode.NOTIMP else ""
+    return f"{reason} (rcode {dns.rcode.to_text(rcode)}{hint})"
 
 
 def _root_cause_text(error: BaseException) -> str:

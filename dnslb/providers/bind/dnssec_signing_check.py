@@ -30,7 +30,7 @@ SIGN_S_MAX = 15.0
 log = logging.getLogger("dnslb.providers.bind.signing")  # JSON logs show this name
 
 
-async def signing_caveat(client: DnsServerClient, zone: str, *, marked: bool) -> Caveat | None:
+async def signing_caveat(client: DnsServerClient, zone: str, *, uses_marker: bool) -> Caveat | None:
     """Return a warning that signing was not tested if the zone uses DNSSEC, or else None.
 
     Raises `ProviderError`.
@@ -38,15 +38,15 @@ async def signing_caveat(client: DnsServerClient, zone: str, *, marked: bool) ->
     response = await client.query(partial(query, zone, "SOA", edns=True, dnssec=True))
     if response.find(zone, RRSIG) is None:
         return None
-    later = (
+    signing_note = (
         "also tests signing, when it writes the ownership marker"
-        if marked
+        if uses_marker
         else "notices missing keys only when it first changes a record"
     )
     return Caveat(
         "the zone uses DNSSEC, and this check did not test whether the server has the private "
         "keys to sign changes. To test that, run 'dnslb check provider --canary NAME'. A "
-        f"running dnslb {later}",
+        f"running dnslb {signing_note}",
         is_warning=True,
     )
 
@@ -65,22 +65,22 @@ class ZoneSigningMonitor:
         self._client = client
         self._reader = reader
         self._clock = clock
-        self._written: dict[str, _AcceptedMarker] = {}
+        self._pending_markers: dict[str, _AcceptedMarker] = {}
         """The accepted ownership markers that no query has returned yet, by zone."""
-        self._unserved: set[str] = set()
+        self._unserved_zones: set[str] = set()
 
-    def expect(self, zone: str, rdata: bytes) -> None:
+    def expect_marker(self, zone: str, rdata: bytes) -> None:
         """Start checking for an ownership marker that the server has just accepted."""
-        self._written[zone] = _AcceptedMarker(rdata, self._clock.now().mono + SIGN_S_MAX)
+        self._pending_markers[zone] = _AcceptedMarker(rdata, self._clock.now().mono + SIGN_S_MAX)
 
     def forget(self) -> None:
         """Drop all pending checks and results, because dnslb has switched to another server."""
-        self._written.clear()
-        self._unserved.clear()
+        self._pending_markers.clear()
+        self._unserved_zones.clear()
 
     def blocker(self, zone: str) -> Blocker | None:
         """Return a blocker if the server accepts updates of ``zone`` but does not serve them."""
-        if zone not in self._unserved:
+        if zone not in self._unserved_zones:
             return None
         return Blocker(
             f"the server {self._client.server} accepts updates of {zone} but does not serve "
@@ -98,39 +98,39 @@ class ZoneSigningMonitor:
         """
         while True:
             await trio.sleep(TICK_S)
-            ours = listener.zones() if self._written else ()
-            zones = [zone for zone in ours if zone in self._written]
-            before = set(self._unserved)
+            managed_zones = listener.zones() if self._pending_markers else ()
+            zones = [zone for zone in managed_zones if zone in self._pending_markers]
+            previously_unserved = set(self._unserved_zones)
             try:
-                for at in range(0, len(zones), PIPELINE_MAX):
+                for start in range(0, len(zones), PIPELINE_MAX):
                     if not self._client.has_waiting_updates:
-                        await self._check(zones[at : at + PIPELINE_MAX])
+                        await self._check(zones[start : start + PIPELINE_MAX])
             except ProviderError as error:
                 # Only log the error: the SOA poller already alerts on an unresponsive server.
                 log.debug(
                     "could not check whether the server serves the new ownership markers: %s", error
                 )
-            listener.report_changed(before ^ self._unserved)
+            listener.report_changed(previously_unserved ^ self._unserved_zones)
 
     async def _check(self, zones: list[str]) -> None:
-        expected = [self._written.get(zone) for zone in zones]
+        expected = [self._pending_markers.get(zone) for zone in zones]
         queries = [partial(query, marker_name(zone), "TXT") for zone in zones]
         responses = await self._client.query_all(queries)
-        for zone, written, response in zip(zones, expected, responses, strict=True):
-            if written is None:
+        for zone, accepted_marker, response in zip(zones, expected, responses, strict=True):
+            if accepted_marker is None:
                 continue
-            served = response.find(marker_name(zone), TXT)
-            is_open = served is None or written.rdata not in served.rdatas
-            if is_open and self._clock.now().mono < written.deadline_mono:
+            served_rrset = response.find(marker_name(zone), TXT)
+            pending = served_rrset is None or accepted_marker.rdata not in served_rrset.rdatas
+            if pending and self._clock.now().mono < accepted_marker.deadline_mono:
                 continue
             # A marker that is not served indicates a signing problem only if it is still stored in
             # the zone. Otherwise another writer has replaced it.
-            accepted = Prerequisite(marker_name(zone), "TXT", (written.rdata,))
-            is_open = is_open and bool(await self._reader.prerequisites_hold(zone, [accepted]))
-            if self._written.get(zone) is not written:
+            prerequisite = Prerequisite(marker_name(zone), "TXT", (accepted_marker.rdata,))
+            pending = pending and bool(await self._reader.prerequisites_hold(zone, [prerequisite]))
+            if self._pending_markers.get(zone) is not accepted_marker:
                 continue
-            if is_open:
-                self._unserved.add(zone)
+            if pending:
+                self._unserved_zones.add(zone)
             else:
-                del self._written[zone]
-                self._unserved.discard(zone)
+                del self._pending_markers[zone]
+                self._unserved_zones.discard(zone)

@@ -51,23 +51,23 @@ class Rfc2136Fence:
     ownership marker, including its list of names.
 
     If a zone has few managed names, their records are queried together with the marker, and the
-    update that writes the marker also confirms them. They are then cached in ``watch``, so that the
-    controller's first read needs no queries. ``on_written`` is called with the zone and rdata of
-    each marker that the server accepts.
+    update that writes the marker also confirms them. They are then cached in ``poller``, so that
+    the controller's first read needs no queries. ``on_written`` is called with the zone and rdata
+    of each marker that the server accepts.
     """
 
     def __init__(
         self,
         client: DnsServerClient,
         reader: PrimaryZoneReader,
-        watch: SoaPoller | None = None,
+        poller: SoaPoller | None = None,
         on_written: Callable[[str, bytes], None] = lambda zone, rdata: None,
     ) -> None:
         self._client = client
         self._reader = reader
-        self._watch = watch
+        self._poller = poller
         self._on_written = on_written
-        self._seen: dict[str, tuple[FencingToken, bytes]] = {}
+        self._last_markers: dict[str, tuple[FencingToken, bytes]] = {}
 
     async def read(self, zone: str) -> FencingToken | None:
         async with self._client.guard_server_switch():
@@ -80,20 +80,20 @@ class Rfc2136Fence:
             return await self._take(zone, token, takeover)
 
     async def _take(self, zone: str, token: FencingToken, takeover: Takeover) -> tuple[str, ...]:
-        names = takeover.names if self._watch and len(takeover.names) <= PREFETCH_NAMES_MAX else ()
-        listed = await self._take_fast_path(zone, token, takeover, names)
-        if listed is None and names:
+        names = takeover.names if self._poller and len(takeover.names) <= PREFETCH_NAMES_MAX else ()
+        listed_names = await self._take_fast_path(zone, token, takeover, names)
+        if listed_names is None and names:
             # Retry without the prerequisites on the managed names. A wildcard, or a signed zone
             # that lags behind, can make them fail although the marker can be claimed.
-            listed = await self._take_fast_path(zone, token, takeover, ())
-        if listed is not None:
-            return listed
+            listed_names = await self._take_fast_path(zone, token, takeover, ())
+        if listed_names is not None:
+            return listed_names
         marker_rrset = await self._read_marker_records(zone)
-        held = self._token(zone, marker_rrset)
-        listed = marker.listed_names(zone, map(_txt_text, marker_rrset.rdatas))
-        marker.check_can_acquire(zone, held, token, takeover, listed)
-        if held == token:
-            return listed
+        current_token = self._token(zone, marker_rrset)
+        listed_names = marker.listed_names(zone, map(_txt_text, marker_rrset.rdatas))
+        marker.check_can_acquire(zone, current_token, token, takeover, listed_names)
+        if current_token == token:
+            return listed_names
         rdata = marker_rdata(token, zone, takeover.names)
         update = DynamicUpdate(zone)
         update.require(_prerequisite(zone, marker_rrset))
@@ -103,9 +103,9 @@ class Rfc2136Fence:
                 f"another instance acquired the ownership marker of {zone} first; dnslb will "
                 "read the marker again to see which instance may write"
             )
-        self._seen[zone] = (token, rdata)
+        self._last_markers[zone] = (token, rdata)
         self._on_written(zone, rdata)
-        return listed
+        return listed_names
 
     async def _take_fast_path(
         self, zone: str, token: FencingToken, takeover: Takeover, names: Collection[str]
@@ -122,24 +122,24 @@ class Rfc2136Fence:
         client, name = self._client, marker_name(zone)
         observed = ObservedRecords(dict.fromkeys(names, ADDRESS_TYPES))
         keys = [(name, "TXT"), *((n, rtype) for n in names for rtype in ADDRESS_TYPES)]
-        await CURRENT_TURN.get().give_way()
-        async with client.updates, client.checkout() as checkout:
-            poll, answers, soa_result = await self._query(checkout, zone, keys, names)
+        await CURRENT_TURN.get().yield_to_failovers()
+        async with client.update_limiter, client.checkout() as checkout:
+            poll, responses, soa_result = await self._query(checkout, zone, keys, names)
             try:
-                for key, answer in zip(keys, answers, strict=True):
-                    observed.found[key] = interpret_response(client.server, zone, *key, answer)
-                found = observed.found[name, "TXT"]
-                held = _token(zone, found.records)
-                marker.check_can_acquire(zone, held, token, takeover)
+                for key, response in zip(keys, responses, strict=True):
+                    observed.found[key] = interpret_response(client.server, zone, *key, response)
+                txt_result = observed.found[name, "TXT"]
+                current_token = _token(zone, txt_result.records)
+                marker.check_can_acquire(zone, current_token, token, takeover)
             except ProviderError:
                 return None
-            if found.elsewhere or found.alias.rdatas or held == token:
+            if txt_result.elsewhere or txt_result.alias.rdatas or current_token == token:
                 return None
-            if CURRENT_TURN.get().must_give_way:
+            if CURRENT_TURN.get().must_yield:
                 return None  # Do not hold one of the update slots while a failover goes first.
             update = DynamicUpdate(zone)
-            update.require(_prerequisite(zone, found.records), *observed.prerequisites(names))
-            if held is None:
+            update.require(_prerequisite(zone, txt_result.records), *observed.prerequisites(names))
+            if current_token is None:
                 # Require that there is no CNAME: BIND would silently drop a marker next to one.
                 update.require(Prerequisite(name, "CNAME"))
             rdata = marker_rdata(token, zone, takeover.names)
@@ -148,14 +148,14 @@ class Rfc2136Fence:
                 request = client.sign(update.to_wire)
             except MessageTooLarge:
                 return None
-            answer = await checkout.send_update(request)
-        if answer.rcode != dns.rcode.NOERROR:
+            response = await checkout.send_update(request)
+        if response.rcode != dns.rcode.NOERROR:
             return None
-        self._seen[zone] = (token, rdata)
+        self._last_markers[zone] = (token, rdata)
         self._on_written(zone, rdata)
-        if self._watch is not None and poll is not None:
-            self._watch.cache_records(poll, soa_result, observed)
-        return marker.listed_names(zone, map(_txt_text, found.records.rdatas))
+        if self._poller is not None and poll is not None:
+            self._poller.cache_records(poll, soa_result, observed)
+        return marker.listed_names(zone, map(_txt_text, txt_result.records.rdatas))
 
     async def _query(
         self,
@@ -169,23 +169,23 @@ class Rfc2136Fence:
         If ``names`` is not empty, also query the zone's SOA, which gives `SoaPoller` the serial to
         compare later polls with.
         """
-        writes = [partial(query, *key) for key in keys]
-        if self._watch is None or not names:
-            return None, await checkout.query_all(writes), b""
-        poll = self._watch.baseline_poll(zone, names)
-        return poll, *await checkout.query_all_with_hint(writes, poll.to_wire)
+        builders = [partial(query, *key) for key in keys]
+        if self._poller is None or not names:
+            return None, await checkout.query_all(builders), b""
+        poll = self._poller.baseline_poll(zone, names)
+        return poll, *await checkout.query_all_with_hint(builders, poll.to_wire)
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         """Delete the zone's ownership marker, even if it cannot be parsed."""
         async with self._client.guard_server_switch():
             await self._reset(zone, only)
 
-    async def _reset(self, zone: str, only: FencingToken | None) -> None:
+    async def _reset(self, zone: str, expected_token: FencingToken | None) -> None:
         marker_rrset = await self._read_marker_records(zone)
         if not marker_rrset.rdatas:
             return
-        if only is not None:
-            marker.check_can_reset(zone, self._token(zone, marker_rrset), only)
+        if expected_token is not None:
+            marker.check_can_reset(zone, self._token(zone, marker_rrset), expected_token)
         update = DynamicUpdate(zone)
         update.require(_prerequisite(zone, marker_rrset))
         update.delete_rrset(marker_name(zone), "TXT")
@@ -213,21 +213,21 @@ class Rfc2136Fence:
         The prerequisite must match the whole record, so it includes the list of names that was last
         seen in the marker.
         """
-        seen = self._seen.get(zone)
+        seen = self._last_markers.get(zone)
         rdata = seen[1] if seen is not None and seen[0] == token else marker_rdata(token)
         return Prerequisite(marker_name(zone), "TXT", (rdata,))
 
     def _token(self, zone: str, marker_rrset: WireRRset) -> FencingToken | None:
         token = _token(zone, marker_rrset)
         if token is not None:
-            self._seen[zone] = (token, marker_rrset.rdatas[0])
+            self._last_markers[zone] = (token, marker_rrset.rdatas[0])
         return token
 
     async def _read_marker_records(self, zone: str) -> WireRRset:
         name = marker_name(zone)
         observed = await self._reader.read_records(zone, {name: ("TXT",)})
-        if why := observed.other_zone_message(name):
-            raise ProviderRefusal(f"cannot store an ownership marker in {zone}: {why}")
+        if reason := observed.other_zone_message(name):
+            raise ProviderRefusal(f"cannot store an ownership marker in {zone}: {reason}")
         if alias := observed.alias(name):
             raise ProviderRefusal(
                 f"cannot store an ownership marker in {zone}, because {name} is an alias of "
@@ -238,21 +238,21 @@ class Rfc2136Fence:
     async def _try_update(self, zone: str, update: DynamicUpdate) -> bool:
         """Send ``update``; return True if it was applied and False if a prerequisite failed."""
         client = self._client
-        async with client.updates, client.checkout() as checkout:
+        async with client.update_limiter, client.checkout() as checkout:
             # Send only the update's prerequisites first. If the connection turns out to be broken,
             # the zone is then certain to be unchanged.
-            answer = await checkout.query(update.to_dry_run_wire)
-            rehearsed = answer.rcode == dns.rcode.NOERROR
-            if rehearsed:
-                answer = await checkout.send_update(client.sign(update.to_wire))
-        rcode = answer.rcode
+            response = await checkout.query(update.to_dry_run_wire)
+            dry_run_passed = response.rcode == dns.rcode.NOERROR
+            if dry_run_passed:
+                response = await checkout.send_update(client.sign(update.to_wire))
+        rcode = response.rcode
         if rcode == dns.rcode.NOERROR or rcode in UNMET:
             return rcode == dns.rcode.NOERROR
         # If the server accepted the no-op version of this update, it refused only the write to the
         # ownership marker, so name that record in the error.
-        names = [marker_name(zone)] if rehearsed else []
+        names = [marker_name(zone)] if dry_run_passed else []
         raise update_error(
-            client.server, zone, rcode, marked=True, rehearsed=rehearsed, names=names
+            client.server, zone, rcode, uses_marker=True, rehearsed=dry_run_passed, names=names
         )
 
 
@@ -286,9 +286,9 @@ def _token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
 
 
 def _txt_text(wire: bytes) -> str:
-    strings, at = [], 0
-    while at < len(wire):
-        end = at + 1 + wire[at]
-        strings.append(wire[at + 1 : end].decode("ascii", "backslashreplace"))
-        at = end
+    strings, offset = [], 0
+    while offset < len(wire):
+        end = offset + 1 + wire[offset]
+        strings.append(wire[offset + 1 : end].decode("ascii", "backslashreplace"))
+        offset = end
     return " + ".join(strings)

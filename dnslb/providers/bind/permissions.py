@@ -59,28 +59,28 @@ async def denied_rrsets(
     server gives no usable response. Returns None if ``must_stop`` ends the search for the denied
     keys.
     """
-    batches = [keys[at : at + RRSETS_MAX] for at in range(0, len(keys), RRSETS_MAX)]
-    denied = [batch for batch in batches if await _is_denied(client, zone, batch)]
-    if not denied:
+    batches = [keys[start : start + RRSETS_MAX] for start in range(0, len(keys), RRSETS_MAX)]
+    denied_batches = [batch for batch in batches if await _is_denied(client, zone, batch)]
+    if not denied_batches:
         return {}
     if (refusal := await _refusal(client, zone, DynamicUpdate(zone), marked=marked)) is not None:
         return dict.fromkeys(keys, blocker_of(refusal))
-    found: dict[str, list[str]] = {}
-    probes = 0
-    denied.reverse()
-    while denied:
-        batch = denied.pop()
+    denied_rtypes: dict[str, list[str]] = {}
+    probe_count = 0
+    denied_batches.reverse()
+    while denied_batches:
+        batch = denied_batches.pop()
         if len(batch) == 1:
-            found.setdefault(batch[0].name, []).append(batch[0].rtype)
+            denied_rtypes.setdefault(batch[0].name, []).append(batch[0].rtype)
         elif must_stop():
             return None
-        elif probes < SEARCH_PROBES_MAX:
+        elif probe_count < SEARCH_PROBES_MAX:
             halves = batch[len(batch) // 2 :], batch[: len(batch) // 2]
-            denied += [half for half in halves if await _is_denied(client, zone, half)]
-            probes += len(halves)
+            denied_batches += [half for half in halves if await _is_denied(client, zone, half)]
+            probe_count += len(halves)
     return {
         RRsetKey(name, rtype): _denial_blocker(client, zone, name, rtypes)
-        for name, rtypes in found.items()
+        for name, rtypes in denied_rtypes.items()
         for rtype in rtypes
     }
 
@@ -114,7 +114,7 @@ async def _refusal(
     client: DnsServerClient, zone: str, update: DynamicUpdate, *, marked: bool = False
 ) -> ProviderRefusal | None:
     try:
-        error = await _send_probe(client, zone, update, (), marked=marked)
+        error = await _send_probe(client, zone, update, (), uses_marker=marked)
     except KeyRefused:
         # Knot reports an ACL denial as an unknown key, but this key has just read the zone.
         return ProviderRefusal(
@@ -142,8 +142,8 @@ async def check_permission(
         except ProviderRefusal:  # Address updates are refused too, not only the marker.
             raise await _probe_marker(client, zone, []) or error from None
         raise await _missing_grant(client, zone, marker_name(zone), error) or error
-    for at in range(0, len(names), NAMES_MAX):
-        await _check_names(client, zone, names[at : at + NAMES_MAX])
+    for start in range(0, len(names), NAMES_MAX):
+        await _check_names(client, zone, names[start : start + NAMES_MAX])
 
 
 async def _missing_grant(
@@ -153,7 +153,7 @@ async def _missing_grant(
     if not isinstance(error, KeyRefused) or await _refusal(client, zone, DynamicUpdate(zone)):
         return None
     return update_error(
-        client.server, zone, dns.rcode.REFUSED, marked=False, rehearsed=True, names=[name]
+        client.server, zone, dns.rcode.REFUSED, uses_marker=False, rehearsed=True, names=[name]
     )
 
 
@@ -162,7 +162,7 @@ async def _probe_marker(
 ) -> ProviderError | None:
     update = DynamicUpdate(zone)
     update.delete_record(marker_name(zone), "TXT", _NONEXISTENT_MARKER)
-    return await _send_probe(client, zone, update, names, marked=True)
+    return await _send_probe(client, zone, update, names, uses_marker=True)
 
 
 async def _check_names(client: DnsServerClient, zone: str, names: Sequence[str]) -> None:
@@ -176,11 +176,11 @@ async def _check_names(client: DnsServerClient, zone: str, names: Sequence[str])
             raise error
         refusal = error
     if len(names) == 1:
-        missing = await _missing_grant(client, zone, names[0], refusal)
-        raise missing or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
-    half = len(names) // 2
-    await _check_names(client, zone, names[:half])
-    await _check_names(client, zone, names[half:])
+        missing_grant = await _missing_grant(client, zone, names[0], refusal)
+        raise missing_grant or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
+    midpoint = len(names) // 2
+    await _check_names(client, zone, names[:midpoint])
+    await _check_names(client, zone, names[midpoint:])
 
 
 async def _send_probe(
@@ -189,11 +189,11 @@ async def _send_probe(
     update: DynamicUpdate,
     names: Sequence[str],
     *,
-    marked: bool = False,
+    uses_marker: bool = False,
 ) -> ProviderError | None:
     update.require(Prerequisite(zone, "SOA"))
-    answer = await client.query(update.to_wire)
-    rcode = answer.rcode
+    response = await client.query(update.to_wire)
+    rcode = response.rcode
     if rcode in UNMET:
         return None
     if rcode == dns.rcode.NOERROR:
@@ -202,4 +202,4 @@ async def _send_probe(
             f"update of {zone} despite a failed prerequisite; this violates RFC 2136, and "
             "means that dnslb could overwrite changes made by others"
         )
-    return update_error(client.server, zone, rcode, marked=marked, names=names)
+    return update_error(client.server, zone, rcode, uses_marker=uses_marker, names=names)

@@ -33,7 +33,7 @@ ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536
 NAMES_LISTED_MAX = 5
 _EXPECTED = "expected 'key NAME { ... };'"
-_ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
+_KEY_ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
 _OWN_FILE_ADVICE = (
     "move dnslb's key into its own file, and include that in the server's configuration"
 )
@@ -58,14 +58,14 @@ class TsigKey:
     def __post_init__(self) -> None:
         labels = self.name.split(".")
         if not _NAME.fullmatch(self.name) or any(not 0 < len(label) <= 63 for label in labels):
-            raise ConfigError(f"the key name {self.name!r} is not a valid DNS name; {_ADVICE}")
+            raise ConfigError(f"the key name {self.name!r} is not a valid DNS name; {_KEY_ADVICE}")
         if self.algorithm not in ALGORITHMS:
             raise ConfigError(
                 f"the key {self.name} has the unsupported algorithm {self.algorithm!r} "
-                f"(supported: {', '.join(ALGORITHMS)}); {_ADVICE}"
+                f"(supported: {', '.join(ALGORITHMS)}); {_KEY_ADVICE}"
             )
         if not self.secret:
-            raise ConfigError(f"the secret of the key {self.name} is empty; {_ADVICE}")
+            raise ConfigError(f"the secret of the key {self.name} is empty; {_KEY_ADVICE}")
 
     @property
     def signer(self) -> Signer:
@@ -86,17 +86,17 @@ def load_key(path: Path) -> TsigKey:
     except OSError as e:
         raise ConfigError(f"cannot read {path} ({str(e.strerror or e).lower()})") from e
     if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"{path} is larger than {FILE_BYTES_MAX} bytes; {_ADVICE}")
+        raise ConfigError(f"{path} is larger than {FILE_BYTES_MAX} bytes; {_KEY_ADVICE}")
     try:
         text = decode_text(data)
     except UnicodeDecodeError:
         # `named` accepts comments in any encoding; everything else in the file is ASCII.
         text = data.decode("latin-1")
-    read = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
+    parser = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
     try:
-        return replace(read(text), origin=format_path_with_mtime(path))
+        return replace(parser(text), origin=format_path_with_mtime(path))
     except _NoKeyStatement as e:
-        raise ConfigError(f"{path} is not a TSIG key file ({_EXPECTED}); {_ADVICE}") from e
+        raise ConfigError(f"{path} is not a TSIG key file ({_EXPECTED}); {_KEY_ADVICE}") from e
     except ConfigError as e:
         raise ConfigError(f"{path} is invalid: {e}") from e
 
@@ -107,29 +107,29 @@ def parse_key(text: str) -> TsigKey:
     Other statements, such as those that ``ddns-confgen`` writes, are ignored. Raises `ConfigError`,
     whose message never quotes a possible secret.
     """
-    tokens = _tokens(_COMMENT.sub(lambda found: found[1] or " ", text))
-    keys = [statement for statement in _statements(tokens) if statement[0] == "key"]
+    tokens = _tokenize(_COMMENT.sub(lambda found: found[1] or " ", text))
+    keys = [statement for statement in _split_statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
         raise ConfigError(f"expected exactly one key, found {len(keys)}; {_OWN_FILE_ADVICE}")
     if keys:
         tokens = keys[0]
     if tokens[:1] != ["key"] or tokens[2:3] != ["{"]:
-        raise _NoKeyStatement(f"{_EXPECTED}; {_ADVICE}")
+        raise _NoKeyStatement(f"{_EXPECTED}; {_KEY_ADVICE}")
     if tokens[-2:] != ["}", ";"]:
-        raise ConfigError(f"the key statement does not end in '}};'; {_ADVICE}")
-    given: dict[str, str] = {}
-    inner = tokens[3:-2]
-    for at in range(0, len(inner), 3):
-        match inner[at : at + 3]:
-            case ["algorithm" | "secret" as word, value, ";"] if word not in given:
-                given[word] = value
+        raise ConfigError(f"the key statement does not end in '}};'; {_KEY_ADVICE}")
+    fields: dict[str, str] = {}
+    body_tokens = tokens[3:-2]
+    for index in range(0, len(body_tokens), 3):
+        match body_tokens[index : index + 3]:
+            case ["algorithm" | "secret" as keyword, value, ";"] if keyword not in fields:
+                fields[keyword] = value
             case _:
                 raise ConfigError(
-                    "expected exactly one key, with an algorithm and a secret; " + _ADVICE
+                    "expected exactly one key, with an algorithm and a secret; " + _KEY_ADVICE
                 )
-    if given.keys() != {"algorithm", "secret"}:
-        raise ConfigError(f"the key has no algorithm or no secret; {_ADVICE}")
-    return _to_key(tokens[1], given["algorithm"], given["secret"])
+    if fields.keys() != {"algorithm", "secret"}:
+        raise ConfigError(f"the key has no algorithm or no secret; {_KEY_ADVICE}")
+    return _to_key(tokens[1], fields["algorithm"], fields["secret"])
 
 
 def _parse_knot_key(text: str) -> TsigKey:
@@ -138,47 +138,47 @@ def _parse_knot_key(text: str) -> TsigKey:
     Raises `ConfigError` unless there is exactly one complete key.
     """
     fields = [one for keys in _KNOT_KEYS.findall(text + "\n") for one in _KNOT_FIELD.findall(keys)]
-    given = dict(fields)
-    if len(fields) != 3 or len(given) != 3:
+    field_values = dict(fields)
+    if len(fields) != 3 or len(field_values) != 3:
         raise ConfigError(
             f"expected exactly one key, with an id, an algorithm and a secret: {_OWN_FILE_ADVICE}"
         )
-    return _to_key(given["id"], given["algorithm"], given["secret"])
+    return _to_key(field_values["id"], field_values["algorithm"], field_values["secret"])
 
 
 def _to_key(name: str, algorithm: str, secret: str) -> TsigKey:
     try:
-        decoded = base64.b64decode(secret, validate=True)
+        raw_secret = base64.b64decode(secret, validate=True)
     except (binascii.Error, ValueError):
         # Do not chain the original exception: its traceback would quote the secret.
-        raise ConfigError(f"the secret of the key is not base64; {_ADVICE}") from None
-    return TsigKey(name.lower().removesuffix("."), algorithm.lower().removesuffix("."), decoded)
+        raise ConfigError(f"the secret of the key is not base64; {_KEY_ADVICE}") from None
+    return TsigKey(name.lower().removesuffix("."), algorithm.lower().removesuffix("."), raw_secret)
 
 
-def _tokens(text: str) -> list[str]:
+def _tokenize(text: str) -> list[str]:
     tokens = []
-    at, text = 0, text.rstrip()
-    while at < len(text):
-        found = _TOKEN.match(text, at)
-        if found is None:
-            raise ConfigError(f"the key has an unclosed quotation mark; {_ADVICE}")
-        tokens.append(next(group for group in found.groups() if group is not None))
-        at = found.end()
+    offset, text = 0, text.rstrip()
+    while offset < len(text):
+        match = _TOKEN.match(text, offset)
+        if match is None:
+            raise ConfigError(f"the key has an unclosed quotation mark; {_KEY_ADVICE}")
+        tokens.append(next(group for group in match.groups() if group is not None))
+        offset = match.end()
     return tokens
 
 
-def _statements(tokens: list[str]) -> list[list[str]]:
+def _split_statements(tokens: list[str]) -> list[list[str]]:
     """Split BIND configuration tokens into top-level statements, each with its semicolon."""
     statements, start, depth = [], 0, 0
-    for at, token in enumerate(tokens, 1):
+    for end, token in enumerate(tokens, 1):
         depth += (token == "{") - (token == "}")
-        if (token == ";" and depth == 0) or at == len(tokens):
-            statements.append(tokens[start:at])
-            start = at
+        if (token == ";" and depth == 0) or end == len(tokens):
+            statements.append(tokens[start:end])
+            start = end
     return statements
 
 
-NO_UPDATES = (
+NO_UPDATES_HINT = (
     'if the server does not support dynamic updates (NSD), use provider = "file", or "exec" if it '
     "has no zone files (dnsmasq)"
 )
@@ -212,13 +212,13 @@ def query_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> Pro
             "permits the query"
         )
     if rcode == dns.rcode.NOTAUTH:
-        return _not_authoritative(server, zone)
+        return _not_authoritative_error(server, zone)
     if rcode == dns.rcode.SERVFAIL:
         return ProviderTemporary(
             f"the server {server} returned SERVFAIL for {zone}; check its log for why the zone "
             "is not loaded"
         )
-    return _unexpected(server, zone, rcode, "a query")
+    return _unexpected_rcode_error(server, zone, rcode, "a query")
 
 
 def update_error(
@@ -226,28 +226,28 @@ def update_error(
     zone: str,
     rcode: dns.rcode.Rcode,
     *,
-    marked: bool,
+    uses_marker: bool,
     rehearsed: bool = False,
     names: Collection[str] = (),
     rtypes: Collection[str] = (),
 ) -> ProviderError:
     """Return the error for an update that was rejected, other than for a failed prerequisite.
 
-    - ``marked``: ownership markers are enabled.
+    - ``uses_marker``: ownership markers are enabled.
     - ``rehearsed``: a no-op update was just accepted, so the zone accepts some updates from us.
     - ``names``: the names in the update. The error suggests granting them, since the key may be
       limited to other names.
     - ``rtypes``: the record types that the update changed.
     """
     if rcode == dns.rcode.REFUSED:
-        grants = _suggested_grants(server, zone, names, granted_types(rtypes), marked=marked)
+        grants = _suggested_grants(server, zone, names, granted_types(rtypes), marked=uses_marker)
         return KeyRefused(_refused_message(server, zone, grants, names if rehearsed else ()))
     if rcode == dns.rcode.NOTAUTH:
-        return _not_authoritative(server, zone)
+        return _not_authoritative_error(server, zone)
     if rcode == dns.rcode.NOTIMP:
         return ProviderRefusal(
             f"the server {server} does not accept updates for {zone} (NOTIMP); set "
-            f"bind-server to the zone's primary, not a secondary; {NO_UPDATES}"
+            f"bind-server to the zone's primary, not a secondary; {NO_UPDATES_HINT}"
         )
     if rcode == dns.rcode.NOTZONE:
         return ProviderRefusal(
@@ -267,17 +267,17 @@ def update_error(
             "for missing DNSSEC keys ('no active private keys'), a full disk, an unwritable .jnl "
             "file, or an exceeded 'max-records-per-type'"
         )
-    return _unexpected(server, zone, rcode, "an update")
+    return _unexpected_rcode_error(server, zone, rcode, "an update")
 
 
 def transfer_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     if rcode == dns.rcode.REFUSED:
-        named, where = "{ ADDRESS; }", ", where ADDRESS is this machine's IP address"
+        acl, acl_note = "{ ADDRESS; }", ", where ADDRESS is this machine's IP address"
         if server.key:
-            named, where = f'{{ key "{server.key.name}."; }}', ""
+            acl, acl_note = f'{{ key "{server.key.name}."; }}', ""
         return ProviderRefusal(
-            f"the server {server} refuses to transfer {zone}; add 'allow-transfer {named};' to "
-            f"the zone in its named.conf{where}"
+            f"the server {server} refuses to transfer {zone}; add 'allow-transfer {acl};' to "
+            f"the zone in its named.conf{acl_note}"
         )
     return query_error(server, zone, rcode)
 
@@ -293,16 +293,16 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     name = repr(key.name) if key else "(none is configured)"
     origin = f" in {key.origin}" if key and key.origin else ""
     algorithm = f" with algorithm {key.algorithm}" if key else ""
-    rejected = f"the server {server} rejected the TSIG key {name} ({code})"
+    summary = f"the server {server} rejected the TSIG key {name} ({code})"
     if code == "BADKEY":
         return KeyRefused(
-            f"{rejected} because it has no key of that name{algorithm}; the server needs the "
+            f"{summary} because it has no key of that name{algorithm}; the server needs the "
             f"same key as the one {origin.strip() or 'that dnslb uses'}. If it accepts only "
             'Kerberos (Active Directory, FreeIPA), use provider = "exec"'
         )
     if code == "BADSIG":
         return KeyRefused(
-            f"{rejected} because the secret{origin} does not match the server's; give dnslb and "
+            f"{summary} because the secret{origin} does not match the server's; give dnslb and "
             "named the same key file"
         )
     if code == "BADTIME":
@@ -312,7 +312,7 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
         )
     if code == "BADTRUNC":
         return ProviderRefusal(
-            f"{rejected} because it requires a longer signature; give dnslb and the server a key "
+            f"{summary} because it requires a longer signature; give dnslb and the server a key "
             "with the algorithm hmac-sha512"
         )
     return None
@@ -329,26 +329,26 @@ def unsigned_notauth(server: PrimaryServer) -> KeyRefused:
     )
 
 
-def untrusted_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
+def untrusted_response_error(server: PrimaryServer, reason: str) -> ProviderTemporary:
     """Return the error for a response that is malformed or cannot be authenticated."""
     return ProviderTemporary(
-        f"discarded an untrusted response from the server {server}: {why}; check for a proxy "
+        f"discarded an untrusted response from the server {server}: {reason}; check for a proxy "
         "or another server at that address"
     )
 
 
-def unreachable_error(server: PrimaryServer, why: str) -> ProviderTemporary:
+def unreachable_error(server: PrimaryServer, reason: str) -> ProviderTemporary:
     return ServerUnresponsive(
-        f"the {legacy_text.unreachable_server(server)} by TCP ({why[:1].lower()}{why[1:]})",
+        f"the {legacy_text.unreachable_server(server)} by TCP ({reason[:1].lower()}{reason[1:]})",
         str(server),
         "check that named is running and reachable",
     )
 
 
-def no_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
+def no_response_error(server: PrimaryServer, reason: str) -> ProviderTemporary:
     """Return the error for a query that got no response; retrying it is harmless."""
     return ServerUnresponsive(
-        f"the {legacy_text.unresponsive_server(server)} ({why})",
+        f"the {legacy_text.unresponsive_server(server)} ({reason})",
         str(server),
         "check its log, and any firewall in between",
     )
@@ -388,26 +388,26 @@ def _suggested_grants(
     else:
         grants = [marker if n == marker_name(zone) else f"name {n}. {types}" for n in sorted(names)]
     key = server.key.name if server.key else ""
-    return " ".join(f'grant "{key}." {right};' for right in grants)
+    return " ".join(f'grant "{key}." {grant};' for grant in grants)
 
 
-def _refused_message(server: PrimaryServer, zone: str, grants: str, denied: Collection[str]) -> str:
+def _refused_message(server: PrimaryServer, zone: str, grants: str, names: Collection[str]) -> str:
     """Return the message for a refused update.
 
-    ``denied`` has the names in the update, or is empty if the zone may refuse every update.
+    ``names`` has the names in the update, or is empty if the zone may refuse every update.
     """
     if server.key is None:
         return (
             f"the server {server} refused an unsigned update of {zone} (REFUSED); set "
             "bind-key-file to a TSIG key that the zone's 'update-policy' allows"
         )
-    if not denied:
+    if not names:
         return (
             f"the server {server} refused to update {zone} with {server.key_description} "
             f"(REFUSED); if the zone is frozen, run 'rndc thaw {zone}'. Otherwise, check that it "
             f"is not a secondary, and that its update-policy includes '{grants}'"
         )
-    subject = min(denied) if len(denied) == 1 else f"at least one of {len(denied)} names in {zone}"
+    subject = min(names) if len(names) == 1 else f"at least one of {len(names)} names in {zone}"
     if subject == marker_name(zone):
         subject = f"the ownership marker {subject}"
     return (
@@ -416,14 +416,14 @@ def _refused_message(server: PrimaryServer, zone: str, grants: str, denied: Coll
     )
 
 
-def _not_authoritative(server: PrimaryServer, zone: str) -> ProviderRefusal:
+def _not_authoritative_error(server: PrimaryServer, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
         f"the server {server} is not authoritative for {zone} (NOTAUTH); set bind-server to "
         "the zone's primary, or check which view the TSIG key selects"
     )
 
 
-def _unexpected(
+def _unexpected_rcode_error(
     server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode, subject: str
 ) -> ProviderRefusal:
     return ProviderRefusal(

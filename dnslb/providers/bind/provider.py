@@ -85,10 +85,10 @@ Only a retry shows that the zone was thawed or its `update-policy` fixed.
 TTL_PAUSES_S = (0.0, 0.02, 0.1, 0.3)
 """The delay before each attempt to read back a changed TTL."""
 TRANSFER_NAMES_MIN = 16
-TRANSFER_BYTES_A_NAME = 8_192
+TRANSFER_BYTES_PER_NAME = 8_192
 """The amount of zone transfer data that takes as long to scan as one name takes to query (0.8 ms).
 """
-TRANSFER_AGAIN_S = 3_600.0
+TRANSFER_RETRY_S = 3_600.0
 """How long to avoid zone transfers after one was refused or was too large."""
 log = logging.getLogger(__name__)
 
@@ -99,7 +99,7 @@ class Rfc2136Provider(
     features.PermissionCheck,
     features.Caveats,
     features.ClockSkew,
-    features.Watch,
+    features.Watcher,
     features.Closable,
 ):
     """The DNS provider that writes to a primary server with RFC 2136 dynamic updates.
@@ -128,12 +128,12 @@ class Rfc2136Provider(
             marker.format_marker(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
         self._clock = clock or Clock()
         self._client = DnsServerClient(PrimaryServer(*server, key), self._clock, connect, read_key)
-        self._client.on_move = self._clear_caches
+        self._client.on_server_switch = self._clear_caches
         self._reader = PrimaryZoneReader(self._client)
         self._soa_poller = SoaPoller(self._client, self._clock)
         self._signing_monitor = ZoneSigningMonitor(self._client, self._reader, self._clock)
         fence = Rfc2136Fence(
-            self._client, self._reader, self._soa_poller, self._signing_monitor.expect
+            self._client, self._reader, self._soa_poller, self._signing_monitor.expect_marker
         )
         self.fence: Rfc2136Fence | None = fence if ownership else None
         self.capabilities = Capabilities(
@@ -194,18 +194,18 @@ class Rfc2136Provider(
 
         ``scan`` is ignored, because the fastest method is also the cheapest for the server.
         """
-        aliased = cname_names(configured)
+        alias_names = cname_names(configured)
         async with self._client.guard_server_switch():
             observed = self._soa_poller.pop_cached_records(zone, names) or await self._read_records(
-                zone, names, aliased
+                zone, names, alias_names
             )
             rrsets, cnames, elsewhere = {}, {}, {}
             async for name in with_checkpoints(names):
-                if why := observed.other_zone_message(name):
-                    elsewhere[name] = why
+                if reason := observed.other_zone_message(name):
+                    elsewhere[name] = reason
                 elif alias := observed.alias(name):
                     cnames[name] = alias.target
-                    if not alias.renamed:
+                    if not alias.is_from_dname:
                         key = RRsetKey(name, CNAME)
                         rrsets[key] = RRset(key, alias.alias.ttl, (stored_target(alias.target),))
                 for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
@@ -213,31 +213,31 @@ class Rfc2136Provider(
                     if records.rdatas:
                         values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
                         rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
-            conflicts = await find_cname_conflicts(self._reader, zone, aliased, observed)
-            unwritable = (cnames.keys() - aliased) | elsewhere.keys() | conflicts.keys()
-            written = {key for key in rrsets.keys() | configured if key.name not in unwritable}
-            blockers = await self._denied_of(zone, written)
-            absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
-            wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent)
-        if (unserved := self._signing_monitor.blocker(zone)) is not None:
-            blockers = block_names(names, unserved) | blockers
-        known = self._names_in_other_zones.setdefault(zone, {})
-        for name in names & known.keys():
-            del known[name]
-        known.update(elsewhere)
-        for name, why in elsewhere.items():
-            blockers |= block_names([name], Blocker(why))
+            conflicts = await find_cname_conflicts(self._reader, zone, alias_names, observed)
+            blocked_names = (cnames.keys() - alias_names) | elsewhere.keys() | conflicts.keys()
+            written = {key for key in rrsets.keys() | configured if key.name not in blocked_names}
+            blockers = await self._find_denied(zone, written)
+            absent_names = names.difference(cnames, elsewhere, (key.name for key in rrsets))
+            wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
+        if (signing_blocker := self._signing_monitor.blocker(zone)) is not None:
+            blockers = block_names(names, signing_blocker) | blockers
+        cached_reasons = self._names_in_other_zones.setdefault(zone, {})
+        for name in names & cached_reasons.keys():
+            del cached_reasons[name]
+        cached_reasons.update(elsewhere)
+        for name, reason in elsewhere.items():
+            blockers |= block_names([name], Blocker(reason))
         return ZoneReading(
             zone,
             names,
             rrsets,
             cnames,
             hidden=frozenset(elsewhere),
-            blockers=with_cname_blockers(blockers, aliased, conflicts.get),
+            blockers=with_cname_blockers(blockers, alias_names, conflicts.get),
             wildcards=wildcards,
         )
 
-    async def _denied_of(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
+    async def _find_denied(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
         """Return those RRsets in ``keys`` that the server does not allow dnslb to change, each with
         the reason.
 
@@ -250,14 +250,14 @@ class Rfc2136Provider(
             return turn.is_failover and zone not in self._interrupted_searches
 
         try:
-            found = await denied_rrsets(
+            denials = await denied_rrsets(
                 self._client, zone, sorted(keys), marked=uses_fencing, must_stop=must_stop
             )
-            if found is None:
+            if denials is None:
                 self._interrupted_searches.add(zone)
             else:
                 self._interrupted_searches.discard(zone)
-                self._denied[zone] = found
+                self._denied[zone] = denials
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning(
@@ -265,13 +265,13 @@ class Rfc2136Provider(
                 zone,
                 error,
             )
-        return {key: one for key, one in self._denied.get(zone, {}).items() if key in keys}
+        return {key: blocker for key, blocker in self._denied.get(zone, {}).items() if key in keys}
 
     async def _read_records(
-        self, zone: str, names: frozenset[str], aliased: frozenset[str]
+        self, zone: str, names: frozenset[str], alias_names: frozenset[str]
     ) -> ObservedRecords:
         # Do not poll the CNAME names: an SOA query for one returns the CNAME, without the serial.
-        await self._soa_poller.record_baseline(zone, names - aliased)
+        await self._soa_poller.record_baseline(zone, names - alias_names)
         rtypes = dict.fromkeys(sorted(names), ADDRESS_TYPES)
         observed = await self._read_by_transfer(zone, rtypes)
         if observed is None:
@@ -285,14 +285,16 @@ class Rfc2136Provider(
         if count < TRANSFER_NAMES_MIN or now_mono < self._no_transfer.get(zone, now_mono):
             return None
         try:
-            observed = await read_by_axfr(self._client, zone, rtypes, count * TRANSFER_BYTES_A_NAME)
+            observed = await read_by_axfr(
+                self._client, zone, rtypes, count * TRANSFER_BYTES_PER_NAME
+            )
         except TransferTooLarge:
-            self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
+            self._no_transfer[zone] = now_mono + TRANSFER_RETRY_S
             return None
         except ProviderRefusal as refusal:
             if zone not in self._no_transfer:
                 log.warning("%s; until then, dnslb queries the zone's names individually", refusal)
-            self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
+            self._no_transfer[zone] = now_mono + TRANSFER_RETRY_S
             return None
         except ProviderError as error:
             log.info("%s; dnslb is querying the zone's names individually instead", error)
@@ -311,12 +313,12 @@ class Rfc2136Provider(
                 f"an update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
                 f"and the limit is {BATCH_MAX}"
             )
-        elsewhere = self._names_in_other_zones.get(plan.zone, {})
+        other_zone_reasons = self._names_in_other_zones.get(plan.zone, {})
         for change in plan.changes:
-            if why := elsewhere.get(change.key.name):
+            if reason := other_zone_reasons.get(change.key.name):
                 # The name belongs to another zone. BIND would accept the update, but keep answering
                 # queries from that other zone.
-                raise ProviderRefusal(why)
+                raise ProviderRefusal(reason)
         write = PreparedUpdate(self._client, self.fence, plan, token)
         await write.prepare()
         return write
@@ -326,11 +328,11 @@ class Rfc2136Provider(
 
         Raises `ProviderError` if the server would refuse.
         """
-        marked = self.fence is not None
+        uses_marker = self.fence is not None
         async with self._client.guard_server_switch():
-            await check_permission(self._client, zone, sorted(names), marked=marked)
+            await check_permission(self._client, zone, sorted(names), marked=uses_marker)
         subject = f"the records of {plural(len(names), 'name')}"
-        subject += " and the ownership marker" if marked else ""
+        subject += " and the ownership marker" if uses_marker else ""
         return f"the server allows {self._client.server.key_description} to update {subject}"
 
     async def caveat(self, zone: str) -> Caveat | None:
@@ -339,7 +341,7 @@ class Rfc2136Provider(
 
         Raises `ProviderError`.
         """
-        return await signing_caveat(self._client, zone, marked=self.fence is not None)
+        return await signing_caveat(self._client, zone, uses_marker=self.fence is not None)
 
     async def watch(self, listener: ZoneChangeListener) -> None:
         """Poll for external zone changes and report them to ``listener``, until cancelled."""
@@ -401,11 +403,11 @@ class PreparedUpdate:
         updates = self._build_updates(self._plan.changes)
         try:
             async with self._client.guard_server_switch():
-                await self._client.updates.acquire_on_behalf_of(self)
+                await self._client.update_limiter.acquire_on_behalf_of(self)
                 self._has_slot = True
                 self._checkout = self._client.checkout()
                 await self._checkout.open()
-                if len(updates) == 1 and self._checkout.is_lively:
+                if len(updates) == 1 and self._checkout.is_assumed_alive:
                     self._update_without_dry_run = updates[0]
                 else:
                     for update in updates:
@@ -416,8 +418,8 @@ class PreparedUpdate:
             raise
 
     async def _dry_run(self, checkout: ConnectionCheckout, update: DynamicUpdate) -> None:
-        answer = await checkout.query(update.to_dry_run_wire)
-        await self._raise_for_rcode(answer.rcode, rehearsed=False)
+        response = await checkout.query(update.to_dry_run_wire)
+        await self._raise_for_rcode(response.rcode, rehearsed=False)
 
     async def send(self) -> WriteReceipt:
         async with self._client.guard_server_switch(OutcomeUnknown):
@@ -429,29 +431,29 @@ class PreparedUpdate:
             raise RuntimeError(
                 "a prepared update can be sent only once, and not after it is closed"
             )
-        for done, request in enumerate(requests):
+        for sent_count, request in enumerate(requests):
             try:
-                answer = await self._checkout.send_update(request)
-                if self._update_without_dry_run is not None and answer.rcode != dns.rcode.NOERROR:
+                response = await self._checkout.send_update(request)
+                if self._update_without_dry_run is not None and response.rcode != dns.rcode.NOERROR:
                     # The server rejected the update and changed nothing. A dry run shows whether it
                     # refuses all updates to the zone or only these records.
                     await self._dry_run(self._checkout, self._update_without_dry_run)
-                await self._raise_for_rcode(answer.rcode, rehearsed=True)
+                await self._raise_for_rcode(response.rcode, rehearsed=True)
             except FenceLost:
                 raise
             except ProviderError as e:
-                if not done:
+                if not sent_count:
                     raise
                 raise OutcomeUnknown(
-                    f"the update of {self._plan.zone} failed after {done} of {len(requests)} "
+                    f"the update of {self._plan.zone} failed after {sent_count} of {len(requests)} "
                     f"messages were applied: {e}"
                 ) from e
-        after = (change.after for change in self._plan.changes)
-        rrsets = tuple(replace(rrset, basis=None) for rrset in after if rrset is not None)
+        new_rrsets = (change.after for change in self._plan.changes)
+        rrsets = tuple(replace(rrset, basis=None) for rrset in new_rrsets if rrset is not None)
         notices = await self._verify_addresses_stored(self._checkout)
-        limit, ttl_notices = await self._ttl_limit(self._checkout)
-        if limit is not None:
-            rrsets = tuple(replace(rrset, ttl=min(rrset.ttl, limit)) for rrset in rrsets)
+        ttl_limit, ttl_notices = await self._ttl_limit(self._checkout)
+        if ttl_limit is not None:
+            rrsets = tuple(replace(rrset, ttl=min(rrset.ttl, ttl_limit)) for rrset in rrsets)
         return WriteReceipt(rrsets, notices=notices + ttl_notices)
 
     async def _verify_addresses_stored(self, checkout: ConnectionCheckout) -> tuple[str, ...]:
@@ -461,16 +463,16 @@ class PreparedUpdate:
         prerequisites, because queries may be answered from a lagging signed copy of the zone. It is
         skipped unless an RRset grew, so it never delays a failover.
         """
-        grown = [c.after for c in self._plan.changes if c.after and _has_grown(c)]
-        if not grown:
+        rrsets = [c.after for c in self._plan.changes if c.after and _has_grown(c)]
+        if not rrsets:
             return ()
-        grown.sort(key=lambda rrset: len(rrset.values), reverse=True)
-        subject = str(grown[0].key) if len(grown) == 1 else f"one of {len(grown)} RRsets"
+        rrsets.sort(key=lambda rrset: len(rrset.values), reverse=True)
+        subject = str(rrsets[0].key) if len(rrsets) == 1 else f"one of {len(rrsets)} RRsets"
         try:
             try:
-                answer = await checkout.query(self._existence_check(grown).to_dry_run_wire)
+                response = await checkout.query(self._existence_check(rrsets).to_dry_run_wire)
             except MessageTooLarge:
-                answer = await checkout.query(self._existence_check(grown[:1]).to_dry_run_wire)
+                response = await checkout.query(self._existence_check(rrsets[:1]).to_dry_run_wire)
         except ProviderError as e:
             return (
                 (
@@ -478,7 +480,7 @@ class PreparedUpdate:
                     f"its addresses: {e}"
                 ),
             )
-        if answer.rcode in UNMET:
+        if response.rcode in UNMET:
             raise ProviderRefusal(
                 f"the server {self._client.server} accepted the update of {self._plan.zone}, but "
                 f"{subject} is missing addresses. If the zone's 'update-policy' limits the "
@@ -505,38 +507,38 @@ class PreparedUpdate:
         if not changes:
             return None, ()
         highest = max(changes, key=lambda change: change.after.ttl if change.after else 0)
-        (name, rtype), wanted = highest.key, highest.after
-        assert wanted is not None
+        (name, rtype), new_rrset = highest.key, highest.after
+        assert new_rrset is not None
         for pause_s in TTL_PAUSES_S:
             await trio.sleep(pause_s)
             try:
-                answer = await checkout.query(partial(query, name, rtype))
-                found = interpret_response(
-                    self._client.server, self._plan.zone, name, rtype, answer
+                response = await checkout.query(partial(query, name, rtype))
+                result = interpret_response(
+                    self._client.server, self._plan.zone, name, rtype, response
                 ).records
             except ProviderError as e:
                 notice = f"could not verify the new TTL of {highest.key}: {e}"
                 return None, (notice,)
-            if not found.rdatas or found.ttl >= wanted.ttl:
+            if not result.rdatas or result.ttl >= new_rrset.ttl:
                 return None, ()
-            if set(found.rdatas) != set(_rdatas(wanted)):
+            if set(result.rdatas) != set(_rdatas(new_rrset)):
                 continue
-            if found.ttl != _ttl_before(highest) or highest.added or highest.withdrawn:
+            if result.ttl != _ttl_before(highest) or highest.added or highest.withdrawn:
                 break
-        if set(found.rdatas) != set(_rdatas(wanted)):
+        if set(result.rdatas) != set(_rdatas(new_rrset)):
             return None, ()
         notice = (
-            f"the server lowered the TTL of {highest.key} from {wanted.ttl} s to {found.ttl} "
-            f"s; set the load balancer's ttl to {found.ttl}, or raise 'max-zone-ttl' of "
+            f"the server lowered the TTL of {highest.key} from {new_rrset.ttl} s to {result.ttl} "
+            f"s; set the load balancer's ttl to {result.ttl}, or raise 'max-zone-ttl' of "
             f"{self._plan.zone}"
         )
-        return found.ttl, (notice,)
+        return result.ttl, (notice,)
 
     async def aclose(self) -> None:
         """Release the update slot and the connection. Safe to call more than once."""
         if self._has_slot:
             self._has_slot = False
-            self._client.updates.release_on_behalf_of(self)
+            self._client.update_limiter.release_on_behalf_of(self)
         checkout, self._checkout = self._checkout, None
         if checkout is not None:
             await checkout.aclose()
@@ -562,8 +564,8 @@ class PreparedUpdate:
                     f"{changes[0].key} has too many addresses for one DNS message; configure "
                     "fewer addresses"
                 ) from e
-            half = len(changes) // 2
-            return self._build_updates(changes[:half]) + self._build_updates(changes[half:])
+            midpoint = len(changes) // 2
+            return self._build_updates(changes[:midpoint]) + self._build_updates(changes[midpoint:])
 
     async def _raise_for_rcode(self, rcode: dns.rcode.Rcode, *, rehearsed: bool) -> None:
         if rcode == dns.rcode.NOERROR:
@@ -577,7 +579,7 @@ class PreparedUpdate:
             await self._raise_if_invalid_hostname()
         rtypes = {change.key.rtype for change in self._plan.changes}
         raise update_error(
-            server, zone, rcode, marked=marked, rehearsed=rehearsed, names=names, rtypes=rtypes
+            server, zone, rcode, uses_marker=marked, rehearsed=rehearsed, names=names, rtypes=rtypes
         )
 
     async def _raise_if_invalid_hostname(self) -> None:
@@ -585,8 +587,8 @@ class PreparedUpdate:
 
         BIND refuses addresses at invalid host names even if the key has permission to change them.
         """
-        added = (c.key.name for c in self._plan.changes if c.after and c.key.rtype != CNAME)
-        underscore_name = min((name for name in added if "_" in name), default="")
+        added_names = (c.key.name for c in self._plan.changes if c.after and c.key.rtype != CNAME)
+        underscore_name = min((name for name in added_names if "_" in name), default="")
         if not underscore_name:
             return
         keys = sorted(change.key for change in self._plan.changes)
@@ -611,8 +613,8 @@ class PreparedUpdate:
 
 def _has_grown(change: Change) -> bool:
     """Return whether the change increases the number of addresses to two or more."""
-    before = len(change.before.values) if change.before else 0
-    return change.after is not None and len(change.after.values) > max(1, before)
+    previous_count = len(change.before.values) if change.before else 0
+    return change.after is not None and len(change.after.values) > max(1, previous_count)
 
 
 def _ttl_before(change: Change) -> int | None:

@@ -41,9 +41,9 @@ from dnslb.net.dns.wire import (
     to_rcode,
 )
 from dnslb.providers.bind.connections import (
-    ANSWER_S_MAX,
     PIPELINE_MAX,
     QUERIES_MAX,
+    RESPONSE_S_MAX,
     ConnectionLost,
     DnsConnection,
     DnsServerClient,
@@ -80,7 +80,7 @@ class QueryResult:
     """The CNAME record at the name, if there is one."""
     target: str = ""
     """The CNAME's target, as text."""
-    renamed: bool = False
+    is_from_dname: bool = False
     """Whether the CNAME was synthesized from a DNAME, and so is not stored in the zone."""
     elsewhere: str = ""
     """If the name belongs to another zone, the message that explains it; otherwise empty."""
@@ -97,7 +97,7 @@ class AuthoritativeZone:
 class NotAuthoritative:
     """An SOA lookup result: the server is not authoritative for the name."""
 
-    cut: str | None
+    zone_cut: str | None
     """The delegation point at or above the queried name, if the server knows of one."""
 
 
@@ -106,7 +106,7 @@ class AliasedName:
 
 
 def interpret_response(
-    server: PrimaryServer, zone: str, name: str, rtype: str, answer: DnsResponse
+    server: PrimaryServer, zone: str, name: str, rtype: str, response: DnsResponse
 ) -> QueryResult:
     """Interpret the response to a query for ``name``; raise `ProviderError` if it is unusable.
 
@@ -114,26 +114,26 @@ def interpret_response(
     2308 2). A problem that affects only this name is returned rather than raised, so that other
     names can still be read.
     """
-    rcode = answer.rcode
+    rcode = response.rcode
     if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, zone, rcode)
-    owner, wanted = encode_name(name), RTYPES[rtype]
-    if not answer.flags & AUTHORITATIVE:
-        cut = _delegation_point(answer, owner)
-        if cut is not None and is_within(cut, zone) and cut != zone:
-            return QueryResult(elsewhere=str(delegation_error(server, name, cut, zone)))
+    owner, rtype_code = encode_name(name), RTYPES[rtype]
+    if not response.flags & AUTHORITATIVE:
+        zone_cut = _delegation_point(response, owner)
+        if zone_cut is not None and is_within(zone_cut, zone) and zone_cut != zone:
+            return QueryResult(elsewhere=str(delegation_error(server, name, zone_cut, zone)))
         raise ProviderRefusal(
             f"the server {server} is not authoritative for {name} in {zone}; check that it is "
             "the zone's primary, and that the TSIG key selects the right view"
         )
-    renamed = _is_below_dname(answer, owner)
-    for rrset in answer.answer:
-        if rrset.owner == owner and rrset.rtype == wanted:
+    renamed = _is_below_dname(response, owner)
+    for rrset in response.answer:
+        if rrset.owner == owner and rrset.rtype == rtype_code:
             return QueryResult(records=WireRRset(rrset.ttl, rrset.rdatas))
         if rrset.owner == owner and rrset.rtype == CNAME:
             alias = WireRRset(rrset.ttl, rrset.rdatas)
-            return QueryResult(alias=alias, target=_target(rrset.rdatas[0]), renamed=renamed)
-    soa = _soa(answer.authority)
+            return QueryResult(alias=alias, target=_target(rrset.rdatas[0]), is_from_dname=renamed)
+    soa = _soa_owner(response.authority)
     if soa is None:
         raise ProviderTemporary(
             f"the server {server} returned an invalid response for {name} {rtype}: it has "
@@ -145,23 +145,23 @@ def interpret_response(
 
 
 def zone_from_soa_response(
-    server: PrimaryServer, name: str, answer: DnsResponse
+    server: PrimaryServer, name: str, response: DnsResponse
 ) -> AuthoritativeZone | NotAuthoritative | AliasedName:
     """Determine the zone of ``name`` from the response to an SOA query.
 
     The caller must handle REFUSED itself.
     """
-    rcode = answer.rcode
+    rcode = response.rcode
     if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, name, rcode)
     owner = encode_name(name)
-    if not answer.flags & AUTHORITATIVE:
-        return NotAuthoritative(_delegation_point(answer, owner))
-    if _is_below_dname(answer, owner) or any(
-        rrset.owner == owner and rrset.rtype == CNAME for rrset in answer.answer
+    if not response.flags & AUTHORITATIVE:
+        return NotAuthoritative(_delegation_point(response, owner))
+    if _is_below_dname(response, owner) or any(
+        rrset.owner == owner and rrset.rtype == CNAME for rrset in response.answer
     ):
         return AliasedName()
-    apex = _soa(answer.answer) or _soa(answer.authority)
+    apex = _soa_owner(response.answer) or _soa_owner(response.authority)
     if apex is None or not _is_subdomain(owner, apex):
         raise ProviderTemporary(
             f"the server {server} returned no SOA record in its response for {name} SOA"
@@ -169,40 +169,40 @@ def zone_from_soa_response(
     return NotAuthoritative(None) if apex == _ROOT else AuthoritativeZone(decode_name(apex))
 
 
-def moved_name_message(name: str, zone: str, actual: str | None) -> str:
-    """Return the message for a name that has moved from ``zone`` to its subzone ``actual``.
+def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
+    """Return the message for a name that has moved from ``zone`` to its subzone ``actual_zone``.
 
-    Raises `ProviderRefusal` if ``actual`` is not a subzone, which means that ``zone`` is gone.
+    Raises `ProviderRefusal` if ``actual_zone`` is not a subzone, which means that ``zone`` is gone.
     """
-    where = f"in the zone {actual}" if actual else "elsewhere"
+    location = f"in the zone {actual_zone}" if actual_zone else "elsewhere"
     sentence = (
-        f"{name} is no longer in {zone} (it is now {where}), so nothing was written; dnslb "
+        f"{name} is no longer in {zone} (it is now {location}), so nothing was written; dnslb "
         "will look up which zone to update"
     )
-    if actual is None or not is_within(actual, zone):
+    if actual_zone is None or not is_within(actual_zone, zone):
         raise ProviderRefusal(sentence)
     return sentence
 
 
-def _delegation_point(answer: DnsResponse, owner: bytes) -> str | None:
+def _delegation_point(response: DnsResponse, owner: bytes) -> str | None:
     """Return the delegation point at or above ``owner`` in a referral, or None."""
-    cuts = (
+    zone_cuts = (
         rrset.owner
-        for rrset in answer.authority
+        for rrset in response.authority
         if rrset.rtype == NS and _is_subdomain(owner, rrset.owner)
     )
-    cut = next(cuts, _ROOT)
-    return None if cut == _ROOT else decode_name(cut)
+    zone_cut = next(zone_cuts, _ROOT)
+    return None if zone_cut == _ROOT else decode_name(zone_cut)
 
 
-def _is_below_dname(answer: DnsResponse, owner: bytes) -> bool:
+def _is_below_dname(response: DnsResponse, owner: bytes) -> bool:
     return any(
         rrset.rtype == DNAME and rrset.owner != owner and _is_subdomain(owner, rrset.owner)
-        for rrset in answer.answer
+        for rrset in response.answer
     )
 
 
-def _soa(section: tuple[ParsedRRset, ...]) -> bytes | None:
+def _soa_owner(section: tuple[ParsedRRset, ...]) -> bytes | None:
     return next((r.owner for r in section if r.rtype == SOA), None)
 
 
@@ -210,14 +210,14 @@ def _target(rdata: bytes) -> str:
     return decode_name(rdata).lower()
 
 
-def _is_subdomain(name: bytes, above: bytes) -> bool:
-    """Return whether the wire-format ``name`` equals ``above`` or is a subdomain of it."""
-    while len(name) > len(above):
+def _is_subdomain(name: bytes, ancestor: bytes) -> bool:
+    """Return whether the wire-format ``name`` equals ``ancestor`` or is a subdomain of it."""
+    while len(name) > len(ancestor):
         name = name[name[0] + 1 :]
-    return name == above
+    return name == ancestor
 
 
-NAMES_AT_ONCE = 150
+NAMES_PER_BATCH = 150
 """The number of names confirmed per message; more would block the event loop and `named` too long.
 """
 ITEMS_PER_CHECKPOINT = 500
@@ -228,7 +228,7 @@ PAUSES_S = (0.0, 0.02, 0.1, 0.5, 1.0)
 An inline-signed zone lags by milliseconds.
 """
 T = TypeVar("T")
-_SILENT = (dns.rcode.REFUSED, dns.rcode.NOTIMP, dns.rcode.NOTAUTH)
+_INCONCLUSIVE_RCODES = (dns.rcode.REFUSED, dns.rcode.NOTIMP, dns.rcode.NOTAUTH)
 _PROBE_PREFIX = "x.*."
 """Makes a name that no wildcard matches if the name after this prefix exists (RFC 4592 3.3.1).
 
@@ -252,30 +252,30 @@ class ObservedRecords:
     def other_zone_message(self, name: str) -> str:
         """Return the message if ``name`` belongs to another zone, or "" if it is in this one."""
         for rtype in self.rtypes[name]:
-            if why := self.found[name, rtype].elsewhere:
-                return why
+            if reason := self.found[name, rtype].elsewhere:
+                return reason
         return ""
 
     def records(self, name: str, rtype: str) -> WireRRset:
-        hidden = self.alias(name) or self.other_zone_message(name)
-        return WireRRset() if hidden else self.found[name, rtype].records
+        is_hidden = self.alias(name) or self.other_zone_message(name)
+        return WireRRset() if is_hidden else self.found[name, rtype].records
 
     def alias(self, name: str) -> QueryResult | None:
         """Return the query result with the CNAME at ``name``, or None if it has no CNAME."""
         if self.other_zone_message(name):
             return None
         for rtype in self.rtypes[name]:
-            if (found := self.found[name, rtype]).alias.rdatas:
-                return found
+            if (result := self.found[name, rtype]).alias.rdatas:
+                return result
         return None
 
     def prerequisites(self, names: Iterable[str]) -> list[Prerequisite]:
         """Return update prerequisites that hold only if the zone matches these results."""
         return [
-            c
+            prerequisite
             for name in names
             if not self.other_zone_message(name)
-            for c in self._prerequisites_of(name)
+            for prerequisite in self._prerequisites_of(name)
         ]
 
     def _prerequisites_of(self, name: str) -> Iterator[Prerequisite]:
@@ -286,13 +286,13 @@ class ObservedRecords:
                 yield Prerequisite(name, rtype, rdatas)
             if not any(all_rdatas.values()):  # Only a name without addresses can have a CNAME.
                 yield Prerequisite(name, "CNAME")
-        elif not alias.renamed:
+        elif not alias.is_from_dname:
             yield Prerequisite(name, "CNAME", alias.alias.rdatas)
 
-    def replace_result(self, name: str, rtype: str, found: QueryResult) -> None:
+    def replace_result(self, name: str, rtype: str, result: QueryResult) -> None:
         """Replace the result for one record type of ``name``, or for all types if it is CNAME."""
         for key in [(name, t) for t in self.rtypes[name] if rtype in (t, "CNAME")]:
-            self.found[key] = found
+            self.found[key] = result
 
 
 class PrimaryZoneReader:
@@ -308,15 +308,15 @@ class PrimaryZoneReader:
 
     async def find_zone(self, name: str) -> str | None:
         """Return the zone that contains ``name`` by querying its SOA; None if it is not served."""
-        server, at = self._client.server, name
-        while at:
-            answer = await self._client.query(partial(query, at, "SOA"))
-            if answer.rcode == dns.rcode.REFUSED:
-                await self._raise_if_queries_denied(at)
+        server, candidate = self._client.server, name
+        while candidate:
+            response = await self._client.query(partial(query, candidate, "SOA"))
+            if response.rcode == dns.rcode.REFUSED:
+                await self._raise_if_queries_denied(candidate)
                 return None
-            match zone_from_soa_response(server, at, answer):
+            match zone_from_soa_response(server, candidate, response):
                 case AliasedName():
-                    at = _parent(at)
+                    candidate = _parent(candidate)
                 case NotAuthoritative(cut):
                     await self._raise_if_delegated(name, cut)
                     return None
@@ -338,22 +338,22 @@ class PrimaryZoneReader:
         from what queries return. Raises `ProviderTemporary` if the two still differ after several
         attempts.
         """
-        suspects: Collection[str] = observed.rtypes
+        suspect_names: Collection[str] = observed.rtypes
         for pause_s in PAUSES_S:
-            false = await self._all_failed_prerequisites(zone, observed, suspects)
-            if false is None:
+            failures = await self._all_failed_prerequisites(zone, observed, suspect_names)
+            if failures is None:
                 await self._drop_wildcard_answers(zone, observed)
-            if not false:
+            if not failures:
                 return
-            again = [
-                c.name for c in false if not await self._drop_if_synthesized(zone, c, observed)
+            names_to_requery = [
+                c.name for c in failures if not await self._drop_if_synthesized(zone, c, observed)
             ]
-            if again:
+            if names_to_requery:
                 await trio.sleep(pause_s)
-                await self._query_names(zone, observed, again)
-            suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
+                await self._query_names(zone, observed, names_to_requery)
+            suspect_names = dict.fromkeys(prerequisite.name for prerequisite in failures)
         raise ProviderTemporary(
-            f"cannot read {', '.join(list(suspects)[:3])} reliably: the server "
+            f"cannot read {', '.join(list(suspect_names)[:3])} reliably: the server "
             f"{self._client.server} keeps returning records that differ from its stored copy of "
             f"{zone}. Either the records are changing constantly, or DNSSEC signing is "
             "lagging. If named logs 'no active private keys', restore the DNSSEC keys of the "
@@ -367,14 +367,14 @@ class PrimaryZoneReader:
         """
         update = DynamicUpdate(zone)
         update.require(*prerequisites)
-        answer = await self._client.query(update.to_dry_run_wire)
-        rcode = answer.rcode
+        response = await self._client.query(update.to_dry_run_wire)
+        rcode = response.rcode
         if rcode in UNMET:
             return False
-        if rcode in _SILENT:
+        if rcode in _INCONCLUSIVE_RCODES:
             return None
         if rcode != dns.rcode.NOERROR:
-            raise update_error(self._client.server, zone, rcode, marked=False)
+            raise update_error(self._client.server, zone, rcode, uses_marker=False)
         return True
 
     async def find_synthesized(self, zone: str, names: Collection[str]) -> set[str]:
@@ -393,31 +393,31 @@ class PrimaryZoneReader:
                     f"server {self._client.server} refuses updates of {zone}; if the zone is "
                     f"frozen, run 'rndc thaw {zone}'"
                 )
-        return {probes[one] for one in await self.find_answered(zone, probes)}
+        return {probes[probe] for probe in await self.find_answered(zone, probes)}
 
     async def find_answered(self, zone: str, names: Iterable[str]) -> set[str]:
         """Return those of ``names`` that exist in ``zone`` or match one of its wildcards."""
-        waiting, answered = iter(names), set[str]()
-        while part := list(islice(waiting, PIPELINE_MAX)):
+        remaining_names, answered_names = iter(names), set[str]()
+        while part := list(islice(remaining_names, PIPELINE_MAX)):
             # The server does not follow an alias for a CNAME query, so NXDOMAIN is about the name.
-            answers = await self._client.query_all([partial(query, name, "CNAME") for name in part])
-            for name, answer in zip(part, answers, strict=True):
-                found = interpret_response(self._client.server, zone, name, "CNAME", answer)
-                is_outside = found.elsewhere or _is_below_dname(answer, encode_name(name))
-                if answer.rcode == dns.rcode.NOERROR and not is_outside:
-                    answered.add(name)
-        return answered
+            replies = await self._client.query_all([partial(query, name, "CNAME") for name in part])
+            for name, response in zip(part, replies, strict=True):
+                result = interpret_response(self._client.server, zone, name, "CNAME", response)
+                is_outside = result.elsewhere or _is_below_dname(response, encode_name(name))
+                if response.rcode == dns.rcode.NOERROR and not is_outside:
+                    answered_names.add(name)
+        return answered_names
 
     async def _drop_wildcard_answers(self, zone: str, observed: ObservedRecords) -> None:
         """Discard the query results that came from a wildcard, without using an update."""
         if observed.is_transferred:
             return
-        answered = {
+        answered_names = {
             name
-            async for (name, _), found in with_checkpoints(observed.found.items())
-            if found.records.rdatas or found.alias.rdatas
+            async for (name, _), result in with_checkpoints(observed.found.items())
+            if result.records.rdatas or result.alias.rdatas
         }
-        for name in await self.find_synthesized(zone, answered):
+        for name in await self.find_synthesized(zone, answered_names):
             observed.replace_result(name, "CNAME", QueryResult())
 
     async def _query_names(
@@ -428,41 +428,41 @@ class PrimaryZoneReader:
         if len(keys) <= PIPELINE_MAX:
             await self._query_batch(zone, observed, keys)
             return
-        waiting, failed = iter(keys), list[ProviderError]()
+        remaining_keys, errors = iter(keys), list[ProviderError]()
 
-        async def work(nursery: trio.Nursery) -> None:
-            while part := list(islice(waiting, PIPELINE_MAX)):
+        async def query_worker(nursery: trio.Nursery) -> None:
+            while batch := list(islice(remaining_keys, PIPELINE_MAX)):
                 try:
-                    await self._query_batch(zone, observed, part)
+                    await self._query_batch(zone, observed, batch)
                 except ProviderError as e:
-                    failed.append(e)
+                    errors.append(e)
                     nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:
             for _ in range(min(QUERIES_MAX, len(keys))):
-                nursery.start_soon(work, nursery)
-        if failed:
-            raise failed[0]
+                nursery.start_soon(query_worker, nursery)
+        if errors:
+            raise errors[0]
 
     async def _query_batch(
         self, zone: str, observed: ObservedRecords, keys: list[tuple[str, str]]
     ) -> None:
         if keys:
-            answers = await self._client.query_all([partial(query, *key) for key in keys])
-            for (name, rtype), answer in zip(keys, answers, strict=True):
-                found = interpret_response(self._client.server, zone, name, rtype, answer)
-                observed.found[name, rtype] = found
+            responses = await self._client.query_all([partial(query, *key) for key in keys])
+            for (name, rtype), response in zip(keys, responses, strict=True):
+                result = interpret_response(self._client.server, zone, name, rtype, response)
+                observed.found[name, rtype] = result
 
     async def _all_failed_prerequisites(
         self, zone: str, observed: ObservedRecords, names: Iterable[str]
     ) -> list[Prerequisite] | None:
-        waiting, false = iter(names), list[Prerequisite]()
-        while part := list(islice(waiting, NAMES_AT_ONCE)):
-            failed = await self.failed_prerequisites(zone, observed.prerequisites(part))
-            if failed is None:
+        remaining_names, failures = iter(names), list[Prerequisite]()
+        while batch := list(islice(remaining_names, NAMES_PER_BATCH)):
+            batch_failures = await self.failed_prerequisites(zone, observed.prerequisites(batch))
+            if batch_failures is None:
                 return None
-            false += failed
-        return false
+            failures += batch_failures
+        return failures
 
     async def failed_prerequisites(
         self, zone: str, prerequisites: list[Prerequisite]
@@ -472,17 +472,17 @@ class PrimaryZoneReader:
         Returns None if the server refuses to evaluate them.
         """
         try:
-            hold = not prerequisites or await self.prerequisites_hold(zone, prerequisites)
-            if hold is not False:
-                return [] if hold else None
+            all_hold = not prerequisites or await self.prerequisites_hold(zone, prerequisites)
+            if all_hold is not False:
+                return [] if all_hold else None
         except MessageTooLarge:
             pass
         if len(prerequisites) == 1:
             return prerequisites
-        half = len(prerequisites) // 2
-        first = await self.failed_prerequisites(zone, prerequisites[:half])
-        second = await self.failed_prerequisites(zone, prerequisites[half:])
-        return None if first is None or second is None else first + second
+        midpoint = len(prerequisites) // 2
+        first_failures = await self.failed_prerequisites(zone, prerequisites[:midpoint])
+        second = await self.failed_prerequisites(zone, prerequisites[midpoint:])
+        return None if first_failures is None or second is None else first_failures + second
 
     async def _drop_if_synthesized(
         self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords
@@ -494,13 +494,13 @@ class PrimaryZoneReader:
             zone, [Prerequisite(prerequisite.name, prerequisite.rtype)]
         ):
             return False
-        actual = await self.find_zone(prerequisite.name)
-        found = (
+        actual_zone = await self.find_zone(prerequisite.name)
+        result = (
             QueryResult()
-            if actual == zone
-            else QueryResult(elsewhere=moved_name_message(prerequisite.name, zone, actual))
+            if actual_zone == zone
+            else QueryResult(elsewhere=moved_name_message(prerequisite.name, zone, actual_zone))
         )
-        observed.replace_result(prerequisite.name, prerequisite.rtype, found)
+        observed.replace_result(prerequisite.name, prerequisite.rtype, result)
         return True
 
     async def _raise_if_queries_denied(self, name: str) -> None:
@@ -511,16 +511,16 @@ class PrimaryZoneReader:
         """
         zone = name
         while zone:
-            answer = await self._client.query(DynamicUpdate(zone).to_dry_run_wire)
-            if answer.rcode != dns.rcode.NOTAUTH:
+            response = await self._client.query(DynamicUpdate(zone).to_dry_run_wire)
+            if response.rcode != dns.rcode.NOTAUTH:
                 raise query_error(self._client.server, zone, dns.rcode.REFUSED)
             zone = _parent(zone)
 
-    async def _raise_if_delegated(self, name: str, cut: str | None) -> None:
+    async def _raise_if_delegated(self, name: str, zone_cut: str | None) -> None:
         """Raise `ProviderRefusal` if one of this server's zones delegates ``name`` elsewhere."""
-        above = _parent(cut) if cut else ""
-        if cut and above and (zone := await self.find_zone(above)) is not None:
-            raise delegation_error(self._client.server, name, cut, zone)
+        parent_name = _parent(zone_cut) if zone_cut else ""
+        if zone_cut and parent_name and (zone := await self.find_zone(parent_name)) is not None:
+            raise delegation_error(self._client.server, name, zone_cut, zone)
 
 
 async def with_checkpoints(items: Iterable[T]) -> AsyncIterator[T]:
@@ -553,7 +553,7 @@ class _TransferredRecords:
     addresses: dict[tuple[str, str], tuple[int, list[bytes]]] = field(default_factory=dict)
     """The TTL and rdatas of the requested addresses, by name and type."""
     aliases: dict[str, QueryResult] = field(default_factory=dict)
-    cuts: dict[bytes, int] = field(default_factory=dict)
+    zone_cuts: dict[bytes, int] = field(default_factory=dict)
     """The wire-format names below the apex that have an NS or DNAME record, with that type."""
 
 
@@ -563,60 +563,60 @@ class TransferReader:
     A transfer is valid only if it begins and ends with the same SOA, is properly signed if there is
     a key, and has no trailing data. Anything else is an error, never a partial result.
 
-    ``wanted`` maps the wire format of each requested name to its text. ``request`` is the AXFR
-    query.
+    ``names_by_wire`` maps the wire format of each requested name to its text. ``request`` is the
+    AXFR query.
     """
 
-    def __init__(self, zone: str, wanted: Mapping[bytes, str], request: DnsRequest) -> None:
+    def __init__(self, zone: str, names_by_wire: Mapping[bytes, str], request: DnsRequest) -> None:
         self.zone = zone
         self._apex = encode_name(zone)
-        self._wanted = wanted
+        self._names_by_wire = names_by_wire
         self._request = request
-        self._signatures = TsigVerifier(request)
+        self._verifier = TsigVerifier(request)
         self._first_soa: bytes | None = None
-        self.kept = _TransferredRecords()
+        self.records = _TransferredRecords()
         self.rcode = dns.rcode.NOERROR
-        self.done = False
+        self.is_done = False
 
     def feed(self, wire: bytes) -> Iterator[None]:
         """Parse one message, as a generator that yields periodically and must be exhausted.
 
-        Sets `rcode`, and sets `done` after the final SOA. Raises `BadMessage` if the message is
+        Sets `rcode`, and sets `is_done` after the final SOA. Raises `BadMessage` if the message is
         invalid.
         """
-        if self.done:
+        if self.is_done:
             raise BadMessage("the server sent more data after the final SOA")
         message = DnsMessageReader(wire)
         message.check_is_response_to(self._request, is_transfer=True)
-        for count, (section, owner, rtype, ttl, at, end) in enumerate(message.records(), 1):
+        for count, (section, owner, rtype, ttl, start, end) in enumerate(message.records(), 1):
             if count % STEP_RECORDS == 0:
                 yield
             if section == ANSWER:
-                self._add_record(message, owner, rtype, ttl, at, end)
+                self._add_record(message, owner, rtype, ttl, start, end)
         self.rcode = to_rcode(message.rcode)
-        self._signatures.check(message, is_last=self.done)
+        self._verifier.check(message, is_last=self.is_done)
 
     def _add_record(
-        self, message: DnsMessageReader, owner: bytes, rtype: int, ttl: int, at: int, end: int
+        self, message: DnsMessageReader, owner: bytes, rtype: int, ttl: int, start: int, end: int
     ) -> None:
-        if self.done:
+        if self.is_done:
             raise BadMessage("the server sent more data after the final SOA")
         if rtype == SOA and owner == self._apex:
-            self._add_soa(message.rdata(rtype, at, end))
+            self._add_soa(message.rdata(rtype, start, end))
             return
         if self._first_soa is None:
             raise BadMessage("it did not begin with the SOA")
         if rtype in (NS, DNAME) and owner != self._apex:
-            self.kept.cuts[owner] = min(rtype, self.kept.cuts.get(owner, rtype))
-        name = self._wanted.get(owner)
+            self.records.zone_cuts[owner] = min(rtype, self.records.zone_cuts.get(owner, rtype))
+        name = self._names_by_wire.get(owner)
         if name is None:
             return
         if rtype in _ADDRESSES:
-            found = self.kept.addresses.setdefault((name, _ADDRESSES[rtype]), (ttl, []))
-            found[1].append(message.rdata(rtype, at, end))
+            ttl_and_rdatas = self.records.addresses.setdefault((name, _ADDRESSES[rtype]), (ttl, []))
+            ttl_and_rdatas[1].append(message.rdata(rtype, start, end))
         elif rtype == CNAME:
-            rdata = message.rdata(rtype, at, end)
-            self.kept.aliases[name] = QueryResult(
+            rdata = message.rdata(rtype, start, end)
+            self.records.aliases[name] = QueryResult(
                 alias=WireRRset(ttl, (rdata,)), target=_target(rdata)
             )
 
@@ -624,19 +624,19 @@ class TransferReader:
         if self._first_soa is None:
             self._first_soa = soa
         elif soa == self._first_soa:
-            self.done = True
+            self.is_done = True
         else:
             raise BadMessage("the zone changed during the transfer")
 
     def delegation_above(self, name: str) -> str | None:
         """Return the name of the NS or DNAME record that hides ``name``, or None."""
-        wire = own = encode_name(name)
-        while len(wire) > len(self._apex):
-            rtype = self.kept.cuts.get(wire)
+        ancestor = wire_name = encode_name(name)
+        while len(ancestor) > len(self._apex):
+            rtype = self.records.zone_cuts.get(ancestor)
             # A DNAME redirects the names below it, not its own name (RFC 6672 2.3).
-            if rtype == NS or (rtype == DNAME and wire != own):
-                return decode_name(wire)
-            wire = wire[wire[0] + 1 :]
+            if rtype == NS or (rtype == DNAME and ancestor != wire_name):
+                return decode_name(ancestor)
+            ancestor = ancestor[ancestor[0] + 1 :]
         return None
 
 
@@ -652,20 +652,20 @@ async def read_by_axfr(
     The result still has to be confirmed by `PrimaryZoneReader.confirm`. Raises `TransferTooLarge`
     as soon as more than ``bytes_max`` have arrived, and `ProviderError` on other failures.
     """
-    wanted = {encode_name(name): name async for name in with_checkpoints(rtypes)}
+    names_by_wire = {encode_name(name): name async for name in with_checkpoints(rtypes)}
     request = client.sign(partial(query, zone, "AXFR"))
-    reader = TransferReader(zone, wanted, request)
+    reader = TransferReader(zone, names_by_wire, request)
     connection = await client.connect()
     try:
         with trio.fail_after(TRANSFER_S_MAX):
             await _receive(client, connection, reader, request, bytes_max)
     except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
-        if (refused := tsig_error(client.server, e)) is not None:
-            raise refused from e
+        if (refusal := tsig_error(client.server, e)) is not None:
+            raise refusal from e
         slow = isinstance(e, trio.TooSlowError)
-        why = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
+        reason = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
         raise ProviderTemporary(
-            f"the zone transfer of {zone} from the server {client.server} failed: {why}"
+            f"the zone transfer of {zone} from the server {client.server} failed: {reason}"
         ) from e
     finally:
         await connection.aclose()
@@ -679,10 +679,10 @@ async def _receive(
     request: DnsRequest,
     bytes_max: int,
 ) -> None:
-    await connection.send(request.wire, limit_s=ANSWER_S_MAX)
+    await connection.send(request.wire, limit_s=RESPONSE_S_MAX)
     size = 0
-    while not reader.done:
-        message = await connection.receive(ANSWER_S_MAX)
+    while not reader.is_done:
+        message = await connection.receive(RESPONSE_S_MAX)
         size += len(message)
         if size > bytes_max:
             raise TransferTooLarge
@@ -696,16 +696,16 @@ async def _receive(
 async def _to_observed_records(
     client: DnsServerClient, reader: TransferReader, rtypes: Rtypes
 ) -> ObservedRecords:
-    kept, observed = reader.kept, ObservedRecords(rtypes, is_transferred=True)
-    absent = QueryResult()
+    transfer, observed = reader.records, ObservedRecords(rtypes, is_transferred=True)
+    empty_result = QueryResult()
     async for name in with_checkpoints(rtypes):
-        name_result = kept.aliases.get(name, absent)
-        if kept.cuts and (cut := reader.delegation_above(name)):
+        name_result = transfer.aliases.get(name, empty_result)
+        if transfer.zone_cuts and (zone_cut := reader.delegation_above(name)):
             name_result = QueryResult(
-                elsewhere=str(delegation_error(client.server, name, cut, reader.zone))
+                elsewhere=str(delegation_error(client.server, name, zone_cut, reader.zone))
             )
         for rtype in rtypes[name]:
-            records = kept.addresses.get((name, rtype)) if name_result is absent else None
+            records = transfer.addresses.get((name, rtype)) if name_result is empty_result else None
             observed.found[name, rtype] = (
                 QueryResult(WireRRset(records[0], tuple(records[1]))) if records else name_result
             )

@@ -34,20 +34,20 @@ from dnslb.providers.bind.reader import ObservedRecords
 
 ROUND_S = 2.0
 """The polling interval for each zone. It gets longer if there are very many zones."""
-QUESTIONS_PER_S = 200
-GIVE_WAY_S = 0.1
-GIVE_WAY_MAX = 20
+QUERIES_PER_S = 200
+YIELD_S = 0.1
+YIELDS_MAX = 20
 """How many times in a row a batch of SOA polls may be postponed, to let waiting updates
 go first.
 """
-KEPT_S = 10.0
+CACHE_AGE_S_MAX = 10.0
 """How long to cache the records that were read while acquiring a zone's ownership marker.
 
 The controller asks for them right afterwards, but with thousands of zones that can take seconds.
 """
 PAUSE_S_MAX = 60.0
 """The longest pause between two reads of a zone that someone else keeps changing."""
-SILENT_S = 10.0
+UNRESPONSIVE_S = 10.0
 """How long the server may be unresponsive before an alert is raised; longer than a restart takes.
 """
 _RETRY_BACKOFF = Backoff(first_s=ROUND_S, max_s=5.0, jitter=0.0)
@@ -64,10 +64,10 @@ class SoaPollResult(NamedTuple):
     """A description of the failure, if the poll failed; the other fields are then unset."""
 
 
-def parse_soa_response(answer: bytes) -> SoaPollResult:
+def parse_soa_response(response: bytes) -> SoaPollResult:
     """Parse the response to an SOA query, without verifying its signature."""
     try:
-        message = DnsMessageReader(answer)
+        message = DnsMessageReader(response)
         rcode = to_rcode(message.rcode)
         if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
             return SoaPollResult(error=dns.rcode.to_text(rcode))
@@ -76,7 +76,7 @@ def parse_soa_response(answer: bytes) -> SoaPollResult:
                 return SoaPollResult()
             if rtype == SOA and message.flags & AUTHORITATIVE:
                 # The SOA data ends with five 32-bit numbers, the first of which is the serial.
-                return SoaPollResult(owner, int.from_bytes(answer[end - 20 : end - 16], "big"))
+                return SoaPollResult(owner, int.from_bytes(response[end - 20 : end - 16], "big"))
         return SoaPollResult()
     except BadMessage:
         return SoaPollResult(error="a malformed response")
@@ -86,7 +86,7 @@ class _CachedRecords(NamedTuple):
     """The records that were read while acquiring a zone's marker, and when."""
 
     observed: ObservedRecords
-    at_mono: float
+    cached_mono: float
 
 
 @dataclass(slots=True)
@@ -95,75 +95,75 @@ class WatchedZone:
 
     apex: bytes
     names: tuple[str, ...] = ()
-    turn: int = 0
+    name_index: int = 0
     serial: int | None = None
-    updates: int = 0
+    update_count: int = 0
     """How many of dnslb's own updates to the zone are already reflected in ``serial``."""
     updates_before: int = 0
     """The number of our updates that had completed when ``serial`` was queried."""
     error: str = ""
-    elsewhere: dict[str, bytes] = field(default_factory=dict)
+    other_zones: dict[str, bytes] = field(default_factory=dict)
     """The managed names that belong to another zone, with that zone."""
     records: ChangeThrottle = field(default_factory=lambda: ChangeThrottle(ROUND_S, PAUSE_S_MAX))
     """Throttles the rereads that are triggered by serial changes."""
-    location: ChangeThrottle = field(default_factory=lambda: ChangeThrottle(ROUND_S, PAUSE_S_MAX))
+    throttle: ChangeThrottle = field(default_factory=lambda: ChangeThrottle(ROUND_S, PAUSE_S_MAX))
     """Throttles the rereads that are triggered by errors or by a name moving to another zone."""
-    observed: _CachedRecords | None = None
+    cached_records: _CachedRecords | None = None
     """Records cached for the next read; cleared as soon as the zone may have changed."""
 
-    def record_poll(self, name: str, soa_result: SoaPollResult, before: int, now: int) -> None:
+    def record_poll(self, name: str, soa_result: SoaPollResult, done_count: int, now: int) -> None:
         """Process the result of polling ``name``, and flag the zone if it changed externally.
 
-        ``before`` is the number of our updates that had completed when the query was sent; ``now``
-        is the number that had been sent when the response arrived.
+        ``done_count`` is the number of our updates that had completed when the query was sent;
+        ``now`` is the number that had been sent when the response arrived.
         """
         if soa_result.error != self.error:
             self.error = soa_result.error
-            self.location.waits = True
+            self.throttle.is_pending = True
         if soa_result.error:
             return
         other_zone = None if soa_result.zone == self.apex else soa_result.zone
-        if other_zone != self.elsewhere.get(name):
-            self.location.waits = True
+        if other_zone != self.other_zones.get(name):
+            self.throttle.is_pending = True
         if other_zone is not None:
-            self.elsewhere[name] = other_zone
+            self.other_zones[name] = other_zone
             return
-        self.elsewhere.pop(name, None)
-        self.records.waits |= not self._is_own_increment(soa_result.serial, before, now)
+        self.other_zones.pop(name, None)
+        self.records.is_pending |= not self._is_own_increment(soa_result.serial, done_count, now)
 
-    def _is_own_increment(self, serial: int, before: int, now: int) -> bool:
+    def _is_own_increment(self, serial: int, done_count: int, now: int) -> bool:
         """Record a polled serial, and return whether our own updates explain its increase."""
         if self.serial is None:
-            self.serial, self.updates, self.updates_before = serial, before, before
+            self.serial, self.update_count, self.updates_before = serial, done_count, done_count
             return True
-        ahead = serial_distance(self.serial, serial)
-        ours = 0 <= ahead <= now - self.updates
-        self.updates = self.updates + ahead if ours else before
-        if before == self.updates_before:
+        increment = serial_distance(self.serial, serial)
+        is_own = 0 <= increment <= now - self.update_count
+        self.update_count = self.update_count + increment if is_own else done_count
+        if done_count == self.updates_before:
             # dnslb has completed no update since the previous poll, so the serial should reflect
             # all of our updates. Count them all as seen; otherwise an update that did not raise the
             # serial could hide a later external change.
-            self.updates = max(self.updates, before)
-        self.serial, self.updates_before = serial, before
-        return ours
+            self.update_count = max(self.update_count, done_count)
+        self.serial, self.updates_before = serial, done_count
+        return is_own
 
-    def needs_reread(self, mono: float) -> bool:
+    def needs_reread(self, now_mono: float) -> bool:
         """Return whether the zone has changed and is due to be read again."""
-        due = [throttle.is_due(mono) for throttle in (self.records, self.location)]
-        return any(due)
+        due_flags = [throttle.is_due(now_mono) for throttle in (self.records, self.throttle)]
+        return any(due_flags)
 
     def next_name(self) -> str | None:
-        self.turn += 1
-        return self.names[self.turn % len(self.names)] if self.names else None
+        self.name_index += 1
+        return self.names[self.name_index % len(self.names)] if self.names else None
 
 
 class SoaPoll(NamedTuple):
     """One SOA query, for the managed ``name`` in ``zone``."""
 
     zone: str
-    watched: WatchedZone
+    zone_state: WatchedZone
     name: str
-    before: int = 0
+    updates_done: int = 0
     """The number of our updates to the zone that had completed when the query was sent."""
 
     def to_wire(self, message_id: int) -> bytes:
@@ -182,7 +182,7 @@ class SoaPoller:
         self._client = client
         self._clock = clock
         self._zones: dict[str, WatchedZone] = {}
-        self._others = self._all_names()
+        self._extra_polls = self._all_names()
         self._change_listener: ZoneChangeListener | None = None
 
     def reset(self) -> None:
@@ -197,7 +197,7 @@ class SoaPoller:
         Raises `ProviderError` if the query fails.
         """
         poll = self.baseline_poll(zone, names)
-        if self._change_listener is not None and poll.watched.serial is None:
+        if self._change_listener is not None and poll.zone_state.serial is None:
             await self._poll([poll])
 
     def baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
@@ -205,45 +205,45 @@ class SoaPoller:
 
         This lets the caller pipeline the query with others. Pass its response to `cache_records`.
         """
-        watched = self._zones.setdefault(zone, WatchedZone(encode_name(zone)))
-        watched.names = tuple(sorted(names))
-        return self._with_update_count(SoaPoll(zone, watched, watched.next_name() or zone))
+        zone_state = self._zones.setdefault(zone, WatchedZone(encode_name(zone)))
+        zone_state.names = tuple(sorted(names))
+        return self._with_update_count(SoaPoll(zone, zone_state, zone_state.next_name() or zone))
 
-    def cache_records(self, poll: SoaPoll, answer: bytes, observed: ObservedRecords) -> None:
+    def cache_records(self, poll: SoaPoll, response: bytes, observed: ObservedRecords) -> None:
         """Cache the records ``observed``, which were read together with the SOA response
-        ``answer``.
+        ``response``.
 
         The next read of the zone can use them instead of querying the server, if it comes soon and
         no other writer has changed the zone.
         """
-        poll.watched.observed = _CachedRecords(observed, self._clock.now().mono)
-        self._record_response(poll, answer)
+        poll.zone_state.cached_records = _CachedRecords(observed, self._clock.now().mono)
+        self._record_response(poll, response)
 
     def pop_cached_records(self, zone: str, names: Collection[str]) -> ObservedRecords | None:
         """Remove and return the cached records if they are current and for exactly ``names``."""
-        watched = self._zones.get(zone)
-        if watched is None or watched.observed is None:
+        zone_state = self._zones.get(zone)
+        if zone_state is None or zone_state.cached_records is None:
             return None
-        (observed, at_mono), watched.observed = watched.observed, None
-        is_old = self._clock.now().mono > at_mono + KEPT_S
-        return None if is_old or observed.rtypes.keys() != set(names) else observed
+        (observed, cached_mono), zone_state.cached_records = zone_state.cached_records, None
+        is_stale = self._clock.now().mono > cached_mono + CACHE_AGE_S_MAX
+        return None if is_stale or observed.rtypes.keys() != set(names) else observed
 
     async def run(self, listener: ZoneChangeListener) -> None:
         """Poll the zones and report changes and outages to ``listener``, until cancelled."""
         self._change_listener = listener
-        failures, answered_mono = 0, self._clock.now().mono
+        failures, last_response_mono = 0, self._clock.now().mono
         while True:
             began_mono = self._clock.now().mono
             self._set_zones(listener.zones())
             try:
                 await self._poll_round(listener)
-                failures, pause_s, answered_mono = 0, ROUND_S, began_mono
+                failures, pause_s, last_response_mono = 0, ROUND_S, began_mono
                 listener.report_unresponsive(None)
             except ProviderError as error:
                 # A failed poll says nothing about the zones, so none is reported as changed.
                 failures += 1
                 pause_s = _RETRY_BACKOFF.delay_s(failures, 0.0)
-                if self._clock.now().mono - answered_mono >= SILENT_S:
+                if self._clock.now().mono - last_response_mono >= UNRESPONSIVE_S:
                     listener.report_unresponsive(error)
             await trio.sleep(max(0.0, began_mono + pause_s - self._clock.now().mono))
 
@@ -257,53 +257,53 @@ class SoaPoller:
     async def _poll_round(self, listener: ZoneChangeListener) -> None:
         """Poll one name of each zone, plus as many other names as the query budget allows."""
         polls = [
-            SoaPoll(zone, watched, watched.next_name() or zone)
-            for zone, watched in self._zones.items()
+            SoaPoll(zone, zone_state, zone_state.next_name() or zone)
+            for zone, zone_state in self._zones.items()
         ]
-        capacity = max(int(ROUND_S * QUESTIONS_PER_S) - len(polls), len(polls) // 4)
-        count = sum(len(watched.names) for watched in self._zones.values())
-        polled = {(poll.zone, poll.name) for poll in polls}
-        more = islice(self._others, min(capacity, count))
-        polls += [poll for poll in more if (poll.zone, poll.name) not in polled]
-        for at in range(0, len(polls), PIPELINE_MAX):
-            part = polls[at : at + PIPELINE_MAX]
+        capacity = max(int(ROUND_S * QUERIES_PER_S) - len(polls), len(polls) // 4)
+        count = sum(len(zone_state.names) for zone_state in self._zones.values())
+        polled_keys = {(poll.zone, poll.name) for poll in polls}
+        extra_polls = islice(self._extra_polls, min(capacity, count))
+        polls += [poll for poll in extra_polls if (poll.zone, poll.name) not in polled_keys]
+        for start in range(0, len(polls), PIPELINE_MAX):
+            batch = polls[start : start + PIPELINE_MAX]
             await self._yield_to_updates()
-            if touched := await self._poll(part):
-                listener.report_changed(touched)
-            await trio.sleep(len(part) / QUESTIONS_PER_S)
+            if changed_zones := await self._poll(batch):
+                listener.report_changed(changed_zones)
+            await trio.sleep(len(batch) / QUERIES_PER_S)
 
     async def _yield_to_updates(self) -> None:
         """Pause polling for up to two seconds while updates are waiting to be sent."""
-        for _ in range(GIVE_WAY_MAX):
+        for _ in range(YIELDS_MAX):
             if not self._client.has_waiting_updates:
                 return
-            await trio.sleep(GIVE_WAY_S)
+            await trio.sleep(YIELD_S)
 
     def _all_names(self) -> Iterator[SoaPoll]:
         """Cycle through all managed names forever. Must not be advanced while there are none."""
         while True:
-            for zone, watched in list(self._zones.items()):
-                for name in watched.names:
-                    yield SoaPoll(zone, watched, name)
+            for zone, zone_state in list(self._zones.items()):
+                for name in zone_state.names:
+                    yield SoaPoll(zone, zone_state, name)
 
     async def _poll(self, polls: Sequence[SoaPoll]) -> list[str]:
         """Send the SOA queries, and return the zones that have to be read again."""
         async with self._client.checkout() as checkout:
             polls = [self._with_update_count(poll) for poll in polls]
-            answers = await checkout.query_unverified([poll.to_wire for poll in polls])
-        for poll, answer in zip(polls, answers, strict=True):
-            self._record_response(poll, answer)
-        mono = self._clock.now().mono
-        return [poll.zone for poll in polls if poll.watched.needs_reread(mono)]
+            responses = await checkout.query_unverified([poll.to_wire for poll in polls])
+        for poll, response in zip(polls, responses, strict=True):
+            self._record_response(poll, response)
+        now_mono = self._clock.now().mono
+        return [poll.zone for poll in polls if poll.zone_state.needs_reread(now_mono)]
 
     def _with_update_count(self, poll: SoaPoll) -> SoaPoll:
-        return poll._replace(before=self._client.updates_done[poll.watched.apex])
+        return poll._replace(updates_done=self._client.updates_done[poll.zone_state.apex])
 
-    def _record_response(self, poll: SoaPoll, answer: bytes) -> None:
-        client, watched = self._client, poll.watched
+    def _record_response(self, poll: SoaPoll, response: bytes) -> None:
+        client, zone_state = self._client, poll.zone_state
         # Count our updates in flight too: one of them may already have raised the serial, although
         # its response has not arrived.
-        now = client.updates_done[watched.apex] + client.updates_under_way[watched.apex]
-        watched.record_poll(poll.name, parse_soa_response(answer), poll.before, now)
-        if watched.records.waits or watched.location.waits:
-            watched.observed = None
+        now = client.updates_done[zone_state.apex] + client.updates_in_flight[zone_state.apex]
+        zone_state.record_poll(poll.name, parse_soa_response(response), poll.updates_done, now)
+        if zone_state.records.is_pending or zone_state.throttle.is_pending:
+            zone_state.cached_records = None

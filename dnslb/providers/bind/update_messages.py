@@ -60,7 +60,7 @@ class DynamicUpdate:
         self._zone = zone
         self.prerequisites: list[Prerequisite] = []
         self._changes: list[tuple[str, int, int, int, bytes]] = []
-        self._written = (0, 0, b"")
+        self._wire_cache = (0, 0, b"")
 
     def require(self, *prerequisites: Prerequisite) -> None:
         """Add prerequisites, all of which must hold for the update to be applied."""
@@ -87,13 +87,13 @@ class DynamicUpdate:
 
     def to_wire(self, message_id: int) -> bytes:
         """Serialize the complete update. Raises `MessageTooLarge` if it does not fit."""
-        conditions, changes, wire = self._written
-        if not wire or (conditions, changes) != (len(self.prerequisites), len(self._changes)):
+        condition_count, changes, wire = self._wire_cache
+        if not wire or (condition_count, changes) != (len(self.prerequisites), len(self._changes)):
             # Cache the encoded message, which is needed for the size check and again for sending.
             # Prerequisites and changes are only ever appended, so their counts identify the
             # content.
             wire = self._to_wire(0, self._changes)
-            self._written = (len(self.prerequisites), len(self._changes), wire)
+            self._wire_cache = (len(self.prerequisites), len(self._changes), wire)
         return message_id.to_bytes(2, "big") + wire[2:]
 
     def to_dry_run_wire(self, message_id: int) -> bytes:
@@ -102,22 +102,22 @@ class DynamicUpdate:
 
     def _to_wire(self, message_id: int, changes: list[tuple[str, int, int, int, bytes]]) -> bytes:
         names = _CompressingBuffer(self._zone)
-        conditions = [_condition(prerequisite) for prerequisite in self.prerequisites]
+        conditions = [_prerequisite_records(prerequisite) for prerequisite in self.prerequisites]
         count = sum(len(records) for records in conditions)
-        names.out += HEADER.pack(message_id, UPDATE, 1, count, len(changes), 0)
+        names.buffer += HEADER.pack(message_id, UPDATE, 1, count, len(changes), 0)
         names.write(self._zone)
-        names.out += QUESTION.pack(RTYPES["SOA"], IN)
+        names.buffer += QUESTION.pack(RTYPES["SOA"], IN)
         for records in (*conditions, changes):
             for name, rtype, rclass, ttl, rdata in records:
                 names.write(name)
-                names.out += RECORD.pack(rtype, rclass, ttl, len(rdata))
-                names.out += rdata
-        if len(names.out) > MESSAGE_BYTES_MAX - _TSIG_RESERVED_BYTES:
-            raise MessageTooLarge(f"{len(names.out)} bytes")
-        return bytes(names.out)
+                names.buffer += RECORD.pack(rtype, rclass, ttl, len(rdata))
+                names.buffer += rdata
+        if len(names.buffer) > MESSAGE_BYTES_MAX - _TSIG_RESERVED_BYTES:
+            raise MessageTooLarge(f"{len(names.buffer)} bytes")
+        return bytes(names.buffer)
 
 
-def _condition(prerequisite: Prerequisite) -> list[tuple[str, int, int, int, bytes]]:
+def _prerequisite_records(prerequisite: Prerequisite) -> list[tuple[str, int, int, int, bytes]]:
     rtype = RTYPES[prerequisite.rtype]
     if not prerequisite.rdatas:
         return [(prerequisite.name, rtype, NONE, 0, b"")]
@@ -129,20 +129,20 @@ class _CompressingBuffer:
     """A message buffer that writes domain names with DNS name compression."""
 
     def __init__(self, zone: str) -> None:
-        self.out = bytearray()
+        self.buffer = bytearray()
         self._zone = zone
         self._name_offsets: dict[str, int] = {}
 
     def write(self, name: str) -> None:
         offset = self._name_offsets.get(name)
         if offset is not None:
-            self.out += (0xC000 | offset).to_bytes(2, "big")
+            self.buffer += (0xC000 | offset).to_bytes(2, "big")
             return
-        if len(self.out) <= _POINTER_MAX:
-            self._name_offsets[name] = len(self.out)
+        if len(self.buffer) <= _POINTER_MAX:
+            self._name_offsets[name] = len(self.buffer)
         zone = self._zone
         if name != zone and name.endswith("." + zone):
-            self.out += encode_name(name[: -len(zone) - 1])[:-1]
+            self.buffer += encode_name(name[: -len(zone) - 1])[:-1]
             self.write(zone)
         else:
-            self.out += encode_name(name)
+            self.buffer += encode_name(name)

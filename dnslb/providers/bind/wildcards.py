@@ -19,7 +19,7 @@ from dnslb.model.dns.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
 from dnslb.net.dns.wire import RTYPES, encode_name, query
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import query_error
-from dnslb.providers.bind.reader import NAMES_AT_ONCE, PrimaryZoneReader
+from dnslb.providers.bind.reader import NAMES_PER_BATCH, PrimaryZoneReader
 from dnslb.providers.bind.update_messages import Prerequisite
 
 _QUERY_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
@@ -40,32 +40,32 @@ class WildcardFinder:
 
     async def find(self, names: Collection[str]) -> dict[str, Wildcard]:
         """Return the wildcard that answers for each of ``names``. Raises `ProviderError`."""
-        above = {name: wildcards_above(name, self._zone) for name in names}
+        wildcards_by_name = {name: wildcards_above(name, self._zone) for name in names}
         owners = await self._existing_names(
-            sorted({one for each in above.values() for one in each})
+            sorted({one for wildcard_names in wildcards_by_name.values() for one in wildcard_names})
         )
-        served: dict[str, list[str]] = {}
-        for name, candidates in above.items():
-            if owner := next((one for one in candidates if one in owners), None):
-                served.setdefault(owner, []).append(name)
-        found: dict[str, Wildcard] = {}
-        for owner, below in served.items():
-            answers = await self._query_types([(owner, rtype) for rtype in _QUERY_TYPES])
-            wildcard = Wildcard(owner, tuple(sorted(set().union(*answers))))
-            rtype = next((one for one in wildcard.rtypes if one in RTYPES), "ANY")
-            answers = await self._query_types([(name, rtype) for name in below])
-            answered = [name for name, rtypes in zip(below, answers, strict=True) if rtypes]
+        names_by_owner: dict[str, list[str]] = {}
+        for name, candidates in wildcards_by_name.items():
+            if owner := next((candidate for candidate in candidates if candidate in owners), None):
+                names_by_owner.setdefault(owner, []).append(name)
+        wildcards: dict[str, Wildcard] = {}
+        for owner, subdomains in names_by_owner.items():
+            rtype_sets = await self._query_types([(owner, rtype) for rtype in _QUERY_TYPES])
+            wildcard = Wildcard(owner, tuple(sorted(set().union(*rtype_sets))))
+            rtype = next((candidate for candidate in wildcard.rtypes if candidate in RTYPES), "ANY")
+            rtype_sets = await self._query_types([(name, rtype) for name in subdomains])
+            answered = [name for name, rtypes in zip(subdomains, rtype_sets, strict=True) if rtypes]
             if wildcard.rtypes:
-                found |= dict.fromkeys(
+                wildcards |= dict.fromkeys(
                     set(answered) - await self._existing_names(answered), wildcard
                 )
-        return found
+        return wildcards
 
     async def _existing_names(self, names: Sequence[str]) -> set[str]:
         """Return those of ``names`` that have records of any type, found by bisection."""
-        if len(names) <= NAMES_AT_ONCE:
-            unused = [Prerequisite(name, "ANY") for name in names]
-            are_unused = not names or await self._reader.prerequisites_hold(self._zone, unused)
+        if len(names) <= NAMES_PER_BATCH:
+            prereqs = [Prerequisite(name, "ANY") for name in names]
+            are_unused = not names or await self._reader.prerequisites_hold(self._zone, prereqs)
             if are_unused is None:
                 # This includes empty non-terminals, which `find` ignores: they have no records.
                 answered = await self._reader.find_answered(self._zone, names)
@@ -79,18 +79,18 @@ class WildcardFinder:
 
     async def _query_types(self, questions: Sequence[tuple[str, str]]) -> list[set[str]]:
         """Query each (name, type), and return the types that each response has at the name."""
-        found: list[set[str]] = []
+        rtype_sets: list[set[str]] = []
         for start in range(0, len(questions), PIPELINE_MAX):
-            part = questions[start : start + PIPELINE_MAX]
-            responses = await self._client.query_all([partial(query, *one) for one in part])
-            for (name, queried), response in zip(part, responses, strict=True):
+            batch = questions[start : start + PIPELINE_MAX]
+            responses = await self._client.query_all([partial(query, *one) for one in batch])
+            for (name, queried_rtype), response in zip(batch, responses, strict=True):
                 codes = (one.rtype for one in response.answer if one.owner == encode_name(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
                 # Tolerate an error response to an ANY query, which servers may refuse, or at a
                 # CNAME, where a loop causes SERVFAIL. Failing the read would block the zone's other
                 # names.
                 is_usable = response.rcode in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
-                if not (is_usable or queried == "ANY" or "CNAME" in rtypes):
+                if not (is_usable or queried_rtype == "ANY" or "CNAME" in rtypes):
                     raise query_error(self._client.server, self._zone, response.rcode)
-                found.append(rtypes - SIGNING_TYPES)
-        return found
+                rtype_sets.append(rtypes - SIGNING_TYPES)
+        return rtype_sets

@@ -13,14 +13,14 @@ from msgspec.structs import force_setattr
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.names import is_within
 from dnslb.net.http.client import ClientResponse
-from dnslb.providers.common.http_api import DENIED, Diagnosis, JsonApi, is_denied
+from dnslb.providers.common.http_api import DENIED_STATUSES, Diagnosis, JsonApi, is_denied
 
 RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
 _CONFLICT_CODES = frozenset({81044, 81053, 81054, 81057, 81058})
 """The error codes for a record that no longer exists, or that collides with an existing one."""
-TAGS_REFUSED = "9300"
+TAGS_REFUSED_CODE = "9300"
 """The error code for a record with more tags than the zone's plan allows."""
-_MALFORMED_TOKEN = frozenset({6003, 9106, 10001})
+_MALFORMED_TOKEN_CODES = frozenset({6003, 9106, 10001})
 """The error codes with which HTTP status 400 reports that the token is not recognized."""
 
 
@@ -94,25 +94,25 @@ class _Failure(msgspec.Struct):
 def diagnose(response: ClientResponse) -> Diagnosis:
     """Interpret the first error in the body of a failed request."""
     try:
-        first = msgspec.json.decode(response.body, type=_Failure).errors[0]
+        first_error = msgspec.json.decode(response.body, type=_Failure).errors[0]
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, IndexError):
         return Diagnosis()
-    causes = (first, *(first.error_chain or ())[:1])
-    detail = ", ".join(f"error {one.code}: {one.message}" for one in causes)
-    found = Diagnosis(code=str(causes[-1].code), detail=detail)
-    if first.code in _MALFORMED_TOKEN:
+    causes = (first_error, *(first_error.error_chain or ())[:1])
+    detail = ", ".join(f"error {cause.code}: {cause.message}" for cause in causes)
+    diagnosis = Diagnosis(code=str(causes[-1].code), detail=detail)
+    if first_error.code in _MALFORMED_TOKEN_CODES:
         advice = "set cloudflare-token to an API token; the Global API Key does not work"
-        return found._replace(kind="denied", advice=advice)
-    return found._replace(kind="conflict") if first.code in _CONFLICT_CODES else found
+        return diagnosis._replace(kind="denied", advice=advice)
+    return diagnosis._replace(kind="conflict") if first_error.code in _CONFLICT_CODES else diagnosis
 
 
-def _needs(permission: str) -> dict[int, str]:
+def _permission_advice(permission: str) -> dict[int, str]:
     advice = f"check that cloudflare-token is valid and has the permission {permission}"
-    return dict.fromkeys(DENIED, advice)
+    return dict.fromkeys(DENIED_STATUSES, advice)
 
 
-def _needs_dns(zone: Zone) -> dict[int, str]:
-    return _needs(f"Zone:DNS:Edit for {zone.name} (zone id {zone.id})")
+def _dns_advice(zone: Zone) -> dict[int, str]:
+    return _permission_advice(f"Zone:DNS:Edit for {zone.name} (zone id {zone.id})")
 
 
 class CloudflareApi:
@@ -123,7 +123,7 @@ class CloudflareApi:
 
     async def zones(self) -> list[Zone]:
         """List the zones to which the token has access."""
-        advice = _needs("Zone:Zone:Read, or list the zone ids in cloudflare-zones")
+        advice = _permission_advice("Zone:Zone:Read, or list the zone ids in cloudflare-zones")
         action = "listing the zones"
         zones, _ = await self._list("/zones", {"per_page": ZONES_PER_PAGE}, action, Zone, advice)
         return zones
@@ -140,7 +140,7 @@ class CloudflareApi:
             if not is_denied(refusal):
                 raise
             zone = Zone(zone_id, name)
-            is_same = all(is_within(one.name, name) for one in await self.sample(zone, {}))
+            is_same = all(is_within(record.name, name) for record in await self.sample(zone, {}))
         if not is_same:
             raise ProviderRefusal(
                 f"the id {zone_id} in cloudflare-zones belongs to a zone other than {name}, so "
@@ -151,26 +151,26 @@ class CloudflareApi:
     async def records(self, zone: Zone, filters: Mapping[str, str]) -> tuple[list[Record], int]:
         """Return the zone's records that match ``filters``, and the number of calls made."""
         path, query = f"/zones/{zone.id}/dns_records", {**filters, "per_page": RECORDS_PER_PAGE}
-        return await self._list(path, query, f"reading {zone.name}", Record, _needs_dns(zone))
+        return await self._list(path, query, f"reading {zone.name}", Record, _dns_advice(zone))
 
     async def sample(self, zone: Zone, filters: Mapping[str, str]) -> list[Record]:
         """Return a few of the zone's records that match ``filters``, in one call."""
         path = f"/zones/{zone.id}/dns_records?{urlencode({**filters, 'per_page': 5})}"
-        return await self._get(path, f"reading {zone.name}", list[Record], _needs_dns(zone))
+        return await self._get(path, f"reading {zone.name}", list[Record], _dns_advice(zone))
 
     async def batch(self, zone: Zone, operations: Mapping[str, Sequence[object]]) -> None:
         """Apply ``operations`` in one transaction."""
         path, action = f"/zones/{zone.id}/dns_records/batch", f"updating {zone.name}"
-        body = await self.http.write("POST", path, action, operations, advice=_needs_dns(zone))
-        if not self.http.decode(body, action, _Response[object], writes=True).success:
+        body = await self.http.write("POST", path, action, operations, advice=_dns_advice(zone))
+        if not self.http.decode(body, action, _Response[object], is_write=True).success:
             raise self.http.invalid_response(action, "it reports a failure", writes=True)
 
     async def _get(self, path: str, action: str, kind: type[T], advice: Mapping[int, str]) -> T:
         response = _Response[kind]  # type: ignore[valid-type]
-        found = await self.http.read(path, action, response, advice=advice)
-        if not found.success:
+        envelope = await self.http.read(path, action, response, advice=advice)
+        if not envelope.success:
             raise self.http.invalid_response(action, "it reports a failure")
-        return found.result
+        return envelope.result
 
     async def _list(
         self,
@@ -183,15 +183,15 @@ class CloudflareApi:
         items: dict[str, Item] = {}
         totals = set()
         response = _Page[list[kind]]  # type: ignore[valid-type]
-        for number in count(1):
-            url, before = f"{path}?{urlencode({**query, 'page': number})}", len(items)
+        for page_number in count(1):
+            url, previous_count = f"{path}?{urlencode({**query, 'page': page_number})}", len(items)
             page = await self.http.read(url, action, response, advice=advice)
             if not page.success:
                 raise self.http.invalid_response(action, "it reports a failure")
-            listed: list[Item] = page.result
-            items |= {one.id: one for one in listed}
+            page_items: list[Item] = page.result
+            items |= {item.id: item for item in page_items}
             totals.add(page.result_info.total_count)
-            if len(items) == before or len(items) >= page.result_info.total_count:
+            if len(items) == previous_count or len(items) >= page.result_info.total_count:
                 break
         # Pages are requested by number, so a concurrent change can move an item to a page that was
         # already fetched. Comparing the counts detects that.
@@ -200,4 +200,4 @@ class CloudflareApi:
                 f"Cloudflare returned an incomplete list while {action}, probably because the list "
                 "was being changed; dnslb ignores that response and will retry"
             )
-        return list(items.values()), number
+        return list(items.values()), page_number

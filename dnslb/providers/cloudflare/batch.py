@@ -38,10 +38,10 @@ class Operations:
 
     def drop_tags(self) -> list[str]:
         """Remove the tags from all operations, and return the names that had any."""
-        tagged = [one for one in (*self.patches, *self.posts) if one.get("tags")]
-        for one in tagged:
-            one["tags"] = []
-        return sorted({one["name"] for one in tagged})
+        tagged = [operation for operation in (*self.patches, *self.posts) if operation.get("tags")]
+        for operation in tagged:
+            operation["tags"] = []
+        return sorted({operation["name"] for operation in tagged})
 
 
 def to_service_record(record: Record, *, is_proxied: bool) -> ServiceRecord:
@@ -64,7 +64,7 @@ def _attributes(record: Record) -> Fields:
     fields = {
         "comment": record.comment,
         "tags": sorted(record.tags or ()),
-        "settings": {key: on for key, on in sorted((record.settings or {}).items()) if on},
+        "settings": {key: is_on for key, is_on in sorted((record.settings or {}).items()) if is_on},
         "private_routing": record.private_routing,
         "auto_ttl": record.ttl == AUTO_TTL,
     }
@@ -82,10 +82,10 @@ def patch_of(record: Record, **changes: object) -> Fields:
 
 def replace_text(edit: RRsetEdit, comment: str | None, batch: Operations) -> None:
     """Replace TXT records instead of patching them, so that conditions on their old ids fail."""
-    batch.deletes += ({"id": api_record(one).id} for one in edit.present)
-    new = {"name": edit.key.name, "type": "TXT", "ttl": max(edit.ttl, TTL_S_MIN)}
-    new |= {"comment": comment} if comment else {}
-    batch.posts += ({**new, "content": f'"{value}"'} for value in edit.values)
+    batch.deletes += ({"id": api_record(record).id} for record in edit.present)
+    new_fields = {"name": edit.key.name, "type": "TXT", "ttl": max(edit.ttl, TTL_S_MIN)}
+    new_fields |= {"comment": comment} if comment else {}
+    batch.posts += ({**new_fields, "content": f'"{value}"'} for value in edit.values)
 
 
 class NameEdit:
@@ -96,67 +96,67 @@ class NameEdit:
         self._records = list(records)
         self._proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
 
-    def add_to(self, early: Operations, batch: Operations, *, may_touch: bool) -> None:
-        """Add this name's operations to ``batch``, or to ``early`` if they must take effect first.
+    def add_to(self, early_ops: Operations, batch: Operations, *, may_touch: bool) -> None:
+        """Add this name's operations to ``batch``, or to ``early_ops`` if they must apply first.
 
         If ``may_touch`` is true, a record that stays may get a patch that changes nothing, which
         makes the batch fail if that record is gone.
         """
-        own = Operations()
+        ops = Operations()
         for edit in self._edits:
-            self._add_rrset(edit, own)
-        deleted = {one["id"] for one in own.deletes}
-        kept_records = [one for one in self._records if one.id not in deleted]
-        if deleted and not kept_records:
-            early.posts += own.posts
-            own.posts = []
-        elif deleted:
+            self._add_rrset(edit, ops)
+        deleted_ids = {operation["id"] for operation in ops.deletes}
+        kept_records = [record for record in self._records if record.id not in deleted_ids]
+        if deleted_ids and not kept_records:
+            early_ops.posts += ops.posts
+            ops.posts = []
+        elif deleted_ids:
             # Records of a type that is not edited may belong to someone else.
-            edited = {edit.key.rtype for edit in self._edits}
-            proxy_holder = max(kept_records, key=lambda one: (one.proxied, one.type in edited))
+            edited_rtypes = {edit.key.rtype for edit in self._edits}
+            proxy_holder = max(kept_records, key=lambda r: (r.proxied, r.type in edited_rtypes))
             if self._proxied and not proxy_holder.proxied:
                 # Make the remaining record proxied in the earlier batch. Move its planned patch
                 # there too, so that no batch patches the record twice.
-                planned = [one for one in own.patches if one["id"] == proxy_holder.id]
-                own.patches = [one for one in own.patches if one["id"] != proxy_holder.id]
-                early.patches += planned or [patch_of(proxy_holder, proxied=True, ttl=AUTO_TTL)]
-            elif may_touch and not own.patches:
+                patches = [patch for patch in ops.patches if patch["id"] == proxy_holder.id]
+                ops.patches = [patch for patch in ops.patches if patch["id"] != proxy_holder.id]
+                early_ops.patches += patches or [patch_of(proxy_holder, proxied=True, ttl=AUTO_TTL)]
+            elif may_touch and not ops.patches:
                 # Patch the remaining record, in case someone has deleted it (the batch then fails)
                 # or turned its proxy off since it was read.
-                own.patches.append(
+                ops.patches.append(
                     patch_of(proxy_holder) | ({"proxied": True} if proxy_holder.proxied else {})
                 )
-        batch.deletes += own.deletes
-        batch.patches += own.patches
-        batch.posts += own.posts
+        batch.deletes += ops.deletes
+        batch.patches += ops.patches
+        batch.posts += ops.posts
 
-    def _add_rrset(self, edit: RRsetEdit, own: Operations) -> None:
+    def _add_rrset(self, edit: RRsetEdit, name_ops: Operations) -> None:
         for one in edit.present:
             record = api_record(one)
             if one.value in edit.values and one.ttl != edit.ttl and not self._proxied:
-                own.patches.append(patch_of(record, ttl=_api_ttl(edit.ttl, is_auto=False)))
-        removed = [api_record(one) for one in edit.present if one.value not in edit.values]
-        removed.sort(key=lambda one: not one.proxied)
-        present = {one.value for one in edit.present}
-        for old, value in zip_longest(removed, (v for v in edit.values if v not in present)):
+                name_ops.patches.append(patch_of(record, ttl=_api_ttl(edit.ttl, is_auto=False)))
+        removed = [api_record(record) for record in edit.present if record.value not in edit.values]
+        removed.sort(key=lambda record: not record.proxied)
+        current_values = {record.value for record in edit.present}
+        for old, value in zip_longest(removed, (v for v in edit.values if v not in current_values)):
             if value is None:
-                own.deletes.append({"id": old.id})
+                name_ops.deletes.append({"id": old.id})
             elif old is None:
                 fields = self._fields(edit, value, self._shared_attributes())
-                own.posts.append({"name": edit.key.name, "type": edit.key.rtype, **fields})
+                name_ops.posts.append({"name": edit.key.name, "type": edit.key.rtype, **fields})
             else:
                 fields = self._fields(edit, value, _attributes(old))
-                own.patches.append(patch_of(old, **_clearing(_attributes(old), fields)))
+                name_ops.patches.append(patch_of(old, **_clearing(_attributes(old), fields)))
 
     def _shared_attributes(self) -> Fields:
         """Return the attributes that affect traffic, which a new record takes from its siblings."""
-        found = {key: value for one in self._records for key, value in _attributes(one).items()}
-        return {key: value for key, value in found.items() if key not in ("comment", "tags")}
+        attrs = {key: value for one in self._records for key, value in _attributes(one).items()}
+        return {key: value for key, value in attrs.items() if key not in ("comment", "tags")}
 
-    def _fields(self, edit: RRsetEdit, value: str, inherited: Fields) -> Fields:
-        """Return the fields for ``value``: the attributes that it last had, else ``inherited``."""
-        remembered = dict(edit.attributes).get(value)
-        fields = dict(inherited) if remembered is None else msgspec.json.decode(remembered)
+    def _fields(self, edit: RRsetEdit, value: str, inherited_fields: Fields) -> Fields:
+        """Return the fields for ``value``: its last attributes, else ``inherited_fields``."""
+        saved_json = dict(edit.attributes).get(value)
+        fields = dict(inherited_fields) if saved_json is None else msgspec.json.decode(saved_json)
         fields["ttl"] = _api_ttl(edit.ttl, is_auto=fields.pop("auto_ttl", False))
         fields["content"] = value.removesuffix(".") if edit.key.rtype == CNAME else value
         if self._proxied:
@@ -173,8 +173,8 @@ def _api_ttl(ttl: int, *, is_auto: bool) -> int:
 
 def _clearing(old: Fields, new: Fields) -> Fields:
     """Return ``new`` plus the fields that remove the attributes which only ``old`` has."""
-    empty = {"comment": "", "tags": [], "private_routing": False}
-    fields = {key: value for key, value in empty.items() if key in old} | new
+    empty_values = {"comment": "", "tags": [], "private_routing": False}
+    fields = {key: value for key, value in empty_values.items() if key in old} | new
     if "settings" in old:
         fields["settings"] = dict.fromkeys(old["settings"], False) | new.get("settings", {})
     return fields

@@ -22,7 +22,7 @@ from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.ports import PreparedWrite
 from dnslb.providers import features
 from dnslb.providers.cloudflare import batch as batches
-from dnslb.providers.cloudflare.api import TAGS_REFUSED, CloudflareApi, Record, Zone, diagnose
+from dnslb.providers.cloudflare.api import TAGS_REFUSED_CODE, CloudflareApi, Record, Zone, diagnose
 from dnslb.providers.common import http_api
 from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.call_order import CURRENT_TURN
@@ -31,7 +31,7 @@ from dnslb.providers.common.generic_provider import (
     ZONE_MISS_AGE_S_MAX,
     AsyncCache,
 )
-from dnslb.providers.common.http_dump import Dump
+from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, Listing
@@ -46,7 +46,7 @@ from dnslb.providers.hosted.zone_choice import (
 
 log = logging.getLogger(__name__)
 
-LIMIT = RateLimit(1200, 300.0)
+RATE_LIMIT = RateLimit(1200, 300.0)
 OPERATIONS_MAX = 200
 """The maximum number of operations per batch on Cloudflare's Free plan; other plans allow more."""
 PROXY_NOTE = "dnslb: this zone uses the proxy"
@@ -77,7 +77,7 @@ class CloudflareService:
         token: Callable[[], str],
         token_file: SecretFile | None = None,
         zone_ids: Mapping[str, str] = {},
-        dump: Dump | None = None,
+        dump: DumpCallback | None = None,
         clock: Clock | None = None,
     ) -> None:
         self.token, self.token_file = token, token_file
@@ -88,7 +88,7 @@ class CloudflareService:
                 lambda: {"Authorization": f"Bearer {self.token()}"},
                 renew=lambda: self.token_file is not None and self.token_file.renew(),
                 diagnose=diagnose,
-                budget=CallBudget(self.name, LIMIT),
+                budget=CallBudget(self.name, RATE_LIMIT),
                 advice={404: "check cloudflare-url"},
                 dump=dump,
                 clock=clock,
@@ -100,119 +100,119 @@ class CloudflareService:
         With ``zone_ids`` it has only the names; see `zones_named`.
         """
         self._zone_ids = zone_ids
-        self._configured = CacheByKey[Zone]()
-        self._recent = CacheByKey[Listing | None]()
-        self._pages: dict[str, int] = {}
+        self._zone_cache = CacheByKey[Zone]()
+        self._listing_cache = CacheByKey[Listing | None]()
+        self._page_counts: dict[str, int] = {}
 
     async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
         if self._zone_ids:
             return dict.fromkeys(self._zone_ids, ())
-        found: dict[str, list[Zone]] = {}
+        by_name: dict[str, list[Zone]] = {}
         for zone in await self.api.zones():
-            found.setdefault(zone.name, []).append(zone)
-        if not found:
+            by_name.setdefault(zone.name, []).append(zone)
+        if not by_name:
             raise ProviderRefusal(
                 "Cloudflare lists no zone for this token, so dnslb cannot update DNS; give the "
                 "token the permission Zone:Zone:Read for your zone, or set cloudflare-zones"
             )
-        return {n: [z for z in same if z.status == "active"] or same for n, same in found.items()}
+        return {n: [z for z in same if z.status == "active"] or same for n, same in by_name.items()}
 
     async def zones_named(self, name: str, age_s_max: float = inf) -> Sequence[Zone]:
         """Return the zones named ``name``. Each configured id is looked up by itself."""
         if (zone_id := self._zone_ids.get(name)) is None:
             return (await self.zones.get(age_s_max)).get(name, ())
-        return [await self._configured.get(name, age_s_max, partial(self.api.zone, name, zone_id))]
+        return [await self._zone_cache.get(name, age_s_max, partial(self.api.zone, name, zone_id))]
 
     async def candidates(self, name: str) -> list[Candidate]:
         """Return the zones that could hold ``name``; of configured ones, only the longest match.
 
         Cloudflare activates a zone once it is delegated.
         """
-        enclosing = sorted((z for z in await self.zones.get(inf) if is_within(name, z)), key=len)
+        parent_zones = sorted((z for z in await self.zones.get(inf) if is_within(name, z)), key=len)
         return [
-            Candidate(one.name, one.id, is_undelegated=one.status != "active")
-            for zone in (enclosing[-1:] if self._zone_ids else enclosing)
-            for one in await self.zones_named(zone)
+            Candidate(api_zone.name, api_zone.id, is_undelegated=api_zone.status != "active")
+            for zone in (parent_zones[-1:] if self._zone_ids else parent_zones)
+            for api_zone in await self.zones_named(zone)
         ]
 
     async def records_to_choose(self, zone: Candidate) -> Sequence[ServiceRecord]:
         """Return the zone's records as recently read; none if access is denied."""
 
         async def load() -> Listing | None:
-            found = await unless_denied(self.api.records(Zone(zone.id, zone.name), {}))
-            return found and _listing(*found)
+            result = await unless_denied(self.api.records(Zone(zone.id, zone.name), {}))
+            return result and _listing(*result)
 
-        listing = await self._recent.get(zone.id, ZONE_MISS_AGE_S_MAX, load)
+        listing = await self._listing_cache.get(zone.id, ZONE_MISS_AGE_S_MAX, load)
         return listing.records if listing else ()
 
     async def zone(self, name: str, age_s_max: float = inf) -> Zone:
         """Return the zone ``name``, or raise `ProviderRefusal` if dnslb cannot update it."""
-        found = await self.zones_named(name, age_s_max)
-        found = found or await self.zones_named(name, ZONE_MISS_AGE_S_MAX)
-        if not found:
+        matches = await self.zones_named(name, age_s_max)
+        matches = matches or await self.zones_named(name, ZONE_MISS_AGE_S_MAX)
+        if not matches:
             raise ProviderRefusal(
                 f"Cloudflare lists no zone {name} for this token, so dnslb cannot update it; check "
                 "that the zone exists and that the token has access to it"
             )
-        if len(found) > 1:
+        if len(matches) > 1:
             raise ProviderRefusal(
                 f"Cloudflare has several zones named {name}, so dnslb updates none of them; put "
-                f"one of their ids in cloudflare-zones: {', '.join(one.id for one in found)}"
+                f"one of their ids in cloudflare-zones: {', '.join(match.id for match in matches)}"
             )
-        if found[0].type == "secondary":
+        if matches[0].type == "secondary":
             raise ProviderRefusal(
                 f"{name} is a secondary zone at Cloudflare, so dnslb cannot update it there; "
                 "configure the provider of its primary name server"
             )
-        return found[0]
+        return matches[0]
 
     async def calls_to_read_zone(self, zone: str) -> int:
         await self.zone(zone)
-        return self._pages.get(zone, 1)
+        return self._page_counts.get(zone, 1)
 
     async def _records(self, zone: Zone, filters: Mapping[str, str]) -> tuple[list[Record], int]:
         async with refreshing_zone(partial(self.zones_named, zone.name)):
             return await self.api.records(zone, filters)
 
     async def read_zone(self, zone: str) -> Listing:
-        records, self._pages[zone] = await self._records(await self.zone(zone), {})
-        return _listing(records, self._pages[zone])
+        records, self._page_counts[zone] = await self._records(await self.zone(zone), {})
+        return _listing(records, self._page_counts[zone])
 
     async def read_name(self, zone: str, name: str) -> Listing:
-        found, marker = await self.zone(zone), marker_name(zone)
+        api_zone, marker = await self.zone(zone), marker_name(zone)
         by_name: dict[str, list[Record]] = {name: [], marker: []}
         calls = 0
         if name != marker:
-            either = {"match": "any", "name.exact": name, "name.startswith": marker}
-            records, calls = await self._records(found, either)
-            by_name = {one: [r for r in records if r.name == one] for one in by_name}
+            filters = {"match": "any", "name.exact": name, "name.startswith": marker}
+            records, calls = await self._records(api_zone, filters)
+            by_name = {owner: [r for r in records if r.name == owner] for owner in by_name}
         # Cloudflare does not document that "match" combines two name filters, so only a query with
         # a single filter proves that a name has no records.
-        for missing in [one for one, records in by_name.items() if not records]:
-            by_name[missing], more = await self._records(found, {"name.exact": missing})
-            calls += more
+        for missing in [owner for owner, records in by_name.items() if not records]:
+            by_name[missing], extra_calls = await self._records(api_zone, {"name.exact": missing})
+            calls += extra_calls
         return _listing([record for records in by_name.values() for record in records], calls)
 
     def batch_share(self, edit: RRsetEdit) -> float:
-        present = {one.value for one in edit.present}
-        is_same_ttl = all(one.ttl == edit.ttl for one in edit.present)
-        changed = present ^ set(edit.values) if is_same_ttl else present | set(edit.values)
+        old_values = {record.value for record in edit.present}
+        is_same_ttl = all(record.ttl == edit.ttl for record in edit.present)
+        changed = old_values ^ set(edit.values) if is_same_ttl else old_values | set(edit.values)
         # Add one operation, which may be needed to keep the name proxied. One operation of each
         # batch is reserved for the condition on the ownership marker.
         return (len(changed) + 1) / (OPERATIONS_MAX - 1)
 
     async def send(self, batch: Batch) -> None:
         zone = await self.zone(batch.zone)
-        early, main = await self._operations(zone, batch)
+        early_ops, main = await self._operations(zone, batch)
         if CURRENT_TURN.get().is_displaced:  # Building the operations may have taken a call.
             raise PartlyWritten(dict.fromkeys(edit.key for edit in batch.edits))
-        for operations in (early, main) if early.body() else (main,):
+        for operations in (early_ops, main) if early_ops.body() else (main,):
             operations.patches += (batches.patch_of(batches.api_record(r)) for r in batch.condition)
             try:
                 async with refreshing_zone(partial(self.zones_named, zone.name)):
                     await self._apply(zone, operations)
             except ProviderError as error:
-                if operations is early or not early.body():
+                if operations is early_ops or not early_ops.body():
                     raise
                 raise OutcomeUnknown(
                     f"the update of {zone.name} may be incomplete and the zone will be read "
@@ -225,7 +225,7 @@ class CloudflareService:
         try:
             await self.api.batch(zone, operations.body())
         except ProviderRefusal as refusal:
-            names = http_api.error_code_of(refusal) == TAGS_REFUSED and operations.drop_tags()
+            names = http_api.error_code_of(refusal) == TAGS_REFUSED_CODE and operations.drop_tags()
             if not names:
                 raise
             log.warning("writing the records of %s without tags: %s", ", ".join(names), refusal)
@@ -235,35 +235,35 @@ class CloudflareService:
         self, zone: Zone, batch: Batch
     ) -> tuple[batches.Operations, batches.Operations]:
         """Split ``batch`` into the operations to send in an earlier request, and all the others."""
-        early, main = batches.Operations(), batches.Operations()
+        early_ops, main = batches.Operations(), batches.Operations()
         edits: dict[str, list[RRsetEdit]] = {}
         for edit in batch.edits:
             if edit.key.rtype != "TXT":
                 edits.setdefault(edit.key.name, []).append(edit)
                 continue
             is_marker = edit.key.name == marker_name(zone.name) and bool(edit.values)
-            is_noted = is_marker and await self._uses_proxy(zone, batch)
-            batches.replace_text(edit, PROXY_NOTE if is_noted else None, main)
+            needs_proxy_note = is_marker and await self._uses_proxy(zone, batch)
+            batches.replace_text(edit, PROXY_NOTE if needs_proxy_note else None, main)
         records: dict[str, list[Record]] = {name: [] for name in edits}
-        for one in batch.contents.records:
-            if one.name in records and one.rtype in MANAGED_RTYPES:
-                records[one.name].append(batches.api_record(one))
+        for record in batch.contents.records:
+            if record.name in records and record.rtype in MANAGED_RTYPES:
+                records[record.name].append(batches.api_record(record))
         unknown = [n for n in edits if not records[n] and any(e.proxied is None for e in edits[n])]
         if unknown and await self._uses_proxy(zone, batch):
-            why = _unknown_proxy_setting(unknown[0])
-            raise WriteBlocked(why, f"nothing was written to {zone.name}: {why}")
-        for name, own in edits.items():
-            batches.NameEdit(own, records[name]).add_to(
-                early, main, may_touch=bool(batch.condition)
+            blocker = _unknown_proxy_setting(unknown[0])
+            raise WriteBlocked(blocker, f"nothing was written to {zone.name}: {blocker}")
+        for name, name_edits in edits.items():
+            batches.NameEdit(name_edits, records[name]).add_to(
+                early_ops, main, may_touch=bool(batch.condition)
             )
-        return early, main
+        return early_ops, main
 
     async def _uses_proxy(self, zone: Zone, batch: Batch) -> bool:
         """Return whether the zone has a proxied record, or its ownership marker notes that it had
         one.
         """
-        known = map(batches.api_record, batch.contents.records)
-        if any(one.proxied or one.comment == PROXY_NOTE for one in known):
+        known_records = map(batches.api_record, batch.contents.records)
+        if any(record.proxied or record.comment == PROXY_NOTE for record in known_records):
             return True
         return bool(await self.api.sample(zone, {"proxied": "true"}))
 
@@ -282,19 +282,19 @@ def _unknown_proxy_setting(name: str) -> Blocker:
 
 def _listing(records: Sequence[Record], calls: int) -> Listing:
     # One proxied record makes Cloudflare proxy all addresses of the name.
-    proxied = frozenset(one.name for one in records if one.proxied)
-    read_only = Blocker(
+    proxied_names = frozenset(record.name for record in records if record.proxied)
+    read_only_blocker = Blocker(
         "the record belongs to another Cloudflare product, such as a Worker, and is read-only",
         "remove the name from that product, or from dnslb",
     )
     return Listing(
-        [batches.to_service_record(one, is_proxied=one.name in proxied) for one in records],
+        [batches.to_service_record(r, is_proxied=r.name in proxied_names) for r in records],
         refused={
-            one.name: read_only
-            for one in records
-            if one.type in MANAGED_RTYPES and (one.meta or {}).get("read_only")
+            record.name: read_only_blocker
+            for record in records
+            if record.type in MANAGED_RTYPES and (record.meta or {}).get("read_only")
         },
-        proxied=proxied,
+        proxied=proxied_names,
         calls=calls,
         allows_proxied_apex=True,
     )
@@ -306,7 +306,7 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
     def __init__(
         self, service: CloudflareService, owner_id: str, clock: Clock | None = None
     ) -> None:
-        super().__init__(service, owner_id, LIMIT, ttl_min=batches.TTL_S_MIN, clock=clock)
+        super().__init__(service, owner_id, RATE_LIMIT, ttl_min=batches.TTL_S_MIN, clock=clock)
         self.service = service
         self._was_paused: dict[str, bool] = {}
         """For each zone with proxied names, whether its last read reported it as paused."""
@@ -315,8 +315,8 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
         if await super().find_zone(name) is None:
             return None
         zones = await self.service.candidates(name)
-        chosen = await self._chooser.choose(name, zones, self.service.records_to_choose)
-        return chosen[0].name
+        chosen_zone = await self._chooser.choose(name, zones, self.service.records_to_choose)
+        return chosen_zone[0].name
 
     async def read(
         self,
@@ -332,27 +332,27 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
         """
         self._chooser.note_managed(zone, names)
         reading = await super().read(zone, names, scan=scan, configured=configured)
-        found = await self.service.zone(zone)
+        api_zone = await self.service.zone(zone)
         try:
-            age_s_max = ACTIVE_AGE_S_MAX if found.status == "active" else ZONE_HIT_AGE_S_MAX
+            age_s_max = ACTIVE_AGE_S_MAX if api_zone.status == "active" else ZONE_HIT_AGE_S_MAX
             if reading.proxied:
                 # Once a pause ends, DNS shows the proxy instead of the records that dnslb expects.
-                age_s_max = ZONE_MISS_AGE_S_MAX if found.paused else ZONE_HIT_AGE_S_MAX
-            found = await self.service.zone(zone, age_s_max)
+                age_s_max = ZONE_MISS_AGE_S_MAX if api_zone.paused else ZONE_HIT_AGE_S_MAX
+            api_zone = await self.service.zone(zone, age_s_max)
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning("could not check that the zone %s is still active: %s", zone, error)
-        reading = replace(reading, is_proxy_paused=found.paused)
+        reading = replace(reading, is_proxy_paused=api_zone.paused)
         if reading.proxied or zone in self._was_paused:
-            self._was_paused[zone] = found.paused
-        if found.status == "active":
+            self._was_paused[zone] = api_zone.paused
+        if api_zone.status == "active":
             return reading
-        inactive = Blocker(
-            f"the zone {zone} has the status {found.status!r} at Cloudflare, so clients "
+        status_blocker = Blocker(
+            f"the zone {zone} has the status {api_zone.status!r} at Cloudflare, so clients "
             "probably still query other name servers",
             "delegate the zone to the name servers that Cloudflare's dashboard lists",
         )
-        return replace(reading, blockers={**block_names(names, inactive), **reading.blockers})
+        return replace(reading, blockers={**block_names(names, status_blocker), **reading.blockers})
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         """Prepare the write. Before a drain, check that the zone was not paused or resumed.
@@ -370,14 +370,14 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
 
     async def _is_paused(self, zone: str) -> bool:
         """Return whether the zone is paused now, or as last seen if Cloudflare does not respond."""
-        known = await self.service.zone(zone)
+        cached_zone = await self.service.zone(zone)
         try:
             with trio.move_on_after(SIDE_CHECK_S_MAX):
-                if (await self.service.api.zone(zone, known.id)).paused != known.paused:
-                    known = await self.service.zone(zone, 0.0)
+                if (await self.service.api.zone(zone, cached_zone.id)).paused != cached_zone.paused:
+                    cached_zone = await self.service.zone(zone, 0.0)
         except ProviderError as error:
             log.warning("could not check whether the zone %s is paused: %s", zone, error)
-        return known.paused
+        return cached_zone.paused
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names of the zone's name servers; none if the token cannot read them."""
@@ -385,9 +385,9 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Test the write permission by deleting a record that cannot exist."""
-        found = await self.service.zone(zone)
+        api_zone = await self.service.zone(zone)
         try:
-            await self.service.api.batch(found, {"deletes": [{"id": "0" * 32}]})
+            await self.service.api.batch(api_zone, {"deletes": [{"id": "0" * 32}]})
         except (ProviderConflict, ProviderRefusal) as error:
             if http_api.is_denied(error) or http_api.http_status_of(error) not in (400, 404):
                 raise

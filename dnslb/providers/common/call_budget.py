@@ -34,14 +34,14 @@ _is_urgent: ContextVar[bool] = ContextVar("is_urgent", default=False)
 @contextmanager
 def urgent_calls() -> Iterator[None]:
     """Let the current task's API calls use the part of each budget that is kept for DNS changes."""
-    before = _is_urgent.set(True)
+    reset_token = _is_urgent.set(True)
     try:
         yield
     finally:
-        _is_urgent.reset(before)
+        _is_urgent.reset(reset_token)
 
 
-def _open_share() -> float:
+def _allowed_share() -> float:
     """Return the fraction of a rate limit that the current task may use."""
     if CURRENT_TURN.get().is_failover:
         return 1.0
@@ -55,7 +55,7 @@ class CallBudget:
         self._service = service
         self._limit = limit
         # When the most recent calls began, oldest first.
-        self._began_mono: deque[float] = deque(maxlen=limit.calls)
+        self._calls_mono: deque[float] = deque(maxlen=limit.calls)
         self._closed_until_mono = -math.inf
         # Each share has its own queue, so that a call overtakes those with a smaller share.
         self._queues = {share: trio.Lock() for share in (_ROUTINE_SHARE, _URGENT_SHARE, 1.0)}
@@ -67,11 +67,11 @@ class CallBudget:
         """
         turn = CURRENT_TURN.get()
         while True:
-            await turn.give_way()
-            async with self._queues[_open_share()]:
-                while not turn.must_give_way:
-                    if (wait_s := self._ready_mono(_open_share()) - mono_s()) <= 0:
-                        self._began_mono.append(mono_s())
+            await turn.yield_to_failovers()
+            async with self._queues[_allowed_share()]:
+                while not turn.must_yield:
+                    if (wait_s := self._ready_mono(_allowed_share()) - mono_s()) <= 0:
+                        self._calls_mono.append(mono_s())
                         return
                     if wait_s > WAIT_S_MAX:
                         raise ProviderTemporary(
@@ -87,7 +87,7 @@ class CallBudget:
         self._closed_until_mono = max(self._closed_until_mono, mono_s() + seconds)
 
     def _ready_mono(self, share: float) -> float:
-        allowed = math.ceil(self._limit.calls * share)
-        if len(self._began_mono) < allowed:
+        allowed_calls = math.ceil(self._limit.calls * share)
+        if len(self._calls_mono) < allowed_calls:
             return self._closed_until_mono
-        return max(self._closed_until_mono, self._began_mono[-allowed] + self._limit.window_s)
+        return max(self._closed_until_mono, self._calls_mono[-allowed_calls] + self._limit.window_s)

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.net.clock import mono_s
 
-GIVE_WAY_S_MAX = 5.0
+YIELD_S_MAX = 5.0
 """The longest time for which one job pauses for failovers, and one failover pauses other jobs."""
 _LINGER_S = 0.1
 """How long other jobs stay paused after a failover's job, because its next job usually follows."""
@@ -37,71 +37,71 @@ class Rank(IntEnum):
 class JobQueue:
     """Starts the jobs of one provider by rank.
 
-    Up to ``at_once`` failovers run at a time. Other jobs leave one of those slots free.
+    Up to ``concurrency`` failovers run at a time. Other jobs leave one of those slots free.
     """
 
-    def __init__(self, at_once: float = math.inf) -> None:
-        self._at_once = at_once
-        self._waiting: dict[Rank, dict[Turn, trio.Event]] = {rank: {} for rank in Rank}
+    def __init__(self, concurrency: float = math.inf) -> None:
+        self._concurrency = concurrency
+        self._waiters: dict[Rank, dict[Turn, trio.Event]] = {rank: {} for rank in Rank}
         self._failovers: set[Turn] = set()
-        self._others: set[Turn] = set()
+        self._other_jobs: set[Turn] = set()
         self.reserved_until_mono = -math.inf
         """Until when other jobs pause for a failover."""
-        self.paused = trio.lowlevel.ParkingLot()
+        self.paused_jobs = trio.lowlevel.ParkingLot()
 
     @asynccontextmanager
     async def slot(self, turn: Turn) -> AsyncIterator[None]:
         """Wait until ``turn`` may run a job, and hold its slot for the ``with`` block."""
-        started = self._waiting[turn.rank][turn] = trio.Event()
+        start_event = self._waiters[turn.rank][turn] = trio.Event()
         try:
             self._start_waiting()
-            await started.wait()
+            await start_event.wait()
             turn.yield_until_mono = math.inf
-            await turn.give_way()
+            await turn.yield_to_failovers()
             yield
         finally:
-            self._waiting[turn.rank].pop(turn, None)
+            self._waiters[turn.rank].pop(turn, None)
             self._stop(turn)
             self._start_waiting()
 
     def is_waiting(self, turn: Turn) -> bool:
-        return turn in self._waiting[turn.rank]
+        return turn in self._waiters[turn.rank]
 
     def rerank(self, turn: Turn, rank: Rank) -> None:
         """Change the rank of a turn, which may be idle, waiting or running."""
         if rank == turn.rank:
             return
-        started, was_running = self._waiting[turn.rank].pop(turn, None), self._stop(turn)
+        start_event, was_running = self._waiters[turn.rank].pop(turn, None), self._stop(turn)
         turn.rank = rank
-        if started is not None:
-            self._waiting[rank][turn] = started
+        if start_event is not None:
+            self._waiters[rank][turn] = start_event
         elif was_running:
             self._run(turn)
         self._start_waiting()
 
     def _start_waiting(self) -> None:
-        for rank, waiting in self._waiting.items():
-            running = self._failovers if rank is Rank.FAILOVER else self._others
-            limit = self._at_once if rank is Rank.FAILOVER else max(1, self._at_once - 1)
-            while waiting and len(running) < limit:
-                turn = next(iter(waiting))
-                waiting.pop(turn).set()
+        for rank, waiters in self._waiters.items():
+            running_jobs = self._failovers if rank is Rank.FAILOVER else self._other_jobs
+            limit = self._concurrency if rank is Rank.FAILOVER else max(1, self._concurrency - 1)
+            while waiters and len(running_jobs) < limit:
+                turn = next(iter(waiters))
+                waiters.pop(turn).set()
                 self._run(turn)
 
     def _run(self, turn: Turn) -> None:
-        (self._failovers if turn.is_failover else self._others).add(turn)
+        (self._failovers if turn.is_failover else self._other_jobs).add(turn)
         if turn.is_failover:
-            self.reserved_until_mono = mono_s() + GIVE_WAY_S_MAX
-            self.paused.unpark_all()  # The failover itself may be among them.
+            self.reserved_until_mono = mono_s() + YIELD_S_MAX
+            self.paused_jobs.unpark_all()  # The failover itself may be among them.
 
     def _stop(self, turn: Turn) -> bool:
         """Free the turn's slot, and return whether it had one."""
-        was_running = turn in self._failovers or turn in self._others
+        was_running = turn in self._failovers or turn in self._other_jobs
         if self._failovers == {turn}:
             self.reserved_until_mono = mono_s() + _LINGER_S
-            self.paused.unpark_all()
+            self.paused_jobs.unpark_all()
         self._failovers.discard(turn)
-        self._others.discard(turn)
+        self._other_jobs.discard(turn)
         return was_running
 
 
@@ -121,19 +121,19 @@ class Turn:
         return self.rank is Rank.FAILOVER
 
     @property
-    def must_give_way(self) -> bool:
+    def must_yield(self) -> bool:
         """Whether the next call has to wait for a failover in another zone."""
         if self._queue is None or self.is_failover:
             return False
         return mono_s() < min(self._queue.reserved_until_mono, self.yield_until_mono)
 
-    async def give_way(self) -> None:
-        """Wait while `must_give_way`. The caller must hold nothing that a failover could need."""
+    async def yield_to_failovers(self) -> None:
+        """Wait while `must_yield`. The caller must hold nothing that a failover could need."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        while self._queue is not None and self.must_give_way:
-            self.yield_until_mono = min(self.yield_until_mono, mono_s() + GIVE_WAY_S_MAX)
+        while self._queue is not None and self.must_yield:
+            self.yield_until_mono = min(self.yield_until_mono, mono_s() + YIELD_S_MAX)
             with trio.move_on_at(min(self._queue.reserved_until_mono, self.yield_until_mono)):
-                await self._queue.paused.park()
+                await self._queue.paused_jobs.park()
 
 
 NO_TURN = Turn()

@@ -14,7 +14,7 @@ from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.wildcards import SIGNING_TYPES
 
-ALLOWED_BESIDE_CNAME = SIGNING_TYPES | {CNAME, "KEY", "SIG", "NXT"}
+TYPES_ALLOWED_WITH_CNAME = SIGNING_TYPES | {CNAME, "KEY", "SIG", "NXT"}
 """The CNAME itself, and the DNSSEC types that may share its name (RFC 4035 2.5, RFC 2181 10.1)."""
 
 
@@ -41,7 +41,7 @@ def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | Non
 
 def other_records_conflict(name: str, rtypes: Iterable[str]) -> Blocker | None:
     """Return why a CNAME cannot coexist with the records of ``rtypes`` at ``name``; else None."""
-    others = sorted(set(rtypes) - ALLOWED_BESIDE_CNAME)
+    others = sorted(set(rtypes) - TYPES_ALLOWED_WITH_CNAME)
     if not others:
         return None
     fix = "delete those records, or use another name"
@@ -67,17 +67,17 @@ def conflict_error(conflict: Blocker, zone: str) -> ProviderConflict:
 def with_cname_blockers(
     blockers: Mapping[RRsetKey, Blocker],
     names: Collection[str],
-    conflict_at: Callable[[str], Blocker | None],
+    find_conflict: Callable[[str], Blocker | None],
 ) -> dict[RRsetKey, Blocker]:
     """Return ``blockers``, adjusted for the ``names`` that dnslb publishes as CNAMEs.
 
-    Each of ``names`` gets at most one blocker, under its CNAME key: the result of ``conflict_at``,
-    or else an existing blocker of its CNAME or A records. Blockers of CNAMEs at other names are
-    dropped, because dnslb does not manage those CNAMEs.
+    Each of ``names`` gets at most one blocker, under its CNAME key: the result of
+    ``find_conflict``, or else an existing blocker of its CNAME or A records. Blockers of CNAMEs at
+    other names are dropped, because dnslb does not manage those CNAMEs.
     """
-    found = {k: why for k, why in blockers.items() if k.rtype != CNAME and k.name not in names}
+    result = {k: why for k, why in blockers.items() if k.rtype != CNAME and k.name not in names}
     for name in names:
         key = RRsetKey(name, CNAME)
-        if why := conflict_at(name) or blockers.get(key) or blockers.get(RRsetKey(name, "A")):
-            found[key] = why
-    return found
+        if blocker := find_conflict(name) or blockers.get(key) or blockers.get(RRsetKey(name, "A")):
+            result[key] = blocker
+    return result

@@ -158,9 +158,9 @@ class AsyncCache(Generic[T_co]):
 
     def __init__(self, load: Callable[[], Awaitable[T_co]]) -> None:
         self._load = load
-        self._loaded: tuple[T_co, float] | None = None
+        self._entry: tuple[T_co, float] | None = None
         self._failure: str | None = None
-        self._ended = 0
+        self._load_count = 0
         self._lock = trio.Lock()
 
     async def get(
@@ -171,19 +171,19 @@ class AsyncCache(Generic[T_co]):
         ``load`` replaces the default loader for this call.
         """
         await trio.lowlevel.checkpoint()
-        requested_mono, ended = mono_s(), self._ended
-        if self._loaded is not None and requested_mono - self._loaded[1] <= age_s_max:
-            return self._loaded[0]
+        requested_mono, load_count = mono_s(), self._load_count
+        if self._entry is not None and requested_mono - self._entry[1] <= age_s_max:
+            return self._entry[0]
         async with self._lock:
-            if self._loaded is not None and requested_mono - self._loaded[1] <= age_s_max:
-                return self._loaded[0]
-            if self._ended != ended and self._failure is not None:
+            if self._entry is not None and requested_mono - self._entry[1] <= age_s_max:
+                return self._entry[0]
+            if self._load_count != load_count and self._failure is not None:
                 # Another task's load failed while this task waited. Raise the same error instead of
                 # retrying at once.
                 raise ProviderTemporary(self._failure)
             began_mono, self._failure = mono_s(), None
             # A failover may be waiting for the lock, so the load must not give way to it.
-            turn = CURRENT_TURN.set(
+            reset_token = CURRENT_TURN.set(
                 CURRENT_TURN.get() if CURRENT_TURN.get().is_failover else NO_TURN
             )
             try:
@@ -192,9 +192,9 @@ class AsyncCache(Generic[T_co]):
                 self._failure = str(error)
                 raise
             finally:
-                CURRENT_TURN.reset(turn)
-                self._ended += 1
-            self._loaded = value, began_mono
+                CURRENT_TURN.reset(reset_token)
+                self._load_count += 1
+            self._entry = value, began_mono
             return value
 
 
@@ -235,18 +235,18 @@ class PlanWrite:
     """
 
     def __init__(self, plan: Plan, token: FencingToken | None, *, keeps_ttls: bool = True) -> None:
-        after = (change.after for change in plan.changes)
+        new_rrsets = (change.after for change in plan.changes)
         self.zone = plan.zone
         self.action = f"the update of {plan.zone}"
         self.names = frozenset(change.key.name for change in plan.changes)
         self.purpose = plan.id
         self.token = token
-        self.promised = WriteReceipt(tuple(rrset for rrset in after if rrset is not None))
+        self.promised = WriteReceipt(tuple(rrset for rrset in new_rrsets if rrset is not None))
         self._plan = plan
         self._keeps_ttls = keeps_ttls
         plan.check(self.names)
 
-    def part(self, keys: Collection[RRsetKey]) -> PlanWrite:
+    def subset(self, keys: Collection[RRsetKey]) -> PlanWrite:
         """Return the write of only the changes of ``keys``."""
         return PlanWrite(self._plan.part(keys), self.token, keeps_ttls=self._keeps_ttls)
 
@@ -276,7 +276,7 @@ class MarkerWrite:
         self.purpose = f"fence-{token.epoch}-{token.term}"
         self.token = token
         # The names that the previous marker listed; set by `edits`.
-        self.listed: tuple[str, ...] = ()
+        self.listed_names: tuple[str, ...] = ()
         self.takeover = takeover
         try:
             self._text = marker.format_marker(token, zone, takeover.names)
@@ -286,10 +286,10 @@ class MarkerWrite:
             ) from error
 
     def edits(self, snapshot: ZoneSnapshot) -> Sequence[RRsetEdit]:
-        self.listed = marker.listed_names(self.zone, snapshot.marker_texts)
-        held = snapshot.token
-        marker.check_can_acquire(self.zone, held, self.token, self.takeover, self.listed)
-        if held == self.token and len(snapshot.marker_texts) == 1:
+        self.listed_names = marker.listed_names(self.zone, snapshot.marker_texts)
+        old_token = snapshot.token
+        marker.check_can_acquire(self.zone, old_token, self.token, self.takeover, self.listed_names)
+        if old_token == self.token and len(snapshot.marker_texts) == 1:
             return ()
         return (snapshot.edit(snapshot.marker, MARKER_TTL_S, (self._text,)),)
 
@@ -301,7 +301,7 @@ class MarkerWrite:
 class MarkerRemoval:
     """A `ZoneWrite` that deletes the ownership marker.
 
-    If ``only`` is given, the marker is deleted only if it holds that token.
+    If ``expected_token`` is given, the marker is deleted only if it holds that token.
     """
 
     names: frozenset[str] = frozenset()
@@ -309,16 +309,16 @@ class MarkerRemoval:
     token: FencingToken | None = None
     promised = WriteReceipt()
 
-    def __init__(self, zone: str, only: FencingToken | None) -> None:
+    def __init__(self, zone: str, expected_token: FencingToken | None) -> None:
         self.zone = zone
         self.action = f"the removal of the ownership marker of {zone}"
-        self._only = only
+        self._expected_token = expected_token
 
     def edits(self, snapshot: ZoneSnapshot) -> Sequence[RRsetEdit]:
         if not snapshot.marker_texts:
             return ()
-        if self._only is not None:
-            marker.check_can_reset(self.zone, snapshot.token, self._only)
+        if self._expected_token is not None:
+            marker.check_can_reset(self.zone, snapshot.token, self._expected_token)
         return (snapshot.edit(snapshot.marker, MARKER_TTL_S, ()),)
 
     def confirm(self, snapshot: ZoneSnapshot) -> WriteReceipt:
@@ -340,36 +340,36 @@ class PendingEdits(NamedTuple):
     edits: Sequence[RRsetEdit]
 
 
-def _removes_all(pending: PendingEdits) -> bool:
+def _removes_all(pending_edits: PendingEdits) -> bool:
     """Return whether the edits may leave the zone without any record."""
-    removed = sum(len(edit.present) for edit in pending.edits if not edit.values)
-    return removed >= pending.snapshot.contents.total > 0
+    removed_count = sum(len(edit.present) for edit in pending_edits.edits if not edit.values)
+    return removed_count >= pending_edits.snapshot.contents.total > 0
 
 
 def _edited_attributes(
-    pending: PendingEdits, after: ZoneSnapshot
+    pending_edits: PendingEdits, new_snapshot: ZoneSnapshot
 ) -> dict[RRsetKey, RecordAttributes]:
     """Return the latest attributes of each record that the edited RRsets have or had."""
-    keys = [edit.key for edit in pending.edits]
-    found = pending.snapshot.attributes(keys)
-    for key, present in after.attributes(keys).items():
-        found[key] = tuple(dict((*found.get(key, ()), *present)).items())
-    return found
+    keys = [edit.key for edit in pending_edits.edits]
+    attributes = pending_edits.snapshot.attributes(keys)
+    for key, new_attributes in new_snapshot.attributes(keys).items():
+        attributes[key] = tuple(dict((*attributes.get(key, ()), *new_attributes)).items())
+    return attributes
 
 
 class ZoneSession:
     """Wraps a `ServiceSession` with the steps common to all services: read, compare, write, read
     back.
 
-    ``held_records`` is the set of zones that were seen with records; all sessions share it.
+    ``nonempty_zones`` is the set of zones that were seen with records; all sessions share it.
     """
 
     def __init__(
-        self, service: DnsService, session: ServiceSession, held_records: set[str]
+        self, service: DnsService, session: ServiceSession, nonempty_zones: set[str]
     ) -> None:
         self._service = service
         self._session = session
-        self._held_records = held_records
+        self._nonempty_zones = nonempty_zones
 
     async def __aenter__(self) -> Self:
         await trio.lowlevel.checkpoint()
@@ -410,9 +410,9 @@ class ZoneSession:
         snapshot = await self.read(write.zone, write.names)
         return PendingEdits(snapshot, write.edits(snapshot))
 
-    async def prepare_edits(self, pending: PendingEdits) -> None:
-        snapshot = pending.snapshot
-        await self._session.prepare_edits(snapshot.zone, snapshot.contents, pending.edits)
+    async def prepare_edits(self, pending_edits: PendingEdits) -> None:
+        snapshot = pending_edits.snapshot
+        await self._session.prepare_edits(snapshot.zone, snapshot.contents, pending_edits.edits)
 
     async def apply_and_confirm(self, write: ZoneWrite, pending: PendingEdits) -> WriteReceipt:
         """Apply the edits immediately, then read the zone back to confirm them."""
@@ -420,41 +420,41 @@ class ZoneSession:
             raise PartlyWritten(dict.fromkeys(edit.key for edit in pending.edits))
         try:
             await self._session.change(write.zone, pending.snapshot.contents, pending.edits)
-        except PartlyWritten as partial:
-            written = [edit for edit in pending.edits if edit.key not in partial.unwritten]
-            if written and isinstance(write, PlanWrite):
-                part = write.part({edit.key for edit in written})
-                partial.receipt = await self._confirm(part, pending._replace(edits=written))
+        except PartlyWritten as error:
+            written_edits = [edit for edit in pending.edits if edit.key not in error.unwritten]
+            if written_edits and isinstance(write, PlanWrite):
+                part = write.subset({edit.key for edit in written_edits})
+                error.receipt = await self._confirm(part, pending._replace(edits=written_edits))
             raise
         return await self._confirm(write, pending)
 
-    async def _confirm(self, write: ZoneWrite, pending: PendingEdits) -> WriteReceipt:
+    async def _confirm(self, write: ZoneWrite, pending_edits: PendingEdits) -> WriteReceipt:
         zone = write.zone
-        if _removes_all(pending):
-            self._held_records.discard(zone)
+        if _removes_all(pending_edits):
+            self._nonempty_zones.discard(zone)
         try:
-            after = await self.read(zone, write.names)
+            new_snapshot = await self.read(zone, write.names)
         except ProviderError as error:
             raise OutcomeUnknown(
                 f"{self._service.name} accepted {write.action}, but reading it back failed: {error}"
             ) from error
         try:
-            receipt = write.confirm(after)
+            receipt = write.confirm(new_snapshot)
         except ProviderError:
             if isinstance(self._session, ExplainingSession):
-                self._session.check_applied(after)
+                self._session.check_applied(new_snapshot)
             raise
-        return replace(receipt, attributes=_edited_attributes(pending, after))
+        return replace(receipt, attributes=_edited_attributes(pending_edits, new_snapshot))
 
-    def _reject_unexpected_empty_zone(self, zone: str, total: int) -> None:
+    def _reject_unexpected_empty_zone(self, zone: str, record_count: int) -> None:
         """Raise `ProviderTemporary` if a zone that used to have records now reads as empty.
 
         A zone with our ownership marker cannot become empty by itself, so such a response is
         distrusted until the process restarts.
         """
-        if total:
-            self._held_records.add(zone)
-        elif zone in self._held_records:
+        if record_count:
+            self._nonempty_zones.add(zone)
+        elif zone in self._nonempty_zones:
             raise ProviderTemporary(
                 f"{self._service.name} returned no records for {zone}, which had records before, "
                 "so dnslb does not trust this response and will retry; if the zone was really "
@@ -482,7 +482,7 @@ class ServiceProvider(features.Markers):
             marker.format_marker(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
         self._service = service
         self._clock = clock or Clock()
-        self._held_records: set[str] = set()
+        self._nonempty_zones: set[str] = set()
         self._dry_run_blockers: dict[str, Mapping[RRsetKey, Blocker]] = {}
         """By zone: the RRsets that could not fail over according to the last dry run, with the
         reasons.
@@ -494,7 +494,7 @@ class ServiceProvider(features.Markers):
         return self.wrap_session(self._service.session(purpose))
 
     def wrap_session(self, session: ServiceSession) -> ZoneSession:
-        return ZoneSession(self._service, session, self._held_records)
+        return ZoneSession(self._service, session, self._nonempty_zones)
 
     async def find_zone(self, name: str) -> str | None:
         zones = self._service.zones
@@ -532,8 +532,8 @@ class ServiceProvider(features.Markers):
         self, snapshot: ZoneSnapshot, names: frozenset[str], configured: frozenset[RRsetKey]
     ) -> ZoneReading:
         """Convert ``snapshot`` into the `ZoneReading` for the controller, limited to ``names``."""
-        tried = self._dry_run_blockers.get(snapshot.zone, {})
-        blockers = {key: blocker for key, blocker in tried.items() if key.name in names}
+        dry_run_blockers = self._dry_run_blockers.get(snapshot.zone, {})
+        blockers = {key: blocker for key, blocker in dry_run_blockers.items() if key.name in names}
         blockers |= snapshot.blockers(names)
         return ZoneReading(
             zone=snapshot.zone,
@@ -560,11 +560,11 @@ class ServiceProvider(features.Markers):
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
         session = self.open_session(write.purpose)
         try:
-            pending = await session.compute_edits(write)
+            pending_edits = await session.compute_edits(write)
             if not self._service.compares:
                 return PreparedRecheckedWrite(session, write, self._clock)
-            await session.prepare_edits(pending)
-            return PreparedDirectWrite(session, write, pending)
+            await session.prepare_edits(pending_edits)
+            return PreparedDirectWrite(session, write, pending_edits)
         except BaseException:
             await session.aclose()
             raise
@@ -572,10 +572,10 @@ class ServiceProvider(features.Markers):
     async def write(self, write: ZoneWrite) -> None:
         """Read the zone, check the preconditions and apply ``write``, all in one step."""
         async with self.open_session(write.purpose) as session:
-            pending = await session.compute_edits(write)
-            if pending.edits:
-                await session.prepare_edits(pending)
-                await session.apply_and_confirm(write, pending)
+            pending_edits = await session.compute_edits(write)
+            if pending_edits.edits:
+                await session.prepare_edits(pending_edits)
+                await session.apply_and_confirm(write, pending_edits)
 
 
 class PreparedDirectWrite(NamedTuple):
@@ -585,10 +585,10 @@ class PreparedDirectWrite(NamedTuple):
 
     session: ZoneSession
     write: ZoneWrite
-    pending: PendingEdits
+    pending_edits: PendingEdits
 
     async def send(self) -> WriteReceipt:
-        return await self.session.apply_and_confirm(self.write, self.pending)
+        return await self.session.apply_and_confirm(self.write, self.pending_edits)
 
     async def aclose(self) -> None:
         await self.session.aclose()
@@ -607,11 +607,11 @@ class PreparedRecheckedWrite(NamedTuple):
     clock: Clock
 
     async def send(self) -> WriteReceipt:
-        before = self.clock.now()
-        pending = await self.session.compute_edits(self.write)
-        await self.session.prepare_edits(pending)
-        check_not_suspended(before, self.clock.now())
-        return await self.session.apply_and_confirm(self.write, pending)
+        start_time = self.clock.now()
+        pending_edits = await self.session.compute_edits(self.write)
+        await self.session.prepare_edits(pending_edits)
+        check_not_suspended(start_time, self.clock.now())
+        return await self.session.apply_and_confirm(self.write, pending_edits)
 
     async def aclose(self) -> None:
         await self.session.aclose()
@@ -654,7 +654,7 @@ class ServiceFence:
                 f"another writer changed the ownership marker of {zone} while dnslb was "
                 f"acquiring it, so the marker will be read again ({error})"
             ) from error
-        return write.listed
+        return write.listed_names
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await self._write(MarkerRemoval(zone, only))

@@ -27,7 +27,7 @@ from dnslb.net.http.proxy import proxy_for
 from dnslb.net.local_address import is_loopback
 from dnslb.net.tls import TlsFiles, client_context, tls_cause
 from dnslb.providers.common.call_budget import CallBudget
-from dnslb.providers.common.http_dump import Dump, HttpDumpFormatter, escape_unprintable
+from dnslb.providers.common.http_dump import DumpCallback, HttpDumpFormatter, escape_unprintable
 from dnslb.providers.common.redaction import Scrubber
 from dnslb.providers.common.suspend_guard import check_not_suspended
 
@@ -64,7 +64,7 @@ async def send_request(
     client: HttpClient,
     request: httpx.Request,
     redactor: HttpDumpFormatter,
-    dump: Dump | None,
+    dump: DumpCallback | None,
     *,
     s_max: float,
     bytes_max: int,
@@ -75,7 +75,7 @@ async def send_request(
     """Send ``request``, and pass the redacted request and response to ``dump``."""
     if dump is not None:
         dump(redactor.request(request.method, str(request.url), request.headers, request.content))
-    answer = await client.send(
+    response = await client.send(
         request,
         s_max=s_max,
         bytes_max=bytes_max,
@@ -84,8 +84,8 @@ async def send_request(
         on_sent=on_sent,
     )
     if dump is not None:
-        dump(redactor.response(answer.status, answer.headers, answer.body))
-    return answer
+        dump(redactor.response(response.status, response.headers, response.body))
+    return response
 
 
 CONNECT_S_MAX, READ_S_MAX, WRITE_S_MAX = 5.0, 20.0, 10.0
@@ -99,7 +99,7 @@ RENEW_S_MAX = 5.0
 """The longest wait for credentials to be reloaded after they were rejected."""
 THROTTLE_PAUSES_S = (0.25, 0.5, 1.0)
 """The longest pause before each repetition of a throttled request, unless Retry-After is given."""
-DENIED = (401, 403)
+DENIED_STATUSES = (401, 403)
 
 
 class Authorization(NamedTuple):
@@ -150,10 +150,10 @@ class Diagnosis(NamedTuple):
 class ErrorStatus(Exception):
     """The HTTP status of a failed `HttpApi` request, attached as the `ProviderError`'s cause."""
 
-    def __init__(self, status: int, found: Diagnosis) -> None:
+    def __init__(self, status: int, diagnosis: Diagnosis) -> None:
         super().__init__(f"HTTP {status}")
         self.status = status
-        self.found = found
+        self.diagnosis = diagnosis
 
 
 def http_status_of(error: ProviderError) -> int | None:
@@ -163,7 +163,7 @@ def http_status_of(error: ProviderError) -> int | None:
 
 def error_code_of(error: ProviderError) -> str:
     """Return the `Diagnosis.code` for which `HttpApi` raised ``error``; empty for other errors."""
-    return error.__cause__.found.code if isinstance(error.__cause__, ErrorStatus) else ""
+    return error.__cause__.diagnosis.code if isinstance(error.__cause__, ErrorStatus) else ""
 
 
 def is_denied(error: ProviderError) -> bool:
@@ -171,7 +171,7 @@ def is_denied(error: ProviderError) -> bool:
 
     Such an error shows nothing about the content of the request.
     """
-    return isinstance(error.__cause__, ErrorStatus) and error.__cause__.found.kind == "denied"
+    return isinstance(error.__cause__, ErrorStatus) and error.__cause__.diagnosis.kind == "denied"
 
 
 class HttpApi:
@@ -205,7 +205,7 @@ class HttpApi:
         url_advice: str = "",
         connect_advice: str = "",
         hang_up_advice: str = "",
-        dump: Dump | None = None,
+        dump: DumpCallback | None = None,
         tls: TlsFiles | None = None,
         clock: Clock | None = None,
     ) -> None:
@@ -242,14 +242,14 @@ class HttpApi:
         adds to the client's advice, for example the permission that this request needs. Raises
         `OutcomeUnknown` if a write failed but may have been applied, and else `ProviderError`.
         """
-        began, pauses_s = self._clock.now(), iter(THROTTLE_PAUSES_S)
+        start_time, pauses_s = self._clock.now(), iter(THROTTLE_PAUSES_S)
         url, may_renew = f"{self._url}{path}", True
         while True:
             if self._budget is not None:
                 await self._budget.spend()
-            used = await self._authorize(method, url, body or b"")
-            if not used.is_sendable:
-                if may_renew and await self._renew_secrets(method, url, body, used):
+            auth = await self._authorize(method, url, body or b"")
+            if not auth.is_sendable:
+                if may_renew and await self._renew_secrets(method, url, body, auth):
                     may_renew = False
                     continue
                 raise ProviderRefusal(
@@ -258,22 +258,22 @@ class HttpApi:
                     "remove that character"
                 )
             if body is not None:
-                check_not_suspended(began, self._clock.now())
-            answer = await self._send(method, url, action, body, used)
-            if 200 <= answer.status < 300:
-                return answer.body
-            found = self._diagnosis(answer, {**self._advice, **advice})
-            if found.kind == "denied" and may_renew:
+                check_not_suspended(start_time, self._clock.now())
+            response = await self._send(method, url, action, body, auth)
+            if 200 <= response.status < 300:
+                return response.body
+            diagnosis = self._diagnosis(response, {**self._advice, **advice})
+            if diagnosis.kind == "denied" and may_renew:
                 may_renew = False
-                if await self._renew_secrets(method, url, body, used):
+                if await self._renew_secrets(method, url, body, auth):
                     continue
-            elif found.kind == "throttled" and self._budget is not None:
+            elif diagnosis.kind == "throttled" and self._budget is not None:
                 pause_s = next(pauses_s, 0.0) * random.uniform(0.5, 1.0)
-                self._budget.close_for(_retry_after_s(answer) or pause_s)
+                self._budget.close_for(_retry_after_s(response) or pause_s)
                 if pause_s:
                     continue
-            error = self._status_error(answer, found, action, used, writes=body is not None)
-            raise error from ErrorStatus(answer.status, found)
+            error = self._status_error(response, diagnosis, action, auth, is_write=body is not None)
+            raise error from ErrorStatus(response.status, diagnosis)
 
     def invalid_response(self, action: str, why: object, *, writes: bool = False) -> ProviderError:
         """Return the error to raise for a 2xx response whose body cannot be used."""
@@ -297,20 +297,20 @@ class HttpApi:
         return Authorization(headers, tuple(v.removeprefix("Bearer ") for v in headers.values()))
 
     async def _renew_secrets(
-        self, method: str, url: str, body: bytes | None, used: Authorization
+        self, method: str, url: str, body: bytes | None, auth: Authorization
     ) -> bool:
-        """Reload the credentials, and return whether they now differ from ``used``."""
+        """Reload the credentials, and return whether they now differ from ``auth``."""
         with trio.move_on_after(RENEW_S_MAX):
             await trio.to_thread.run_sync(
                 self._renew, abandon_on_cancel=True, limiter=self._reload_limiter
             )
         # Compare the secrets, because a concurrent request may have reloaded them first.
-        return (await self._authorize(method, url, body or b"")).secrets != used.secrets
+        return (await self._authorize(method, url, body or b"")).secrets != auth.secrets
 
     async def _send(
-        self, method: str, url: str, action: str, body: bytes | None, used: Authorization
+        self, method: str, url: str, action: str, body: bytes | None, auth: Authorization
     ) -> ClientResponse:
-        headers = {"Accept": self._media_type, **used.headers}
+        headers = {"Accept": self._media_type, **auth.headers}
         if body is not None:
             headers["Content-Type"] = self._media_type
         try:
@@ -318,14 +318,14 @@ class HttpApi:
             return await send_request(
                 client,
                 client.build_request(method, url, headers=headers, content=body),
-                HttpDumpFormatter(used.hidden),
+                HttpDumpFormatter(auth.hidden),
                 self._dump,
                 s_max=READ_S_MAX if body is None else WRITE_S_MAX,
                 bytes_max=BODY_BYTES_MAX,
                 may_repeat=body is None,
             )
         except HttpFailure as error:
-            if body is not None and error.sent:
+            if body is not None and error.was_sent:
                 raise OutcomeUnknown(
                     f"{self._description} sent no complete response while {action} ({error}); the "
                     "outcome is unknown, so the zone will be read again"
@@ -334,14 +334,14 @@ class HttpApi:
                 raise ProviderTemporary(
                     f"{self._description} cannot be reached ({error}){self._connect_advice}"
                 ) from error
-            why = str(error)
-            hung_up = (
-                error.sent and error.partial is None and not isinstance(error, ResponseTimeout)
+            reason = str(error)
+            peer_closed = (
+                error.was_sent and error.partial is None and not isinstance(error, ResponseTimeout)
             )
-            if hung_up and self._hang_up_advice:
-                why += f"; {self._hang_up_advice}"
+            if peer_closed and self._hang_up_advice:
+                reason += f"; {self._hang_up_advice}"
             raise ProviderTemporary(
-                f"request to {self._description} failed while {action}: {why}"
+                f"request to {self._description} failed while {action}: {reason}"
             ) from error
 
     async def _get_client(self) -> HttpClient:
@@ -360,53 +360,53 @@ class HttpApi:
             )
         return self._client
 
-    def _diagnosis(self, answer: ClientResponse, advice: Mapping[int, str]) -> Diagnosis:
+    def _diagnosis(self, response: ClientResponse, advice: Mapping[int, str]) -> Diagnosis:
         """Combine the service's own diagnosis with what the HTTP status means everywhere."""
-        found = self._diagnose(answer)
-        if found.kind is None and answer.status == 429:
+        found = self._diagnose(response)
+        if found.kind is None and response.status == 429:
             found = found._replace(kind="throttled")
-        elif found.kind is None and answer.status in DENIED:
+        elif found.kind is None and response.status in DENIED_STATUSES:
             found = found._replace(kind="denied")
         if found.kind == "conflict":
             return found  # The advice for its status, such as a wrong URL for 404, does not apply.
-        return found._replace(advice=found.advice or advice.get(answer.status, ""))
+        return found._replace(advice=found.advice or advice.get(response.status, ""))
 
     def _status_error(
         self,
-        answer: ClientResponse,
+        response: ClientResponse,
         found: Diagnosis,
         action: str,
-        used: Authorization,
+        auth: Authorization,
         *,
-        writes: bool,
+        is_write: bool,
     ) -> ProviderError:
-        message = f"{self._description} returned HTTP {answer.status} while {action}"
+        message = f"{self._description} returned HTTP {response.status} while {action}"
         length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
-        words = Scrubber(used.hidden)(found.detail or answer.body.decode(errors="replace"))
-        if not found.detail and words.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
+        text = Scrubber(auth.hidden)(found.detail or response.body.decode(errors="replace"))
+        if not found.detail and text.lstrip()[:14].lower().startswith(("<!doctype html", "<html")):
             message += " (the response is an HTML page, not an API response)"
-        elif not (found.advice and _repeats_status(words, answer.status)):
-            shown = " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]
-            message += f" ({shown})" if shown else ""
+        elif not (found.advice and _repeats_status(text, response.status)):
+            excerpt = " ".join(escape_unprintable(text[: 4 * length_max]).split())[:length_max]
+            message += f" ({excerpt})" if excerpt else ""
         if found.advice:
             message += f"; {found.advice}"
         if found.kind == "throttled":
-            return ProviderTemporary(f"{message}; will retry", _retry_after_s(answer))
+            return ProviderTemporary(f"{message}; will retry", _retry_after_s(response))
         if found.kind == "conflict":
             return ProviderConflict(
                 f"{message}; nothing was written, and the zone will be read again"
             )
-        if answer.status < 500 and answer.status != 408:
+        if response.status < 500 and response.status != 408:
             return ProviderRefusal(message)
-        if writes:
+        if is_write:
             return OutcomeUnknown(f"{message}; the outcome is unknown")
-        return ProviderTemporary(f"{message}; will retry", _retry_after_s(answer))
+        return ProviderTemporary(f"{message}; will retry", _retry_after_s(response))
 
 
 def is_unreachable(failure: HttpFailure) -> bool:
     """Return whether no connection was made, for a reason other than TLS or the proxy."""
-    return not (failure.sent or failure.by_proxy or tls_cause(failure))
+    return not (failure.was_sent or failure.by_proxy or tls_cause(failure))
 
 
 def _repeats_status(body: str, status: int) -> bool:
@@ -415,9 +415,9 @@ def _repeats_status(body: str, status: int) -> bool:
     return body.strip() in (phrase, f'{{"error": "{phrase}"}}', f'{{"error":"{phrase}"}}')
 
 
-def _retry_after_s(answer: ClientResponse) -> float | None:
+def _retry_after_s(response: ClientResponse) -> float | None:
     """Return the response's Retry-After in seconds, or None if it has no such number."""
-    text = answer.headers.get("retry-after", "").strip()
+    text = response.headers.get("retry-after", "").strip()
     return min(float(text), RETRY_AFTER_S_MAX) if text.isascii() and text.isdecimal() else None
 
 
@@ -436,12 +436,12 @@ class JsonApi(HttpApi):
         """Send a request that changes data, with ``body`` as JSON; see `HttpApi.call`."""
         return await self.call(method, path, action, msgspec.json.encode(body), advice=advice)
 
-    def decode(self, body: bytes, action: str, kind: type[T], *, writes: bool = False) -> T:
+    def decode(self, body: bytes, action: str, kind: type[T], *, is_write: bool = False) -> T:
         """Decode the JSON ``body`` of a response as ``kind``, or raise `ProviderError`."""
         try:
             return msgspec.json.decode(body, type=kind)
         except msgspec.ValidationError as error:
-            raise self.invalid_response(action, error, writes=writes) from error
+            raise self.invalid_response(action, error, writes=is_write) from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            why = "the body is not JSON" + ("" if writes else self._url_advice)
-            raise self.invalid_response(action, why, writes=writes) from error
+            reason = "the body is not JSON" + ("" if is_write else self._url_advice)
+            raise self.invalid_response(action, reason, writes=is_write) from error

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from dnslb.providers.common.redaction import HIDDEN, Scrubber
+from dnslb.providers.common.redaction import REDACTED, Scrubber
 
-Dump = Callable[[str], None]
+DumpCallback = Callable[[str], None]
 """A callback that receives each HTTP request and response as text, possibly of several lines."""
 
 BODY_LENGTH_MAX = 8192
-_SHOWN = frozenset(
+_VISIBLE_HEADERS = frozenset(
     {
         "accept",
         "accept-encoding",
@@ -32,13 +32,13 @@ class HttpDumpFormatter:
     """Renders HTTP requests and responses as text that is safe to log.
 
     Headers that are not on the allowlist are shown as ``***``. The plain-text ``secrets`` are then
-    redacted everywhere, in case the server echoes them. With ``private``, bodies are hidden
+    redacted everywhere, in case the server echoes them. With ``hide_body``, bodies are hidden
     entirely.
     """
 
-    def __init__(self, secrets: Iterable[str], *, private: bool = False) -> None:
+    def __init__(self, secrets: Iterable[str], *, hide_body: bool = False) -> None:
         self._scrub = Scrubber(secrets)
-        self._private = private
+        self._hide_body = hide_body
 
     def request(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> str:
         return self._format(f"> {method} {url}", headers, body)
@@ -50,15 +50,15 @@ class HttpDumpFormatter:
         """Return ``text`` with all secrets redacted."""
         return self._scrub(text)
 
-    def _format(self, first: str, headers: Mapping[str, str], body: bytes) -> str:
-        mark = first[0]
-        lines = [first]
+    def _format(self, start_line: str, headers: Mapping[str, str], body: bytes) -> str:
+        mark = start_line[0]
+        lines = [start_line]
         lines += [
-            f"{mark} {name.lower()}: {value if name.lower() in _SHOWN else HIDDEN}"
+            f"{mark} {name.lower()}: {value if name.lower() in _VISIBLE_HEADERS else REDACTED}"
             for name, value in headers.items()
         ]
         if body:
-            lines.append(f"{mark} {HIDDEN}" if self._private else f"{mark} {self._body(body)}")
+            lines.append(f"{mark} {REDACTED}" if self._hide_body else f"{mark} {self._body(body)}")
         return "\n".join(escape_unprintable(self.redact(line)) for line in lines)
 
     def _body(self, body: bytes) -> str:

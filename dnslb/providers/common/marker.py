@@ -27,7 +27,7 @@ _TOKEN = re.compile(
 _NAMES = "~names~"
 _APEX = "@"
 SINGLETON_TERM = 0
-_RESET = (
+_RESET_ADVICE = (
     "If the instance that wrote the marker is permanently stopped, run "
     "'dnslb fence reset {zone} --config FILE' and restart this instance"
 )
@@ -52,12 +52,12 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
         )
     if not _TOKEN.fullmatch(text):
         raise InvalidValue("cannot build an ownership marker: the owner id or nonce is empty")
-    begin = _NAMES
+    separator = _NAMES
     for name in names:
-        more = begin + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
+        more = separator + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
         if len(text) + len(more) > TEXT_BYTES_MAX:
             break
-        text, begin = text + more, "~"
+        text, separator = text + more, "~"
     return text
 
 
@@ -66,28 +66,28 @@ def parse_marker(text: str) -> FencingToken:
 
     Raises `InvalidValue` for any text that `format_marker` would not produce.
     """
-    found = _TOKEN.fullmatch(text)
-    if found is not None:
-        owner, epoch, term, nonce = found.groups()
-        nonce, begin, listed = nonce.partition(_NAMES)
+    match = _TOKEN.fullmatch(text)
+    if match is not None:
+        owner, epoch, term, nonce = match.groups()
+        nonce, separator, name_list = nonce.partition(_NAMES)
         token = FencingToken(unquote(owner), int(epoch), int(term), unquote(nonce))
         # Accept only the canonical spelling, so that comparing texts and comparing tokens agree.
-        if nonce and format_marker(token) + begin + listed == text:
+        if nonce and format_marker(token) + separator + name_list == text:
             return token
-    shown = truncate(text, 80, "...")
+    excerpt = truncate(text, 80, "...")
     raise InvalidValue(
-        f"invalid ownership marker {shown!r}; expected 'dnslb owner=ID epoch=N term=N nonce=HEX'"
+        f"invalid ownership marker {excerpt!r}; expected 'dnslb owner=ID epoch=N term=N nonce=HEX'"
     )
 
 
 def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
     """Return the managed names that are listed in the ownership marker ``texts`` of ``zone``."""
-    found = []
+    names = []
     for text in texts:
         for one in filter(None, text.partition(_NAMES)[2].split("~")):
             with suppress(InvalidValue):
-                found.append(zone if unquote(one) == _APEX else to_name(f"{unquote(one)}.{zone}"))
-    return tuple(found)
+                names.append(zone if unquote(one) == _APEX else to_name(f"{unquote(one)}.{zone}"))
+    return tuple(names)
 
 
 def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
@@ -96,7 +96,7 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
     Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
     zone's owner is ambiguous.
     """
-    where = f"at {marker_name(zone)}"
+    location = f"at {marker_name(zone)}"
     tokens: set[FencingToken] = set()
     # Sort the markers, because servers shuffle records and 'fence reset' compares this function's
     # error message between reads.
@@ -105,25 +105,25 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
             tokens.add(parse_marker(text))
         except InvalidValue as error:
             raise ProviderRefusal(
-                f"unexpected TXT record {where} ({error}); if nothing else needs the record, "
+                f"unexpected TXT record {location} ({error}); if nothing else needs the record, "
                 f"remove it with 'dnslb fence reset {zone} --config FILE'"
             ) from error
     if not tokens:
         return None
-    held = max(tokens, key=lambda token: (token.epoch, token.term))
+    top_token = max(tokens, key=lambda token: (token.epoch, token.term))
     competing_tokens = [
         token
-        for token in tokens - {held}
-        if token.owner_id != held.owner_id or token[1:3] == held[1:3]
+        for token in tokens - {top_token}
+        if token.owner_id != top_token.owner_id or token[1:3] == top_token[1:3]
     ]
     if competing_tokens:
-        owners = " and ".join(sorted({token.owner_id for token in (held, *competing_tokens)}))
+        owners = " and ".join(sorted({token.owner_id for token in (top_token, *competing_tokens)}))
         raise ProviderRefusal(
-            f"conflicting ownership markers {where}: several writers ({owners}) claim the "
+            f"conflicting ownership markers {location}: several writers ({owners}) claim the "
             "zone, so it will not be updated; stop the other writers, then remove the markers "
             f"with 'dnslb fence reset {zone} --config FILE'"
         )
-    return held
+    return top_token
 
 
 def newest_token_or_none(zone: str, texts: Iterable[str]) -> FencingToken | None:
@@ -137,30 +137,30 @@ def newest_token_or_none(zone: str, texts: Iterable[str]) -> FencingToken | None
     return None
 
 
-def check_can_write(zone: str, held: FencingToken | None, token: FencingToken) -> None:
-    """Raise unless the zone's ownership marker (``held``) contains exactly our ``token``.
+def check_can_write(zone: str, stored: FencingToken | None, token: FencingToken) -> None:
+    """Raise unless the zone's ownership marker (``stored``) contains exactly our ``token``.
 
     Raises `ProviderRefusal` if the marker has another owner id, `FenceLost` if a newer writer with
     our owner id holds it, and `MarkerChanged` for any other difference. In that last case
     `check_can_acquire` decides whether the marker may be acquired again.
     """
-    if held == token:
+    if stored == token:
         return
-    if held is None:
+    if stored is None:
         raise MarkerChanged(
             f"the ownership marker of {zone} is missing (it was deleted, or the zone was "
             "replaced); dnslb will recreate it before the next update"
         )
-    _check_owner(zone, held, token, old_owner=None)
-    if (held.epoch, held.term) > (token.epoch, token.term):
+    _check_owner(zone, stored, token, old_owner=None)
+    if (stored.epoch, stored.term) > (token.epoch, token.term):
         raise FenceLost(
             f"the ownership marker of {zone} is held by a newer instance with owner id "
-            f"{held.owner_id!r} ({_describe_terms(held, token)}), so this instance has stopped "
+            f"{stored.owner_id!r} ({_describe_terms(stored, token)}), so this instance has stopped "
             "writing"
         )
     raise MarkerChanged(
         f"the ownership marker of {zone} was written by another dnslb process with owner id "
-        f"{held.owner_id!r} ({_describe_terms(held, token)}); this instance will try to "
+        f"{stored.owner_id!r} ({_describe_terms(stored, token)}); this instance will try to "
         "reacquire the marker before its next update, and will stop writing if the other "
         "process is newer"
     )
@@ -171,7 +171,7 @@ def check_can_acquire(
     held: FencingToken | None,
     token: FencingToken,
     takeover: Takeover = Takeover(),
-    listed: Collection[str] = (),
+    marker_names: Collection[str] = (),
 ) -> None:
     """Raise unless our ``token`` may replace ``held``, the token in the zone's ownership marker.
 
@@ -181,54 +181,54 @@ def check_can_acquire(
     - by a single instance that wrote the marker before it was restarted;
     - by another owner that the operator has told to adopt the zone.
 
-    ``listed`` has the managed names in the existing marker. Raises `ProviderRefusal` for another
-    owner id, and `FenceLost` if our token is not newer.
+    ``marker_names`` has the managed names in the existing marker. Raises `ProviderRefusal` for
+    another owner id, and `FenceLost` if our token is not newer.
     """
     if held is None or held == token:
         return
     if held.owner_id != token.owner_id:
-        _check_owner(zone, held, token, takeover.over)
+        _check_owner(zone, held, token, takeover.previous_owner)
         return
-    before, now = (held.epoch, held.term), (token.epoch, token.term)
-    is_single = before == now and token.term == SINGLETON_TERM
+    zone_version, now = (held.epoch, held.term), (token.epoch, token.term)
+    is_single = zone_version == now and token.term == SINGLETON_TERM
     is_next_run = is_single and (takeover.runs is None or is_earlier_run(held.nonce, takeover.runs))
-    if before < now or is_next_run:
+    if zone_version < now or is_next_run:
         return
-    if listed and takeover.names and not set(listed) & set(takeover.names):
+    if marker_names and takeover.names and not set(marker_names) & set(takeover.names):
         raise FenceLost(
             f"another installation seems to use your owner id {held.owner_id!r}: the ownership "
             f"marker of {zone} is newer than this instance's and lists names that are not "
-            f"configured here ({', '.join(sorted(listed)[:3])}); the zone will not be updated"
+            f"configured here ({', '.join(sorted(marker_names)[:3])}); the zone will not be updated"
         )
     if is_single:
         raise FenceLost(
             f"the zone {zone} will not be updated: its ownership marker was written by a dnslb "
             "process that this instance has no record of. Either another instance runs with a "
             "copy of this state directory, or an old backup was restored here. "
-            f"{_RESET.format(zone=zone)}"
+            f"{_RESET_ADVICE.format(zone=zone)}"
         )
     raise FenceLost(
         f"the ownership marker of {zone} is held by another instance with owner id "
         f"{held.owner_id!r} ({_describe_terms(held, token)}), so this instance does not update "
-        f"the zone. {_RESET.format(zone=zone)}"
+        f"the zone. {_RESET_ADVICE.format(zone=zone)}"
     )
 
 
-def _describe_terms(held: FencingToken, token: FencingToken) -> str:
+def _describe_terms(zone_token: FencingToken, token: FencingToken) -> str:
     """Compare the marker's token with ours by the first part in which they differ."""
-    if held.epoch != token.epoch:
-        return f"epoch {held.epoch}; ours is epoch {token.epoch}"
-    if held.term != token.term:
-        return f"term {held.term}; ours is term {token.term}"
+    if zone_token.epoch != token.epoch:
+        return f"epoch {zone_token.epoch}; ours is epoch {token.epoch}"
+    if zone_token.term != token.term:
+        return f"term {zone_token.term}; ours is term {token.term}"
     return "same epoch and term as ours"
 
 
-def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
+def check_can_reset(zone: str, held: FencingToken | None, expected: FencingToken | None) -> None:
     """Raise `ProviderConflict` if the marker to remove (``held``) is not the expected one.
 
-    ``only`` is the token that the caller expects; None allows removing any marker.
+    ``expected`` is the token that the caller expects; None allows removing any marker.
     """
-    if only is not None and held is not None and held != only:
+    if expected is not None and held is not None and held != expected:
         raise ProviderConflict(
             f"the ownership marker of {zone} was not removed, because it has changed since it "
             f"was read (it now has owner id {held.owner_id!r}, epoch {held.epoch}, term "

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator
 from html import escape
 from urllib.parse import quote, quote_plus
 
-HIDDEN = "***"
+REDACTED = "***"
 LINE_LENGTH_MIN = 8
 _ENCODED_LENGTH_MIN = 4
-_URL_SAFE = str.maketrans("+/", "-_")
+_URL_SAFE_TABLE = str.maketrans("+/", "-_")
 
 
 class Scrubber:
@@ -32,7 +32,7 @@ class Scrubber:
         if is_cut:
             text = text[self._leading_secret_length(text) :]
         for secret in self._patterns:
-            text = text.replace(secret, HIDDEN)
+            text = text.replace(secret, REDACTED)
         return text
 
     def _leading_secret_length(self, text: str) -> int:
@@ -49,10 +49,10 @@ def _encoded_forms(secret: str) -> Iterator[str]:
     These are the secret itself; its URL, JSON, HTML and `repr` escapes, nested up to two deep; its
     base64 and hex encodings; and the individual lines of a long secret such as a private key.
     """
-    once = {secret, *_escaped(secret)}
-    yield from once
-    for encoding in once:
-        yield from _escaped(encoding)
+    base_forms = {secret, *_escaped_forms(secret)}
+    yield from base_forms
+    for encoding in base_forms:
+        yield from _escaped_forms(encoding)
     data = secret.encode(errors="surrogatepass")
     if len(data) >= _ENCODED_LENGTH_MIN:
         yield from (data.hex(), data.hex().upper())
@@ -60,14 +60,14 @@ def _encoded_forms(secret: str) -> Iterator[str]:
     yield from (line for line in secret.split() if len(line) >= LINE_LENGTH_MIN)
 
 
-def _escaped(text: str) -> Iterator[str]:
+def _escaped_forms(text: str) -> Iterator[str]:
     data = text.encode(errors="surrogatepass")
-    for quoted in (quote(data, safe=""), quote(data), quote_plus(data)):
-        yield quoted
-        yield re.sub("%..", lambda found: found[0].lower(), quoted)
+    for url_form in (quote(data, safe=""), quote(data), quote_plus(data)):
+        yield url_form
+        yield re.sub("%..", lambda found: found[0].lower(), url_form)
     for ascii_only in (True, False):
-        written = json.dumps(text, ensure_ascii=ascii_only)[1:-1]
-        yield from (written, written.replace("/", "\\/"))
+        json_form = json.dumps(text, ensure_ascii=ascii_only)[1:-1]
+        yield from (json_form, json_form.replace("/", "\\/"))
     yield repr(text)[1:-1]
     yield text.replace("\\", "\\\\").replace("'", "\\'")
     yield escape(text)
@@ -79,7 +79,7 @@ def _base64_fragments(data: bytes) -> Iterator[str]:
     An example is the password in an encoded ``user:password``. All three byte alignments are
     covered. Characters that also depend on the neighbouring bytes are left out.
     """
-    for before in range(3):
-        whole = b64encode(bytes(before) + data)
-        inner = whole[-(-8 * before // 6) : 8 * (before + len(data)) // 6].decode()
-        yield from (inner, inner.translate(_URL_SAFE))
+    for offset in range(3):
+        base64_bytes = b64encode(bytes(offset) + data)
+        fragment = base64_bytes[-(-8 * offset // 6) : 8 * (offset + len(data)) // 6].decode()
+        yield from (fragment, fragment.translate(_URL_SAFE_TABLE))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from dnslb.advice.proxied_names import last_proxied_record
+from dnslb.advice.proxied_names import last_record_blocker
 from dnslb.errors import OutcomeUnknown, ProviderConflict
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME
@@ -94,8 +94,8 @@ class RRsetEdit:
 
 def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
     """Return ``names``, the marker's name, and the ancestors at which a delegation could be."""
-    cuts = {cut for name in names for cut in ancestors(name, zone)}
-    return frozenset({*names, *cuts, marker_name(zone)})
+    ancestor_names = {ancestor for name in names for ancestor in ancestors(name, zone)}
+    return frozenset({*names, *ancestor_names, marker_name(zone)})
 
 
 class ZoneSnapshot:
@@ -123,13 +123,13 @@ class ZoneSnapshot:
             self._add(record)
         self.refused |= {name: why for name, why in contents.refused.items() if name in names}
         self.rrsets = {key: _rrset(key, self._records[key]) for key in sorted(self._records)}
-        marks = self.rrsets.pop(self.marker, None)
-        self.marker_texts = () if marks is None else marks.values
+        marker_rrset = self.rrsets.pop(self.marker, None)
+        self.marker_texts = () if marker_rrset is None else marker_rrset.values
 
     def _add(self, record: ServiceRecord) -> None:
         name, rtype = key = RRsetKey(record.name, record.rtype)
         if key == self.marker:
-            self._store_record(record, _unquoted(record.value))
+            self._store_record(record, _strip_quotes(record.value))
         elif rtype == "NS" and name != self.zone:
             self._block_names_below(name, f"is at or below the NS records of {name}")
         elif rtype == "DNAME":
@@ -150,13 +150,13 @@ class ZoneSnapshot:
                 "delete that record, or remove the name from dnslb",
             )
 
-    def _block_names_below(self, cut: str, why: str, except_name: str = "") -> None:
-        """Block all managed names at or below ``cut``, except for the name ``except_name``."""
+    def _block_names_below(self, zone_cut: str, reason: str, except_name: str = "") -> None:
+        """Block all managed names at or below ``zone_cut``, except for ``except_name``."""
         for name in self.names - {except_name}:
-            if is_within(name, cut):
+            if is_within(name, zone_cut):
                 self.refused[name] = Blocker(
-                    f"{name} {why}, so the zone {self.zone} does not serve it",
-                    f"delete that record at {cut}, or remove the name from dnslb",
+                    f"{name} {reason}, so the zone {self.zone} does not serve it",
+                    f"delete that record at {zone_cut}, or remove the name from dnslb",
                 )
 
     def _add_address(self, key: RRsetKey, record: ServiceRecord) -> None:
@@ -172,17 +172,17 @@ class ZoneSnapshot:
 
     def _store_record(self, record: ServiceRecord, value: str) -> None:
         """Store ``record``, using ``value``, the normalized form of its value."""
-        kept = record if value == record.value else replace(record, value=value)
-        self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(kept)
+        normalized_record = record if value == record.value else replace(record, value=value)
+        self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(normalized_record)
 
     def attributes(self, keys: Iterable[RRsetKey]) -> dict[RRsetKey, RecordAttributes]:
         """Return the record attributes of those RRsets in ``keys`` that have any."""
-        found = {}
+        attributes_by_key = {}
         for key in keys:
             records = self._records.get(key, ())
-            if known := {r.value: r.attributes for r in records if r.attributes is not None}:
-                found[key] = tuple(sorted(known.items()))
-        return found
+            if by_value := {r.value: r.attributes for r in records if r.attributes is not None}:
+                attributes_by_key[key] = tuple(sorted(by_value.items()))
+        return attributes_by_key
 
     @property
     def token(self) -> FencingToken | None:
@@ -225,8 +225,8 @@ class ZoneSnapshot:
             is_cname = change.key.rtype == CNAME
             if is_cname and after is not None and (conflict := self.cname_conflict(name)):
                 raise conflict_error(conflict, self.zone)
-            if (why := self.refused.get(name)) is not None:
-                raise WriteBlocked(why, f"nothing was written to {self.zone}: {why}")
+            if (blocker := self.refused.get(name)) is not None:
+                raise WriteBlocked(blocker, f"nothing was written to {self.zone}: {blocker}")
             if self.rrsets.get(change.key) != change.before:
                 raise ProviderConflict(
                     f"{change.key} in {self.zone} has changed since it was read, so nothing "
@@ -238,20 +238,20 @@ class ZoneSnapshot:
                     "written"
                 )
             edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
-            proxied = name in self.contents.proxied or change.proxied
-            edits.append(replace(edit, proxied=proxied, attributes=change.attributes))
+            is_proxied = name in self.contents.proxied or change.proxied
+            edits.append(replace(edit, proxied=is_proxied, attributes=change.attributes))
         return edits
 
     def _check_proxied(self, changes: Sequence[Change]) -> None:
         """Raise `WriteBlocked` if ``changes`` remove the last address of a name whose traffic the
         service proxies (such as Cloudflare), unless the operator released that name.
         """
-        removed = {c.key.name for c in changes if c.after is None and c.cause != "release"}
-        for name in sorted(removed & self.contents.proxied):
-            after = self.rrsets | {change.key: change.after for change in changes}
-            if not any(after.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
-                why = last_proxied_record(name)
-                raise WriteBlocked(why, f"nothing was written to {self.zone}: {why}")
+        removed_names = {c.key.name for c in changes if c.after is None and c.cause != "release"}
+        for name in sorted(removed_names & self.contents.proxied):
+            new_rrsets = self.rrsets | {change.key: change.after for change in changes}
+            if not any(new_rrsets.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
+                blocker = last_record_blocker(name)
+                raise WriteBlocked(blocker, f"nothing was written to {self.zone}: {blocker}")
 
     def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
         """Return a simulated address withdrawal for each RRset at ``names``, to test that failover
@@ -270,13 +270,13 @@ class ZoneSnapshot:
 
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
         """Return the RRsets at ``names`` that could not fail over, each with the reason."""
-        unready = self.contents.unready
-        found = {} if unready is None else block_names(names, unready)
+        zone_blocker = self.contents.unready
+        zone_blockers = {} if zone_blocker is None else block_names(names, zone_blocker)
         for name, blocker in self.refused.items():
             if name in names:  # Report a blocked name even if it has no addresses yet.
-                found |= block_names([name], blocker)
+                zone_blockers |= block_names([name], blocker)
         trials = self.trial_withdrawals(names)
-        return found | refused_changes(trials, lambda change: self.edits([change]))
+        return zone_blockers | refused_changes(trials, lambda change: self.edits([change]))
 
     def confirm_changes(self, changes: Sequence[Change], *, keeps_ttls: bool) -> WriteReceipt:
         """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.
@@ -290,10 +290,10 @@ class ZoneSnapshot:
             is_pending = keeps_ttls and rrset == change.before != change.after
             if _values(rrset) != _values(change.after) or is_pending:
                 raise self._mismatch_error(changes, stored_rrsets, change.key)
-        kept = tuple(rrset for rrset in stored_rrsets if rrset is not None)
+        present_rrsets = tuple(rrset for rrset in stored_rrsets if rrset is not None)
         notices = _ttl_notices(changes, stored_rrsets, self.contents.proxied)
-        proxied = self.contents.proxied.intersection(change.key.name for change in changes)
-        return WriteReceipt(rrsets=kept, notices=tuple(notices), proxied=proxied)
+        proxied_names = self.contents.proxied.intersection(change.key.name for change in changes)
+        return WriteReceipt(rrsets=present_rrsets, notices=tuple(notices), proxied=proxied_names)
 
     def _mismatch_error(
         self, changes: Sequence[Change], stored_rrsets: Sequence[RRset | None], key: RRsetKey
@@ -309,7 +309,7 @@ class ZoneSnapshot:
         )
 
 
-def _unquoted(value: str) -> str:
+def _strip_quotes(value: str) -> str:
     """Strip the surrounding quotes that only some services put on TXT values."""
     if len(value) >= 2 and value[0] == value[-1] == '"':
         return value[1:-1]
@@ -326,10 +326,10 @@ def _values(rrset: RRset | None) -> tuple[str, ...]:
 
 
 def _ttl_notices(
-    changes: Iterable[Change], stored_rrsets: Iterable[RRset | None], proxied: Collection[str]
+    changes: Iterable[Change], stored_rrsets: Iterable[RRset | None], proxied_names: Collection[str]
 ) -> Iterator[str]:
     for change, rrset in zip(changes, stored_rrsets, strict=True):
-        if change.key.name in proxied:
+        if change.key.name in proxied_names:
             continue  # The TTL of a proxied name is fixed, and does not delay a failover.
         if rrset is not None and change.after is not None and rrset.ttl != change.after.ttl:
             yield (

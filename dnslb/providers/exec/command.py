@@ -36,7 +36,7 @@ class DnsCommand:
         variables: Collection[str] = (),
         secrets: Callable[[], Iterable[str]] = tuple,
     ) -> None:
-        self._words = shlex.split(command)
+        self._argv = shlex.split(command)
         self._variables = variables
         self._secrets = secrets
 
@@ -55,22 +55,22 @@ class DnsCommand:
                 raise ProviderRefusal(
                     f"exec-command was not run, because it could take {argument!r} for an option"
                 )
-        if unset := [name for name in self._variables if name not in os.environ]:
+        if unset_names := [name for name in self._variables if name not in os.environ]:
             raise ProviderRefusal(
-                f"exec-environment lists {', '.join(unset)}, which dnslb's environment lacks"
+                f"exec-environment lists {', '.join(unset_names)}, which dnslb's environment lacks"
             )
         environment = without_secrets(os.environ) | {n: os.environ[n] for n in self._variables}
-        words, is_set = [*self._words, *arguments], "set" in arguments[:1]
+        argv, is_set = [*self._argv, *arguments], "set" in arguments[:1]
         try:
             return await capture_command(
-                words, CALL_S_MAX, OUTPUT_BYTES_MAX, environment, needs_all_output=not is_set
+                argv, CALL_S_MAX, OUTPUT_BYTES_MAX, environment, needs_all_output=not is_set
             )
         except OSError as error:
-            why = await trio.to_thread.run_sync(
-                why_not_executable, words[0], abandon_on_cancel=True
+            reason = await trio.to_thread.run_sync(
+                why_not_executable, argv[0], abandon_on_cancel=True
             )
-            why = why or f"{words[0]!r} cannot be run: {error.strerror or error}"
-            raise ProviderRefusal(self.scrub(f"exec-command {why}")) from error
+            reason = reason or f"{argv[0]!r} cannot be run: {error.strerror or error}"
+            raise ProviderRefusal(self.scrub(f"exec-command {reason}")) from error
 
     def failure(self, kind: type[ProviderError], call: str, ended: CapturedOutput) -> ProviderError:
         """Return the error for a ``call`` that did not succeed, with the end of its output."""
@@ -86,13 +86,13 @@ class DnsCommand:
             outcome = f"was killed by signal {-ended.code}"
         else:
             outcome = f"exited with {ended.code}"
-        return kind(f"exec-command '{call}' {outcome}{self.quote(ended)}")
+        return kind(f"exec-command '{call}' {outcome}{self.quote_output(ended)}")
 
-    def quote(self, ended: CapturedOutput) -> str:
+    def quote_output(self, output: CapturedOutput) -> str:
         """Return ": " and the end of both output streams, without secrets; "" if they are empty."""
         # Output that was cut off at the limit may end in the middle of a secret.
-        stdout = b"" if len(ended.stdout) > OUTPUT_BYTES_MAX else ended.stdout[-STDERR_BYTES_MAX:]
-        texts = (self._decode(ended.stderr), self._decode(stdout))
+        stdout = b"" if len(output.stdout) > OUTPUT_BYTES_MAX else output.stdout[-STDERR_BYTES_MAX:]
+        texts = (self._decode(output.stderr), self._decode(stdout))
         tails = [bounded_message(text.rstrip()[-MESSAGE_LENGTH_MAX:]) for text in texts]
         return f": {'; '.join(filter(None, tails))}" if any(tails) else ""
 

@@ -25,33 +25,33 @@ def parse_records(output: bytes, zone: str, scrub: Callable[[str], str]) -> list
     ``scrub`` removes secrets from the line that the error quotes.
     """
     records = []
-    for number, line in enumerate(output.decode(errors="replace").split("\n"), 1):
+    for line_number, line in enumerate(output.decode(errors="replace").split("\n"), 1):
         try:
             if line.strip():
                 records.append(_parse_line(line.strip(), zone))
         except InvalidValue as error:
-            shown = bounded_message(scrub(line))
-            raise InvalidValue(f"line {number} is {shown!r}; {error}") from None
+            excerpt = bounded_message(scrub(line))
+            raise InvalidValue(f"line {line_number} is {excerpt!r}; {error}") from None
     return records
 
 
 def without_records(output: bytes, zone: str) -> bytes:
     """Return the lines of ``output`` that are not records of ``zone``, such as an error message."""
-    others = []
+    other_lines = []
     for line in output.split(b"\n"):
         try:
             _parse_line(line.decode(errors="replace").strip(), zone)
         except InvalidValue:
-            others.append(line)
-    return b"\n".join(others)
+            other_lines.append(line)
+    return b"\n".join(other_lines)
 
 
 def _parse_line(line: str, zone: str) -> ServiceRecord:
-    if (found := _LINE.fullmatch(line)) is None:
+    if (match := _LINE.fullmatch(line)) is None:
         raise InvalidValue("expected NAME TTL TYPE VALUE")
-    name, rtype, value = found[1].lower().removesuffix("."), found[3], found[4]
+    name, rtype, value = match[1].lower().removesuffix("."), match[3], match[4]
     if not is_within(name, zone):
         raise InvalidValue(f"expected a fully qualified name in {zone}")
     if rtype in ADDRESS_RTYPES and address_of(value, rtype) is None:
         raise InvalidValue(f"expected one IPv{4 if rtype == 'A' else 6} address")
-    return ServiceRecord(name, rtype, int(found[2]), value)
+    return ServiceRecord(name, rtype, int(match[2]), value)

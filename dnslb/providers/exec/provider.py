@@ -33,9 +33,9 @@ from dnslb.providers.exec.output import parse_records, without_records
 BATCH_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
 NAMES_PER_CALL_MAX = 500
-AT_ONCE_MAX = 8
+PARALLEL_MAX = 8
 """The maximum number of concurrent commands."""
-_WITHOUT_TXT = 'if the server cannot store TXT records, set exec-ownership = "off"'
+_NO_TXT_ADVICE = 'if the server cannot store TXT records, set exec-ownership = "off"'
 
 
 class ExecProvider(ServiceProvider):
@@ -51,7 +51,7 @@ class ExecProvider(ServiceProvider):
         clock: Clock | None = None,
     ) -> None:
         capabilities = Capabilities(
-            batch_max=BATCH_MAX, zones_at_once=AT_ONCE_MAX, write_s_max=CALL_S_MAX
+            batch_max=BATCH_MAX, zones_at_once=PARALLEL_MAX, write_s_max=CALL_S_MAX
         )
         service = ExecService(command, zones, ownership=ownership)
         super().__init__(service, owner_id, capabilities, ownership=ownership, clock=clock)
@@ -65,12 +65,14 @@ class ExecService:
     keeps_ttls = False
 
     def __init__(self, command: DnsCommand, zones: Collection[str], *, ownership: bool) -> None:
-        async def configured() -> Collection[str]:
+        async def configured_zones() -> Collection[str]:
             await trio.lowlevel.checkpoint()
             return zones
 
-        self.zones = AsyncCache(configured)
-        self._session = partial(ExecSession, command, zones, ownership, trio.Semaphore(AT_ONCE_MAX))
+        self.zones = AsyncCache(configured_zones)
+        self._session = partial(
+            ExecSession, command, zones, ownership, trio.Semaphore(PARALLEL_MAX)
+        )
 
     def session(self, purpose: str = "") -> ExecSession:
         return self._session()
@@ -84,39 +86,39 @@ class ExecSession:
     zones: Collection[str]
     ownership: bool
     slots: trio.Semaphore
-    accepted: list[tuple[RRsetEdit, str]] = field(default_factory=list)
+    accepted_edits: list[tuple[RRsetEdit, str]] = field(default_factory=list)
     """Each edit whose ``set`` exited with 0, and the quote of its output."""
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
         if zone not in self.zones:
             raise ProviderRefusal(f"{zone} is not listed in exec-zones")
         plain = set(names) - {marker_name(zone)}
-        wanted = plain.union(*(wildcards_above(name, zone) for name in plain))
+        query_names = plain.union(*(wildcards_above(name, zone) for name in plain))
         if self.ownership:
-            wanted.add(marker_name(zone))
-        ordered = sorted(wanted)
+            query_names.add(marker_name(zone))
+        sorted_names = sorted(query_names)
         records: list[ServiceRecord] = []
-        for at in range(0, len(ordered), NAMES_PER_CALL_MAX):
-            records += await self._get(zone, ordered[at : at + NAMES_PER_CALL_MAX])
-        wildcards = find_wildcards(zone, plain, ((one.name, one.rtype) for one in records))
+        for start in range(0, len(sorted_names), NAMES_PER_CALL_MAX):
+            records += await self._get(zone, sorted_names[start : start + NAMES_PER_CALL_MAX])
+        wildcards = find_wildcards(zone, plain, ((record.name, record.rtype) for record in records))
         # The rest of the zone was not read, so it never counts as empty.
         total = len(records) + 1
         return ZoneContents([r for r in records if r.name in names], total, wildcards=wildcards)
 
     async def _get(self, zone: str, names: Sequence[str]) -> list[ServiceRecord]:
-        await CURRENT_TURN.get().give_way()
+        await CURRENT_TURN.get().yield_to_failovers()
         async with self.slots:
-            ended = await self.command.run(["get", zone, *names])
-        if ended.code != 0:
-            if len(ended.stdout) <= OUTPUT_BYTES_MAX:
-                ended = ended._replace(stdout=without_records(ended.stdout, zone))
-            raise self.command.failure(ProviderTemporary, f"get {zone}", ended)
+            output = await self.command.run(["get", zone, *names])
+        if output.code != 0:
+            if len(output.stdout) <= OUTPUT_BYTES_MAX:
+                output = output._replace(stdout=without_records(output.stdout, zone))
+            raise self.command.failure(ProviderTemporary, f"get {zone}", output)
         try:
-            records = parse_records(ended.stdout, zone, self.command.scrub)
+            records = parse_records(output.stdout, zone, self.command.scrub)
         except InvalidValue as error:
             raise ProviderRefusal(f"invalid output of exec-command 'get {zone}': {error}") from None
-        wanted = frozenset(names)
-        return [one for one in records if one.name in wanted]
+        requested_names = frozenset(names)
+        return [record for record in records if record.name in requested_names]
 
     async def prepare_edits(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
@@ -132,20 +134,20 @@ class ExecSession:
             name, rtype = edit.key
             if not edit.values and any(unwritten[key] for key in unwritten if key.name == name):
                 continue
-            await turn.give_way()
+            await turn.yield_to_failovers()
             if turn.is_displaced:
                 break
             async with self.slots:
                 ttl = edit.ttl if edit.values else 0
-                ended = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
-            if ended.code == 0:
+                output = await self.command.run(["set", zone, name, rtype, str(ttl), *edit.values])
+            if output.code == 0:
                 del unwritten[edit.key]
-                self.accepted.append((edit, self.command.quote(ended)))
+                self.accepted_edits.append((edit, self.command.quote_output(output)))
             else:
                 call = f"set {zone} {name} {rtype}"
-                failure = self.command.failure(OutcomeUnknown, call, ended)
+                failure = self.command.failure(OutcomeUnknown, call, output)
                 unwritten[edit.key] = OutcomeUnknown(f"{failure}{_marker_advice(zone, edit)}")
-            if ended.code is None:
+            if output.code is None:
                 break
         if unwritten:
             raise PartlyWritten(unwritten)
@@ -155,10 +157,10 @@ class ExecSession:
 
         If it printed nothing, a value that is neither old nor new does point to another writer.
         """
-        for edit, quote in self.accepted:
-            stored = {record.value for record in after.edit(edit.key, 0, ()).present}
-            known = {*edit.values, *(record.value for record in edit.present)}
-            if stored != set(edit.values) and (quote or stored <= known):
+        for edit, quote in self.accepted_edits:
+            stored_values = {record.value for record in after.edit(edit.key, 0, ()).present}
+            known_values = {*edit.values, *(record.value for record in edit.present)}
+            if stored_values != set(edit.values) and (quote or stored_values <= known_values):
                 raise OutcomeUnknown(
                     f"exec-command 'set {after.zone} {edit.key.name} {edit.key.rtype}' exited "
                     f"with 0, but 'get' does not return the change{quote}"
@@ -171,4 +173,4 @@ class ExecSession:
 
 def _marker_advice(zone: str, edit: RRsetEdit) -> str:
     """Return the advice for a failed ``edit`` if it was to create the ownership marker, else ""."""
-    return f"; {_WITHOUT_TXT}" if edit.key.name == marker_name(zone) and not edit.present else ""
+    return f"; {_NO_TXT_ADVICE}" if edit.key.name == marker_name(zone) and not edit.present else ""

@@ -16,7 +16,7 @@ class Listing:
     """The records that a service returned for a whole zone, or for some of its names."""
 
     records: Sequence[ServiceRecord]
-    complete: frozenset[str] = frozenset()
+    complete_names: frozenset[str] = frozenset()
     """Other names for which `HostedApi.read_name` happened to return all records."""
     refused: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that cannot be written for a service-specific reason."""

@@ -15,9 +15,9 @@ from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.generic_provider_adapter import text_records
 
-TEXTS = ("dnslb canary: former leader", "dnslb canary: new leader")
+CANARY_TEXTS = ("dnslb canary: former leader", "dnslb canary: new leader")
 TTL_S = 300
-_FALLBACK = (
+_FALLBACK_NOTE = (
     "dnslb still reads the marker before each write, so a stalled former leader can write at most "
     "once"
 )
@@ -34,20 +34,20 @@ class BatchConditionProbe:
         contents = await self._read(zone, name)
         if text_records(contents, name):
             raise ProviderRefusal(f"{name} already has a TXT record; choose an unused name")
-        former = await self._set_text(zone, name, contents, TEXTS[0])
+        old_contents = await self._set_text(zone, name, contents, CANARY_TEXTS[0])
         try:
-            await self._api.send(_raise_ttl(zone, name, former, former))
+            await self._api.send(_ttl_bump_batch(zone, name, old_contents, old_contents))
         except (ProviderConflict, ProviderRefusal) as error:
             if is_denied(error):
                 raise
             return ConditionResult(
                 "unsupported",
                 f"{service} does not support conditional updates, so dnslb sends unconditional "
-                f"ones. {_FALLBACK}. The valid test update was rejected: {error}",
+                f"ones. {_FALLBACK_NOTE}. The valid test update was rejected: {error}",
             )
-        current = await self._set_text(zone, name, await self._read(zone, name), TEXTS[1])
+        current = await self._set_text(zone, name, await self._read(zone, name), CANARY_TEXTS[1])
         try:
-            await self._api.send(_raise_ttl(zone, name, current, former))
+            await self._api.send(_ttl_bump_batch(zone, name, current, old_contents))
         except (ProviderConflict, ProviderRefusal) as error:
             if is_denied(error):
                 raise
@@ -60,48 +60,48 @@ class BatchConditionProbe:
         return ConditionResult(
             "ignored",
             f"{service} does not enforce conditional updates: it applied a test update based on an "
-            f"outdated ownership marker, so it does not stop a former leader. {_FALLBACK}",
+            f"outdated ownership marker, so it does not stop a former leader. {_FALLBACK_NOTE}",
         )
 
     async def clean(self, zone: str, name: str) -> None:
         contents = await self._read(zone, name)
-        present = text_records(contents, name)
-        if present and all(one.value.strip('"') in TEXTS for one in present):
-            edit = RRsetEdit(RRsetKey(name, "TXT"), present, TTL_S, ())
+        txt_records = text_records(contents, name)
+        if txt_records and all(record.value.strip('"') in CANARY_TEXTS for record in txt_records):
+            edit = RRsetEdit(RRsetKey(name, "TXT"), txt_records, TTL_S, ())
             await self._api.send(Batch(zone, contents, (edit,)))
 
     async def _read(self, zone: str, name: str) -> ZoneContents:
         records = (await self._api.read_name(zone, name)).records
-        return ZoneContents([one for one in records if one.name == name], len(records))
+        return ZoneContents([record for record in records if record.name == name], len(records))
 
     async def _set_text(
-        self, zone: str, name: str, before: ZoneContents, text: str
+        self, zone: str, name: str, old_contents: ZoneContents, text: str
     ) -> ZoneContents:
         """Write the TXT record that stands in for the ownership marker, as a new leader would.
 
         Returns the records of ``name`` as read back afterwards.
         """
-        edit = RRsetEdit(RRsetKey(name, "TXT"), text_records(before, name), TTL_S, (text,))
-        await self._api.send(Batch(zone, before, (edit,)))
-        after = await self._read(zone, name)
-        if [one.value.strip('"') for one in text_records(after, name)] != [text]:
+        edit = RRsetEdit(RRsetKey(name, "TXT"), text_records(old_contents, name), TTL_S, (text,))
+        await self._api.send(Batch(zone, old_contents, (edit,)))
+        new_contents = await self._read(zone, name)
+        if [record.value.strip('"') for record in text_records(new_contents, name)] != [text]:
             raise ProviderConflict(
                 f"the test TXT record at {name} differs from what dnslb just wrote; another writer "
                 "may have changed it"
             )
-        return after
+        return new_contents
 
 
 def _address_edit(name: str, contents: ZoneContents) -> RRsetEdit:
     """Return the edit that adds a second to the TTL of the A record at ``name``."""
-    present = tuple(one for one in contents.records if one.rtype == "A")
-    if not present:
+    a_records = tuple(record for record in contents.records if record.rtype == "A")
+    if not a_records:
         raise ProviderConflict(f"another writer removed the A record of {name} during the test")
-    values = tuple(one.value for one in present)
-    return RRsetEdit(RRsetKey(name, "A"), present, present[0].ttl + 1, values)
+    values = tuple(record.value for record in a_records)
+    return RRsetEdit(RRsetKey(name, "A"), a_records, a_records[0].ttl + 1, values)
 
 
-def _raise_ttl(zone: str, name: str, contents: ZoneContents, condition: ZoneContents) -> Batch:
+def _ttl_bump_batch(zone: str, name: str, contents: ZoneContents, condition: ZoneContents) -> Batch:
     """Return a batch that raises the A record's TTL, provided that the TXT record is still as in
     ``condition``.
     """

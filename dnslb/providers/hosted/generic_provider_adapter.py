@@ -47,14 +47,14 @@ class HostedZone:
         """Whether the service accepts batches that depend on the marker; None if not yet known."""
         self._api = api
         self._zone = zone
-        self._unconditional = unconditional
+        self._unconditional_zones = unconditional
 
-    def _set_accepts_condition(self, accepts: bool) -> None:
-        self.accepts_condition = accepts
-        before = self._unconditional.value
-        after = before - {self._zone} if accepts else before | {self._zone}
-        if after != before:
-            self._unconditional.set(after)
+    def _set_accepts_condition(self, is_accepted: bool) -> None:
+        self.accepts_condition = is_accepted
+        old_zones = self._unconditional_zones.value
+        new_zones = old_zones - {self._zone} if is_accepted else old_zones | {self._zone}
+        if new_zones != old_zones:
+            self._unconditional_zones.set(new_zones)
 
     async def try_condition(self, contents: ZoneContents) -> None:
         """Test whether the service accepts a batch that is conditional on the ownership marker.
@@ -106,8 +106,8 @@ class HostedZone:
 
 def _identities(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, object]]:
     """Return ``records`` in a form for exact comparison, including the service's raw fields."""
-    ordered = sorted(records, key=lambda one: (one.name, one.rtype, one.value))
-    return [(one, one.raw) for one in ordered]
+    sorted_records = sorted(records, key=lambda record: (record.name, record.rtype, record.value))
+    return [(record, record.raw) for record in sorted_records]
 
 
 class HostedService:
@@ -119,14 +119,14 @@ class HostedService:
     def __init__(self, api: HostedApi) -> None:
         self.api = api
         self.name, self.keeps_ttls, self.zones = api.name, api.keeps_ttls, api.zones
-        self.unconditional = Watchable(frozenset[str]())
+        self.unconditional_zones = Watchable(frozenset[str]())
         """The zones in which the service rejects batches that depend on the ownership marker."""
-        self._known: dict[str, HostedZone] = {}
+        self._hosted_zones: dict[str, HostedZone] = {}
 
     def zone(self, zone: str) -> HostedZone:
-        if zone not in self._known:
-            self._known[zone] = HostedZone(self.api, zone, self.unconditional)
-        return self._known[zone]
+        if zone not in self._hosted_zones:
+            self._hosted_zones[zone] = HostedZone(self.api, zone, self.unconditional_zones)
+        return self._hosted_zones[zone]
 
     def session(self, purpose: str = "") -> HostedSession:
         return HostedSession(self)
@@ -135,27 +135,27 @@ class HostedService:
 class HostedSession:
     """Implements `dnslb.providers.common.generic_provider.ServiceSession` with a `HostedApi`.
 
-    ``edited`` are the names that the session is going to change; other names may be served from a
-    cache. If ``edited`` is None, each read fetches every requested name.
+    ``edited_names`` are the names that the session is going to change; other names may be served
+    from a cache. If ``edited_names`` is None, each read fetches every requested name.
     """
 
-    def __init__(self, service: HostedService, edited: frozenset[str] | None = None) -> None:
+    def __init__(self, service: HostedService, edited_names: frozenset[str] | None = None) -> None:
         self.calls = 0
         self._service = service
-        self._edited = edited
+        self._edited_names = edited_names
         self._has_written = False
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
-        known = self._service.zone(zone)
-        if self._edited is None:
-            contents, calls = await known.reader.read_all(names)
+        hosted_zone = self._service.zone(zone)
+        if self._edited_names is None:
+            contents, calls = await hosted_zone.reader.read_all(names)
         else:
-            required = set(self._edited)
+            required_names = set(self._edited_names)
             if not self._has_written and self._service.api.compares:
-                required.clear()
-            if not self._has_written or not known.accepts_condition:
-                required.add(marker_name(zone))
-            contents, calls = await known.reader.read_some(names, required)
+                required_names.clear()
+            if not self._has_written or not hosted_zone.accepts_condition:
+                required_names.add(marker_name(zone))
+            contents, calls = await hosted_zone.reader.read_some(names, required_names)
         self.calls += calls
         return contents
 
@@ -171,9 +171,9 @@ class HostedSession:
         edits_marker = any(edit.key.name == name for edit in edits)
         condition = () if edits_marker else text_records(contents, name)
         self._has_written = True
-        batches = list(_batches(self._service.api, edits))
-        for done, batch in enumerate(batches):
-            unsent = PartlyWritten({edit.key: None for rest in batches[done:] for edit in rest})
+        batches = list(_split_batches(self._service.api, edits))
+        for index, batch in enumerate(batches):
+            unsent = PartlyWritten({edit.key: None for chunk in batches[index:] for edit in chunk})
             if CURRENT_TURN.get().is_displaced:
                 raise unsent
             try:
@@ -181,7 +181,7 @@ class HostedSession:
             except PartlyWritten:
                 raise unsent from None
             except ProviderError as error:
-                if not done:
+                if not index:
                     await self._raise_true_cause(zone, contents, edits, error)
                     raise
                 raise OutcomeUnknown(
@@ -204,8 +204,8 @@ class HostedSession:
             return
         names = {marker_name(zone), *(edit.key.name for edit in edits)}
         now, _ = await self._service.zone(zone).reader.read_some(names, names)
-        before = [one for one in contents.records if one.name in names]
-        is_outdated = _identities(now.records) != _identities(before)
+        old_records = [record for record in contents.records if record.name in names]
+        is_outdated = _identities(now.records) != _identities(old_records)
         if is_collision and not is_outdated:
             raise ProviderRefusal(str(error)) from error
         if is_outdated and not is_collision:
@@ -219,17 +219,17 @@ class HostedSession:
         await trio.lowlevel.checkpoint()
 
 
-def _batches(api: HostedApi, edits: Sequence[RRsetEdit]) -> Iterator[list[RRsetEdit]]:
+def _split_batches(api: HostedApi, edits: Sequence[RRsetEdit]) -> Iterator[list[RRsetEdit]]:
     """Split ``edits`` into batches that fit the service's limits, keeping each name in one."""
     batch: list[RRsetEdit] = []
-    filled = 0.0
-    for _, group in groupby(sorted(edits, key=lambda one: one.key), lambda one: one.key.name):
-        at_name = list(group)
-        share = sum(map(api.batch_share, at_name))
-        if batch and filled + share > 1.0:
+    used_share = 0.0
+    for _, group in groupby(sorted(edits, key=lambda edit: edit.key), lambda edit: edit.key.name):
+        name_edits = list(group)
+        share = sum(map(api.batch_share, name_edits))
+        if batch and used_share + share > 1.0:
             yield batch
-            batch, filled = [], 0.0
-        batch += at_name
-        filled += share
+            batch, used_share = [], 0.0
+        batch += name_edits
+        used_share += share
     if batch:
         yield batch

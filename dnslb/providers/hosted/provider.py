@@ -86,22 +86,22 @@ class HostedProvider(
     async def send_now(self, write: ZoneWrite) -> WriteReceipt:
         """Read, compare, write and read back. This runs inside the write gate's cancel scope."""
         reader = self.hosted.zone(write.zone).reader
-        began = self._clock.now()
-        work = self.wrap_session(HostedSession(self.hosted, write.names))
+        start_time = self._clock.now()
+        session = self.wrap_session(HostedSession(self.hosted, write.names))
         try:
-            view = await work.read(write.zone, write.names)
+            view = await session.read(write.zone, write.names)
             try:
-                compared = PendingEdits(view, write.edits(view))
+                pending_edits = PendingEdits(view, write.edits(view))
             except (ProviderConflict, ProviderRefusal):
                 # The error may stem from outdated cached records, so retry with a fresh read.
-                reader.forget()
-                compared = await work.compute_edits(write)
-            check_not_suspended(began, self._clock.now())
-            return await work.apply_and_confirm(write, compared)
+                reader.clear_cache()
+                pending_edits = await session.compute_edits(write)
+            check_not_suspended(start_time, self._clock.now())
+            return await session.apply_and_confirm(write, pending_edits)
         except PartlyWritten:
             raise  # The cached records are current, and save the next write some calls.
         except BaseException:
-            reader.forget()
+            reader.clear_cache()
             raise
 
     async def write(self, write: ZoneWrite) -> None:
@@ -116,23 +116,23 @@ class HostedProvider(
         # After a restart, the claim is the first sign of where the stored state has these names.
         self._chooser.note_managed(write.zone, write.takeover.names)
         await super().write(write)
-        known = self.hosted.zone(write.zone)
-        known.accepts_condition = None
-        contents, _ = await known.reader.read_some({marker_name(write.zone)}, ())
+        hosted_zone = self.hosted.zone(write.zone)
+        hosted_zone.accepts_condition = None
+        contents, _ = await hosted_zone.reader.read_some({marker_name(write.zone)}, ())
         try:
-            await known.try_condition(contents)
+            await hosted_zone.try_condition(contents)
         except (ProviderTemporary, ProviderRefusal, OutcomeUnknown) as error:
             # Do not fail: the marker has been written, and a failover may be waiting.
             _log_untested(write.zone, error)
 
     async def run(self, alerts: Alerts) -> None:
         """Keep an alert active for each zone that is written without the marker condition."""
-        watched, reported = self.hosted.unconditional, frozenset[str]()
+        watchable, reported_zones = self.hosted.unconditional_zones, frozenset[str]()
         while True:
-            for zone in reported - watched.value:
+            for zone in reported_zones - watchable.value:
                 alerts.clear(UNCONDITIONAL_WRITES, zone)
-            reported = watched.value
-            for zone in reported:
+            reported_zones = watchable.value
+            for zone in reported_zones:
                 alerts.put(
                     "info",
                     UNCONDITIONAL_WRITES,
@@ -143,7 +143,7 @@ class HostedProvider(
                     "no action is required; the provider's response is in the log, and dnslb "
                     "tries conditional updates again after a restart or a change of leader",
                 )
-            await watched.wait_changed(watched.revision)
+            await watchable.wait_changed(watchable.revision)
 
     async def aclose(self) -> None:
         await self.hosted.api.aclose()

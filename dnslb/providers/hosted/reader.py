@@ -21,7 +21,7 @@ class _NameRecords:
     """Everything that one listing showed at one name."""
 
     records: list[ServiceRecord] = field(default_factory=list)
-    refused: Blocker | None = None
+    blocker: Blocker | None = None
     is_proxied: bool = False
     allows_proxied_apex: bool = False
 
@@ -38,17 +38,17 @@ class _Fetched:
     saw_records: bool = False
     """Whether any call returned a record, even at a name that was not requested."""
 
-    def add(self, listing: Listing, complete: Iterable[str]) -> None:
-        found = {
+    def add(self, listing: Listing, complete_names: Iterable[str]) -> None:
+        records_by_name = {
             name: _NameRecords(
                 [], listing.refused.get(name), name in listing.proxied, listing.allows_proxied_apex
             )
-            for name in complete
+            for name in complete_names
         }
         for record in listing.records:
-            if record.name in found:
-                found[record.name].records.append(record)
-        self.names |= found
+            if record.name in records_by_name:
+                records_by_name[record.name].records.append(record)
+        self.names |= records_by_name
         self.calls += listing.calls
         self.saw_records |= bool(listing.records)
 
@@ -62,26 +62,26 @@ class HostedReader:
         self._marker = marker_name(zone)
         self._cached_records: dict[str, _NameRecords] = {}
 
-    def forget(self) -> None:
+    def clear_cache(self) -> None:
         """Drop the remembered records, so that the next read fetches every name."""
         self._cached_records = {}
 
     async def read_all(self, names: Collection[str]) -> tuple[ZoneContents, int]:
         """Fetch all ``names``, and find the wildcards that answer for those without records."""
-        wanted = frozenset(names)
-        fetched = await self._fetch(wanted, wanted)
-        if fetched.whole is None and (possible := self._possible_wildcards(wanted, fetched)):
-            await self._fetch_more(fetched, possible, wanted | possible)
-            if any(fetched.names[one].records for one in possible):
+        wanted_names = frozenset(names)
+        results = await self._fetch(wanted_names, wanted_names)
+        if results.whole is None and (possible := self._possible_wildcards(wanted_names, results)):
+            await self._fetch_more(results, possible, wanted_names | possible)
+            if any(results.names[name].records for name in possible):
                 # A wildcard does not cover a name that has other names below it, and only the whole
                 # zone shows those names.
-                await self._fetch_zone(fetched, wanted)
-        contents = self._contents(wanted, fetched, {})
-        if fetched.whole is not None:
-            served = ((one.name, one.rtype) for one in fetched.whole.records)
-            wildcards = find_wildcards(self._zone, wanted - {self._marker}, served)
+                await self._fetch_zone(results, wanted_names)
+        contents = self._contents(wanted_names, results, {})
+        if results.whole is not None:
+            record_keys = ((record.name, record.rtype) for record in results.whole.records)
+            wildcards = find_wildcards(self._zone, wanted_names - {self._marker}, record_keys)
             contents = replace(contents, wildcards=wildcards)
-        return contents, fetched.calls
+        return contents, results.calls
 
     async def read_some(
         self, names: Collection[str], required: Collection[str]
@@ -90,67 +90,67 @@ class HostedReader:
 
         The ``required`` names and names that are not cached are always fetched.
         """
-        wanted, remembered = frozenset(names), self._cached_records
-        fetched = await self._fetch(frozenset(required) | (wanted - remembered.keys()), wanted)
-        return self._contents(wanted, fetched, remembered), fetched.calls
+        name_set, remembered = frozenset(names), self._cached_records
+        results = await self._fetch(frozenset(required) | (name_set - remembered.keys()), name_set)
+        return self._contents(name_set, results, remembered), results.calls
 
-    async def _fetch(self, required: frozenset[str], wanted: frozenset[str]) -> _Fetched:
-        fetched = _Fetched()
-        await self._fetch_more(fetched, required, wanted)
-        if self._marker in fetched.names and not fetched.saw_records:
+    async def _fetch(self, fresh_names: frozenset[str], wanted_names: frozenset[str]) -> _Fetched:
+        results = _Fetched()
+        await self._fetch_more(results, fresh_names, wanted_names)
+        if self._marker in results.names and not results.saw_records:
             # A response without any record may be a fault of the service. Read the whole zone, so
             # that `ZoneSession` can apply its check for a zone that has suddenly become empty.
-            await self._fetch_zone(fetched, wanted)
-        return fetched
+            await self._fetch_zone(results, wanted_names)
+        return results
 
     async def _fetch_more(
-        self, fetched: _Fetched, required: frozenset[str], wanted: frozenset[str]
+        self, results: _Fetched, required: frozenset[str], names: frozenset[str]
     ) -> None:
         """Fetch the ``required`` names one by one, or read the whole zone.
 
         The whole zone is read if that takes no more calls than the ``required`` names, and fewer
-        than all ``wanted`` names.
+        than all ``names``.
         """
         zone_calls = await self._api.calls_to_read_zone(self._zone)
-        if zone_calls <= self._calls_by_name(required) and zone_calls < self._calls_by_name(wanted):
-            await self._fetch_zone(fetched, wanted)
+        if zone_calls <= self._calls_by_name(required) and zone_calls < self._calls_by_name(names):
+            await self._fetch_zone(results, names)
             return
         # Read the ownership marker last, so that it is as fresh as possible when a write follows.
-        for name in sorted(required, key=lambda one: (one == self._marker, one)):
-            if name not in fetched.names:
+        for name in sorted(required, key=lambda candidate: (candidate == self._marker, candidate)):
+            if name not in results.names:
                 listing = await self._api.read_name(self._zone, name)
                 extra_names = {self._marker} if self._api.reads_marker_with_name else set()
-                fetched.add(listing, {name, *extra_names, *(listing.complete & wanted)})
+                results.add(listing, {name, *extra_names, *(listing.complete_names & names)})
 
-    async def _fetch_zone(self, fetched: _Fetched, wanted: frozenset[str]) -> None:
-        if fetched.whole is not None:
+    async def _fetch_zone(self, results: _Fetched, wanted_names: frozenset[str]) -> None:
+        if results.whole is not None:
             return
-        fetched.whole = await self._api.read_zone(self._zone)
-        fetched.add(fetched.whole, wanted)
+        results.whole = await self._api.read_zone(self._zone)
+        results.add(results.whole, wanted_names)
 
     def _calls_by_name(self, names: frozenset[str]) -> int:
         if self._api.reads_marker_with_name:
             return max(1, len(names - {self._marker}))
         return len(names)
 
-    def _possible_wildcards(self, wanted: frozenset[str], fetched: _Fetched) -> frozenset[str]:
+    def _possible_wildcards(self, names: frozenset[str], results: _Fetched) -> frozenset[str]:
         """Return the wildcard names that could answer for a wanted name that does not exist."""
-        present = (name for name, found in fetched.names.items() if found.records)
-        existing = {above for name in present for above in ancestors(name, self._zone)}
-        absent = wanted - existing - {self._marker}
-        return frozenset(one for name in absent for one in wildcards_above(name, self._zone))
+        present_names = (name for name, entry in results.names.items() if entry.records)
+        existing = {ancestor for name in present_names for ancestor in ancestors(name, self._zone)}
+        absent = names - existing - {self._marker}
+        return frozenset(owner for name in absent for owner in wildcards_above(name, self._zone))
 
     def _contents(
-        self, wanted: frozenset[str], fetched: _Fetched, remembered: dict[str, _NameRecords]
+        self, wanted: frozenset[str], results: _Fetched, cached_records: dict[str, _NameRecords]
     ) -> ZoneContents:
-        found = {name: fetched.names.get(name) or remembered[name] for name in sorted(wanted)}
-        self._cached_records |= found
-        records = [record for one in found.values() for record in one.records]
+        entries = {name: results.names.get(name) or cached_records[name] for name in sorted(wanted)}
+        self._cached_records |= entries
+        records = [record for entry in entries.values() for record in entry.records]
         return ZoneContents(
             records,
             # After a read by name, the zone's size is unknown, but it was not seen to be empty.
-            max(len(records), 1) if fetched.whole is None else len(fetched.whole.records),
-            refused={name: one.refused for name, one in found.items() if one.refused is not None},
-            proxied=frozenset(name for name, one in found.items() if one.is_proxied),
-            allows_proxied_apex=any(one.allows_proxied_apex for one in found.values()),
+            max(len(records), 1) if results.whole is None else len(results.whole.records),
+            refused={name: e.blocker for name, e in entries.items() if e.blocker is not None},
+            proxied=frozenset(name for name, entry in entries.items() if entry.is_proxied),
+            allows_proxied_apex=any(entry.allows_proxied_apex for entry in entries.values()),
         )

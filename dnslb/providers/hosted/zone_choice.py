@@ -86,8 +86,8 @@ class Candidate(NamedTuple):
 
 def _without_delegating_parents(zones: Sequence[Candidate]) -> list[Candidate]:
     """Drop the public zones above a delegated one, because they do not serve its names."""
-    cut = max((len(z.name) for z in zones if not (z.is_private or z.is_undelegated)), default=0)
-    return [z for z in zones if z.is_private or len(z.name) >= cut]
+    min_len = max((len(z.name) for z in zones if not (z.is_private or z.is_undelegated)), default=0)
+    return [z for z in zones if z.is_private or len(z.name) >= min_len]
 
 
 def _served(zones: Sequence[Candidate]) -> list[Candidate]:
@@ -96,18 +96,18 @@ def _served(zones: Sequence[Candidate]) -> list[Candidate]:
 
 def _longest_served(zones: Sequence[Candidate]) -> list[Candidate]:
     zones = _served(zones) or zones
-    longest = max(len(z.name) for z in zones)
-    return [z for z in zones if len(z.name) == longest]
+    max_length = max(len(z.name) for z in zones)
+    return [z for z in zones if len(z.name) == max_length]
 
 
 def _addresses(name: str, records: Iterable[ServiceRecord]) -> set[str]:
     """Return the values of the address, CNAME and alias records at ``name``."""
     # A slash marks a vendor's alias type.
     found = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
-    return {_comparable(one.value) for one in found}
+    return {_normalize(record.value) for record in found}
 
 
-def _comparable(value: str) -> str:
+def _normalize(value: str) -> str:
     return address_of(value, "AAAA") or value.lower().removesuffix(".")
 
 
@@ -116,11 +116,11 @@ class ZoneChooser:
 
     def __init__(self, owner_id: str) -> None:
         self._owner_id = owner_id
-        self._zone_of: dict[str, str] = {}
+        self._zone_by_name: dict[str, str] = {}
 
     def note_managed(self, zone: str, names: Iterable[str]) -> None:
         """Record that dnslb manages ``names`` in ``zone``, so that they stay there."""
-        self._zone_of |= dict.fromkeys(names, zone)
+        self._zone_by_name |= dict.fromkeys(names, zone)
 
     async def choose(
         self,
@@ -138,17 +138,17 @@ class ZoneChooser:
         public zone. If several served zones have the records, their lengths decide nothing.
         """
         zones = _without_delegating_parents(zones)
-        zones = [z for z in zones if z.name == self._zone_of.get(name)] or zones
+        zones = [z for z in zones if z.name == self._zone_by_name.get(name)] or zones
         if len(zones) == 1:
             return zones
         records = {zone: await read(zone) for zone in zones}
-        listing = [z for z in zones if self._marker_lists(name, z.name, records[z])]
+        marker_zones = [z for z in zones if self._marker_lists(name, z.name, records[z])]
         addresses = {zone: _addresses(name, records[zone]) for zone in zones}
         zones_with_addresses = [z for z in zones if addresses[z]]
-        matching = [z for z in zones if not addresses[z].isdisjoint(map(_comparable, endpoints))]
-        for preferred in (listing, zones_with_addresses, matching):
-            if len(preferred) == 1:
-                return preferred
+        matching = [z for z in zones if not addresses[z].isdisjoint(map(_normalize, endpoints))]
+        for preferred_zones in (marker_zones, zones_with_addresses, matching):
+            if len(preferred_zones) == 1:
+                return preferred_zones
         return _served(matching) or _served(zones_with_addresses) or _longest_served(zones)
 
     def _marker_lists(self, name: str, zone: str, records: Iterable[ServiceRecord]) -> bool:
@@ -156,5 +156,5 @@ class ZoneChooser:
         key = (marker_name(zone), "TXT")
         texts = [one.value.strip('"') for one in records if (one.name, one.rtype) == key]
         token = marker.newest_token_or_none(zone, texts)
-        is_ours = token is not None and token.owner_id == self._owner_id
-        return is_ours and name in marker.listed_names(zone, texts)
+        is_own_marker = token is not None and token.owner_id == self._owner_id
+        return is_own_marker and name in marker.listed_names(zone, texts)

@@ -26,8 +26,8 @@ DETAIL_MAX = 65_536
 """The maximum length of a third-party error text. It is shortened further after redaction."""
 
 _CAUSES_MAX = 10
-_REFUSED = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
-_UNAUTHORIZED = (
+_REFUSAL_ERRORS = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
+_AUTH_KEYWORDS = (
     "unauthor",
     "authenticationerror",
     "authenticationfailed",
@@ -40,11 +40,11 @@ _BAD_CALL_ERRORS = (TypeError, ValueError, KeyError, AttributeError)
 
 
 class ProviderClassError(Exception):
-    """An exception from third-party octoDNS code; ``failed`` describes it for the operator."""
+    """An exception from third-party octoDNS code; ``failure`` describes it for the operator."""
 
-    def __init__(self, failed: TaskFailure) -> None:
-        super().__init__(failed.sentence)
-        self.failed = failed
+    def __init__(self, failure: TaskFailure) -> None:
+        super().__init__(failure.sentence)
+        self.failure = failure
 
 
 def failure_from_error(error: DnslbError) -> TaskFailure:
@@ -54,7 +54,7 @@ def failure_from_error(error: DnslbError) -> TaskFailure:
 
 
 @contextmanager
-def convert_provider_errors(sentence: str, *, writes: bool = False) -> Iterator[None]:
+def convert_provider_errors(sentence: str, *, is_write: bool = False) -> Iterator[None]:
     """Convert any exception from third-party code in this context into `ProviderClassError`.
 
     ``sentence`` is the error message, which states what could not be done.
@@ -64,7 +64,7 @@ def convert_provider_errors(sentence: str, *, writes: bool = False) -> Iterator[
     except (DnslbError, ProviderClassError):
         raise
     except (Exception, SystemExit) as error:  # A provider class may even call sys.exit().
-        kind: Kind = "unknown" if writes else _classify_error(error)
+        kind: Kind = "unknown" if is_write else _classify_error(error)
         raise ProviderClassError(TaskFailure(kind, sentence, _text(error))) from error
 
 
@@ -75,7 +75,7 @@ def with_http_details(
 
     The outcome of a write stays unknown unless the service rejected every write request.
     """
-    failed, request = error.failed, trace.final_failure
+    failed, request = error.failure, trace.final_failure
     if request is None or error.__cause__ is None:
         return failed
     kind = failed.kind
@@ -92,21 +92,21 @@ def _classify_error(error: BaseException) -> Kind:
     """
     names = [kind.__name__ for kind in type(error).__mro__]
     code = getattr(getattr(error, "response", None), "status_code", None)
-    if code in (401, 403) or not _REFUSED.isdisjoint(names):
+    if code in (401, 403) or not _REFUSAL_ERRORS.isdisjoint(names):
         return "refused"
-    words = " ".join(names).lower()
-    return "refused" if any(word in words for word in _UNAUTHORIZED) else "temporary"
+    names_text = " ".join(names).lower()
+    return "refused" if any(keyword in names_text for keyword in _AUTH_KEYWORDS) else "temporary"
 
 
 def _root_cause(error: OSError) -> str:
     """Describe the innermost OS error; requests wraps it in the reprs of urllib3's objects."""
-    inner: BaseException | None = error
+    cause: BaseException | None = error
     for _ in range(_CAUSES_MAX):
-        if (inner := inner and (inner.__cause__ or inner.__context__)) is None:
+        if (cause := cause and (cause.__cause__ or cause.__context__)) is None:
             break
-        error = inner if isinstance(inner, OSError) else error
-    where = f"{error.filename}: " if error.filename else ""
-    return f"{where}{error.strerror or error}"
+        error = cause if isinstance(cause, OSError) else error
+    path_prefix = f"{error.filename}: " if error.filename else ""
+    return f"{path_prefix}{error.strerror or error}"
 
 
 def _text(error: BaseException) -> str:
@@ -122,7 +122,7 @@ def load_class(name: str) -> Any:
 
     Raises `ProviderRefusal`, with the install command if a package is missing.
     """
-    path, _, last = name.rpartition(".")
+    path, _, class_name = name.rpartition(".")
     package = path.partition(".")[0]
     if importlib.util.find_spec("octodns") is None:
         raise ProviderRefusal(f"octoDNS is not installed: {_install_command(package)}")
@@ -130,28 +130,28 @@ def load_class(name: str) -> Any:
         with convert_provider_errors(f"cannot import the module {path}"):
             module = importlib.import_module(path)
     except ProviderClassError as error:
-        missing = getattr(error.__cause__, "name", None)
-        if not isinstance(error.__cause__, ModuleNotFoundError) or not missing:
+        missing_module = getattr(error.__cause__, "name", None)
+        if not isinstance(error.__cause__, ModuleNotFoundError) or not missing_module:
             raise
-        if missing == path or path.startswith(f"{missing}."):
+        if missing_module == path or path.startswith(f"{missing_module}."):
             subject = "module" if importlib.util.find_spec(package) else "package"
             raise ProviderRefusal(
-                f"the octoDNS provider {name} needs the {subject} {missing}, which is not "
+                f"the octoDNS provider {name} needs the {subject} {missing_module}, which is not "
                 f"installed: {_install_command(package)}"
             ) from error
         raise ProviderRefusal(
-            f"the octoDNS provider {name} needs the module {missing}, which is not installed"
+            f"the octoDNS provider {name} needs the module {missing_module}, which is not installed"
         ) from error
-    found = getattr(module, last, None)
-    if found is None:
+    cls = getattr(module, class_name, None)
+    if cls is None:
         classes = sorted(n for n in vars(module) if n.endswith("Provider") and n != "BaseProvider")
-        others = f"; available: {', '.join(classes[:8])}" if classes else ""
-        raise ProviderRefusal(f"the module {path} has no class {last}{others}")
-    if not isinstance(found, type) or not all(
-        callable(getattr(found, method, None)) for method in ("populate", "plan", "apply", "_apply")
+        class_hint = f"; available: {', '.join(classes[:8])}" if classes else ""
+        raise ProviderRefusal(f"the module {path} has no class {class_name}{class_hint}")
+    if not isinstance(cls, type) or not all(
+        callable(getattr(cls, method, None)) for method in ("populate", "plan", "apply", "_apply")
     ):
         raise ProviderRefusal(f"{name} is not an octoDNS provider class that can write zones")
-    return found
+    return cls
 
 
 def apply_implementer(kind: type) -> str:
@@ -181,7 +181,7 @@ def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any
         if isinstance(error.__cause__, _BAD_CALL_ERRORS):
             sentence = f"{name} rejected its settings in [octodns]"
             raise ProviderClassError(
-                TaskFailure("refused", sentence, error.failed.detail)
+                TaskFailure("refused", sentence, error.failure.detail)
             ) from error
         raise
 
@@ -195,10 +195,10 @@ def _install_command(package: str) -> str:
 
     Only packages named octodns_* are suggested, since any other name may belong to anyone on PyPI.
     """
-    wanted = f" {package.replace('_', '-')}" if package.startswith("octodns_") else ""
+    extra_package = f" {package.replace('_', '-')}" if package.startswith("octodns_") else ""
     if PACKAGED_CLASS_DIR in sys.path:
-        return f"python3 -m pip install --target {PACKAGED_CLASS_DIR} octodns{wanted}"
-    return f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'{wanted}"
+        return f"python3 -m pip install --target {PACKAGED_CLASS_DIR} octodns{extra_package}"
+    return f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'{extra_package}"
 
 
 GUESSED_LENGTH_MIN = 4
@@ -222,10 +222,10 @@ class SecretScrubber(Scrubber):
     """
 
     def __init__(self, secrets: Iterable[str], settings: Mapping[str, object]) -> None:
-        guessed = (
+        guessed_secrets = (
             text for text in _possible_secrets(settings, "") if len(text) >= GUESSED_LENGTH_MIN
         )
-        super().__init__({*secrets, *guessed})
+        super().__init__({*secrets, *guessed_secrets})
 
 
 def to_single_line(text: str, length_max: int) -> str:
@@ -240,10 +240,10 @@ def _possible_secrets(value: object, key: str) -> Iterator[str]:
             if not _NON_SECRET_KEY.fullmatch(key):
                 yield value
         case Mapping():
-            for inner_key, inner in value.items():
-                yield from _possible_secrets(inner, str(inner_key))
+            for inner_key, inner_value in value.items():
+                yield from _possible_secrets(inner_value, str(inner_key))
         case list() | tuple():
-            for inner in value:
-                yield from _possible_secrets(inner, key)
+            for inner_value in value:
+                yield from _possible_secrets(inner_value, key)
         case int() | float() if not isinstance(value, bool) and not _NON_SECRET_KEY.fullmatch(key):
             yield str(value)

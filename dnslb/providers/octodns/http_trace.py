@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 RETRY_AFTER_S_MAX = 300.0
-DENIED = frozenset({401, 403})
+DENIED_STATUSES = frozenset({401, 403})
 """Status codes that mean missing credentials or permissions."""
 
 
@@ -53,8 +53,8 @@ class HttpTrace:
     @property
     def failures(self) -> list[TracedRequest]:
         """The failed requests that were not retried successfully."""
-        newest = {(request.method, request.path): request for request in self.requests}
-        return [request for request in newest.values() if request.has_failed]
+        latest_requests = {(request.method, request.path): request for request in self.requests}
+        return [request for request in latest_requests.values() if request.has_failed]
 
     @property
     def final_failure(self) -> TracedRequest | None:

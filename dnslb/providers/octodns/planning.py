@@ -27,13 +27,13 @@ apply.
 
 
 class ZonePlanner:
-    """Builds octoDNS plans for ``zone``, whose current records are in ``populated``."""
+    """Builds octoDNS plans for ``zone``, whose current records are in ``populated_zone``."""
 
     def __init__(
         self,
         adapter: Adapter,
         zone: str,
-        populated: Any,
+        populated_zone: Any,
         settings: Mapping[str, Any],
         *,
         ownership: bool,
@@ -41,7 +41,7 @@ class ZonePlanner:
         self._adapter = adapter
         self._instance = adapter.instance
         self._zone = zone
-        self._populated = populated
+        self._populated_zone = populated_zone
         self._settings = settings
         self._ownership = ownership
 
@@ -70,39 +70,39 @@ class ZonePlanner:
         """
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
-        whole = self._instance.plan(
+        full_plan = self._instance.plan(
             self._desired_zone(edits, self._adapter.minimum_ttl(self._zone))
         )
-        changes = self._select_our_changes(whole, edits)
+        changes = self._select_our_changes(full_plan, edits)
         for edit in edits:
             _check_change(changes.get(edit.key), edit)
         if not changes:
             return None
         # Start from the zone as the provider class has just read it, so that external changes since
         # our own read are preserved.
-        desired = whole.existing.copy()
-        desired.apply(list(changes.values()))
-        plan = self._checked_plan(whole.existing, desired, changes.values())
+        desired_zone = full_plan.existing.copy()
+        desired_zone.apply(list(changes.values()))
+        plan = self._checked_plan(full_plan.existing, desired_zone, changes.values())
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         plan.changes.sort(key=lambda change: change.new is None)
         return plan
 
     def dry_run(self, edits: Sequence[RRsetEdit]) -> dict[RRsetKey, Blocker]:
         """Dry-run `plan` without reading the zone again; return the edits it would refuse."""
-        own = self._records_at({edit.key for edit in edits})
+        edited_records = self._records_at({edit.key for edit in edits})
 
         def populate(zone: Any, *_: object, **__: object) -> bool:
-            for record in own.values():
+            for record in edited_records.values():
                 zone.add_record(record, lenient=True)
             return True
 
-        original = self._adapter.patch_method(self._instance, "populate", populate)
+        original_populate = self._adapter.patch_method(self._instance, "populate", populate)
         try:
             changes = self._select_our_changes(
                 self._instance.plan(self._desired_zone(edits, 0)), edits
             )
         finally:
-            self._instance.populate = original
+            self._instance.populate = original_populate
         blockers = {}
         for edit in edits:
             try:
@@ -126,15 +126,15 @@ class ZonePlanner:
             if key.rtype == "AAAA" and RRsetKey(key.name, "A") in changes
         ]
         for failure in (changes.values(), dual_stack):
-            self._checked_plan(self._populated, self._populated, failure)
+            self._checked_plan(self._populated_zone, self._populated_zone, failure)
 
-    def _checked_plan(self, existing: Any, desired: Any, changes: Iterable[Any]) -> Any:
+    def _checked_plan(self, existing_zone: Any, desired_zone: Any, changes: Iterable[Any]) -> Any:
         from octodns.provider.plan import Plan, UnsafePlan  # noqa: PLC0415 - lazy, as above
 
         thresholds = {key: self._settings.get(key, 1.0) for key in THRESHOLDS}
         # Pass exists=True whatever the provider class reported, so that it never tries to create
         # the zone.
-        plan = Plan(existing, desired, list(changes), True, **thresholds)
+        plan = Plan(existing_zone, desired_zone, list(changes), True, **thresholds)
         try:
             plan.raise_if_unsafe()
         except UnsafePlan as error:
@@ -150,7 +150,7 @@ class ZonePlanner:
         return RRsetKey(absolute_name(record.name, self._zone), str(record._type))
 
     def _records_at(self, keys: Collection[RRsetKey]) -> dict[RRsetKey, Any]:
-        records = self._populated.records
+        records = self._populated_zone.records
         return {key: record for record in records if (key := self._key(record)) in keys}
 
     def _desired_zone(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> Any:
@@ -162,15 +162,15 @@ class ZonePlanner:
         from octodns.record import Record  # noqa: PLC0415 - lazy, as above
         from octodns.zone import Zone  # noqa: PLC0415
 
-        desired = Zone(self._populated.name, [])
-        if self._populated.root_ns and getattr(self._instance, "SUPPORTS_ROOT_NS", False):
-            desired.add_record(self._populated.root_ns, lenient=True)
-        present = self._records_at({edit.key for edit in edits})
+        desired_zone = Zone(self._populated_zone.name, [])
+        if self._populated_zone.root_ns and getattr(self._instance, "SUPPORTS_ROOT_NS", False):
+            desired_zone.add_record(self._populated_zone.root_ns, lenient=True)
+        old_records = self._records_at({edit.key for edit in edits})
         for edit in edits:
             if not edit.values:
                 continue
             # Start from the existing data, which may include provider-specific settings.
-            data = copy.deepcopy(present[edit.key].data) if edit.key in present else {}
+            data = copy.deepcopy(old_records[edit.key].data) if edit.key in old_records else {}
             data.pop("value", None)
             ttl = max(edit.ttl, minimum_ttl)
             data |= {"type": edit.key.rtype, "ttl": ttl}
@@ -180,35 +180,35 @@ class ZonePlanner:
                 data["values"] = list(edit.values)
             self._adapter.adjust_record_data(edit, data)
             name = relative_name(edit.key.name, self._zone)
-            record = Record.new(desired, name, data, source=self._instance, lenient=True)
-            desired.add_record(record, lenient=True)
-        return desired
+            record = Record.new(desired_zone, name, data, source=self._instance, lenient=True)
+            desired_zone.add_record(record, lenient=True)
+        return desired_zone
 
     def _select_our_changes(
-        self, whole: Any | None, edits: Sequence[RRsetEdit]
+        self, full_plan: Any | None, edits: Sequence[RRsetEdit]
     ) -> dict[RRsetKey, Any]:
         """Pick the changes that correspond to ``edits`` out of the provider class's plan.
 
         The rest of that plan must be dropped: the class was given only the edited RRsets, so it
         also plans to delete all other records.
         """
-        wanted = {edit.key for edit in edits}
-        ours: dict[RRsetKey, Any] = {}
-        for change in () if whole is None else whole.changes:
+        edited_keys = {edit.key for edit in edits}
+        our_changes: dict[RRsetKey, Any] = {}
+        for change in () if full_plan is None else full_plan.changes:
             key = self._key(change.record)
-            if key in wanted and ours.setdefault(key, change) is not change:
+            if key in edited_keys and our_changes.setdefault(key, change) is not change:
                 raise ProviderRefusal(
                     f"octoDNS planned two changes to {key} where dnslb expected only one, so "
                     "nothing was written"
                 )
-        return ours
+        return our_changes
 
 
 def _check_change(change: Any | None, edit: RRsetEdit) -> None:
     """Raise unless the octoDNS ``change`` has the same old and new values as ``edit``."""
-    before = tuple(sorted({record.value for record in edit.present}))
+    old_values = tuple(sorted({record.value for record in edit.present}))
     if change is None:
-        if edit.values and before == edit.values:
+        if edit.values and old_values == edit.values:
             return  # Only the TTL differs, which the provider is allowed to override.
         raise WriteBlocked(
             Blocker(
@@ -218,14 +218,14 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
                 "remove the addresses of that record type from dnslb's configuration",
             )
         )
-    if _values(change.existing) != before:
+    if _values(change.existing) != old_values:
         raise ProviderConflict(
             f"{edit.key} changed while its update was being planned, so nothing was written"
         )
-    if (planned := _values(change.new)) != edit.values:
+    if (planned_values := _values(change.new)) != edit.values:
         raise WriteBlocked(
             Blocker(
-                f"the octoDNS provider would write {', '.join(planned or ('nothing',))} for "
+                f"the octoDNS provider would write {', '.join(planned_values or ('nothing',))} for "
                 f"{edit.key} instead of {', '.join(edit.values or ('nothing',))}",
                 "check the settings in [octodns], or use another provider for this name",
             )

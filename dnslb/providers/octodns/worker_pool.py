@@ -51,7 +51,7 @@ EXIT_S_MAX = 1.0
 """How long to wait for the exit code of a worker that has closed its output."""
 CLOSE_S_MAX = 1.0
 STDERR_BYTES_MAX = 16_384
-SAID_SHOWN_MAX = 300
+STDERR_SHOWN_MAX = 300
 DETAIL_SHOWN_MAX = 500
 
 _ERRORS: dict[Kind, type[ProviderError]] = {
@@ -73,9 +73,9 @@ class Worker:
         assert process.stdout is not None
         assert process.stderr is not None
         self._process = process
-        self._input, self._output, self._errors = process.stdin, process.stdout, process.stderr
+        self._stdin, self._output, self._errors = process.stdin, process.stdout, process.stderr
         self._scrub = scrub
-        self._received = bytearray()
+        self._receive_buffer = bytearray()
         self._stderr_tail = bytearray()
         self._is_truncated = False
         self._stderr_closed = trio.Event()
@@ -104,7 +104,7 @@ class Worker:
         If this fails, the first task reports the error.
         """
         with contextlib.suppress(trio.BrokenResourceError):
-            await self._input.send_all(to_line(provider))
+            await self._stdin.send_all(to_line(provider))
 
     async def run_task(
         self, task: Task, expected: type[A], limit_s: float, action: str, *, writes: bool = False
@@ -130,14 +130,14 @@ class Worker:
         if line is None:
             raise failure(outcome)
         try:
-            answer: object = from_line(line, TaskResult)
+            result: object = from_line(line, TaskResult)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise failure("sent an invalid response") from error
-        if isinstance(answer, TaskFailure):
-            raise to_error(answer, self._scrub)
-        if not isinstance(answer, expected):
+        if isinstance(result, TaskFailure):
+            raise to_error(result, self._scrub)
+        if not isinstance(result, expected):
             raise failure("sent a response of the wrong type")
-        return answer
+        return result
 
     async def aclose(self) -> None:
         """Kill the worker process and reap it. Safe to call more than once."""
@@ -146,32 +146,32 @@ class Worker:
                 os.killpg(self._process.pid, signal.SIGKILL)
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
             # The pipes come first, so that a process that is slow to exit cannot leak them.
-            for stream in (self._input, self._output, self._errors):
+            for stream in (self._stdin, self._output, self._errors):
                 await stream.aclose()
             await self._process.wait()
 
     # ------------------------------------------------------------------------------ the pipes
 
     async def _exchange(
-        self, message: bytes, limit_s: float, writes: bool
+        self, message: bytes, timeout_s: float, is_write: bool
     ) -> tuple[bytes | None, str]:
         """Send ``message`` and return the response line, or None and the reason for the failure."""
         line: bytes | None = None
         outcome = ""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._collect_stderr)
-            with trio.move_on_after(limit_s) as limit:
+            with trio.move_on_after(timeout_s) as cancel_scope:
                 with contextlib.suppress(trio.BrokenResourceError):
-                    await self._input.send_all(message)
+                    await self._stdin.send_all(message)
                 try:
                     line = await self._receive_line()
                 except trio.Cancelled:
-                    if writes and not limit.cancel_called:
+                    if is_write and not cancel_scope.cancel_called:
                         with trio.move_on_after(CANCEL_GRACE_S, shield=True):
                             await self._receive_line()
                     raise
-            if limit.cancelled_caught:
-                outcome = f"timed out after {limit_s:g} s and was killed"
+            if cancel_scope.cancelled_caught:
+                outcome = f"timed out after {timeout_s:g} s and was killed"
             elif line is None:
                 outcome = await self._describe_exit()
             nursery.cancel_scope.cancel()
@@ -179,26 +179,26 @@ class Worker:
 
     async def _receive_line(self) -> bytes | None:
         """Read one line from the worker; return None at end of file or if the line is too long."""
-        while (at := self._received.find(b"\n")) < 0:
-            more = await self._output.receive_some(65_536)
-            if not more or len(self._received) > LINE_BYTES_MAX:
+        while (newline_index := self._receive_buffer.find(b"\n")) < 0:
+            chunk = await self._output.receive_some(65_536)
+            if not chunk or len(self._receive_buffer) > LINE_BYTES_MAX:
                 return None
-            self._received += more
-        line = bytes(self._received[:at])
-        del self._received[: at + 1]
+            self._receive_buffer += chunk
+        line = bytes(self._receive_buffer[:newline_index])
+        del self._receive_buffer[: newline_index + 1]
         return line
 
     async def _collect_stderr(self) -> None:
         """Collect the tail of the worker's stderr, which usually has the cause of a crash."""
-        while more := await self._errors.receive_some(65_536):
-            self._stderr_tail += more
+        while chunk := await self._errors.receive_some(65_536):
+            self._stderr_tail += chunk
             if len(self._stderr_tail) > STDERR_BYTES_MAX:
                 del self._stderr_tail[: len(self._stderr_tail) - STDERR_BYTES_MAX]
                 self._is_truncated = True
         self._stderr_closed.set()
 
     async def _describe_exit(self) -> str:
-        if len(self._received) > LINE_BYTES_MAX:
+        if len(self._receive_buffer) > LINE_BYTES_MAX:
             return "sent a response that exceeds the size limit"
         with trio.move_on_after(EXIT_S_MAX):
             code = await self._process.wait()
@@ -215,23 +215,23 @@ class Worker:
         """Return the last line of the worker's stderr, redacted and truncated."""
         message = self._stderr_tail.decode(errors="replace")
         lines = self._scrub(message, is_cut=self._is_truncated).strip().splitlines()
-        return to_single_line(lines[-1] if lines else "", SAID_SHOWN_MAX).rstrip(".")
+        return to_single_line(lines[-1] if lines else "", STDERR_SHOWN_MAX).rstrip(".")
 
 
-def to_error(failed: TaskFailure, scrub: SecretScrubber) -> ProviderError:
-    sentence = to_single_line(scrub(failed.sentence), 2 * DETAIL_SHOWN_MAX)
-    if failed.detail:
-        detail = to_single_line(scrub(failed.detail), DETAIL_SHOWN_MAX).rstrip(".")
+def to_error(failure: TaskFailure, scrub: SecretScrubber) -> ProviderError:
+    sentence = to_single_line(scrub(failure.sentence), 2 * DETAIL_SHOWN_MAX)
+    if failure.detail:
+        detail = to_single_line(scrub(failure.detail), DETAIL_SHOWN_MAX).rstrip(".")
         sentence = f"{sentence.rstrip('.')}: {detail}"
-    if failed.kind == "temporary":
-        return ProviderTemporary(sentence, failed.retry_after_s)
-    return _ERRORS[failed.kind](sentence)
+    if failure.kind == "temporary":
+        return ProviderTemporary(sentence, failure.retry_after_s)
+    return _ERRORS[failure.kind](sentence)
 
 
 PROCESSES_MAX = 4
 
 
-Renew = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
+RenewCallback = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
 
 
 class WorkerPool:
@@ -243,7 +243,7 @@ class WorkerPool:
     """
 
     def __init__(
-        self, provider: ProviderClass, scrub: SecretScrubber, renew: Renew | None = None
+        self, provider: ProviderClass, scrub: SecretScrubber, renew: RenewCallback | None = None
     ) -> None:
         self.provider = provider
         self.scrub = scrub
@@ -252,9 +252,9 @@ class WorkerPool:
 
     async def reload_settings(self) -> bool:
         """Reload the settings from their files, and return whether they changed."""
-        if self._renew is None or (found := await trio.to_thread.run_sync(self._renew)) is None:
+        if self._renew is None or (renewal := await trio.to_thread.run_sync(self._renew)) is None:
             return False
-        settings, secrets = found
+        settings, secrets = renewal
         self.provider = replace(self.provider, settings=settings)
         self.scrub = SecretScrubber(secrets, settings)
         return True

@@ -163,5 +163,5 @@ def to_line(message: object) -> bytes:
 
 def from_line(line: bytes, kind: type[M] | Any) -> M:
     """Decode one protocol line as ``kind``. Raises `msgspec.DecodeError` if it is invalid."""
-    decoded: M = msgspec.json.decode(line, type=kind)
-    return decoded
+    message: M = msgspec.json.decode(line, type=kind)
+    return message

@@ -36,7 +36,7 @@ class KnownClass(NamedTuple):
     """A setting (key, value) that makes the class write safely, one RRset at a time."""
 
 
-KNOWN: dict[str, KnownClass] = {
+KNOWN_CLASSES: dict[str, KnownClass] = {
     "octodns.YamlProvider": KnownClass("zone", "1.22.0"),
     "octodns_autodns.AutoDNSProvider": KnownClass("gap", "0.0.2"),
     "octodns_azure.AzureBaseProvider": KnownClass("rrset", "1.2.0"),
@@ -66,7 +66,7 @@ KNOWN: dict[str, KnownClass] = {
 }
 """The known write behaviours, by the package and class that implements ``_apply``."""
 
-DANGER: dict[WriteBehaviour, str] = {
+RISK_TEXTS: dict[WriteBehaviour, str] = {
     "gap": (
         "deletes a name's old records before it writes the new ones, so the name briefly has "
         "no address during each update, and resolvers may cache that for hours"
@@ -78,15 +78,15 @@ DANGER: dict[WriteBehaviour, str] = {
 
 
 def check_write_behaviour(
-    name: str, writer: str, settings: Mapping[str, object], accepted: WriteBehaviour
+    name: str, writer: str, settings: Mapping[str, object], accepted_behaviour: WriteBehaviour
 ) -> None:
-    """Raise `ProviderRefusal` if the class ``name`` writes in a riskier way than ``accepted``.
+    """Raise `ProviderRefusal` if class ``name``'s writes are riskier than ``accepted_behaviour``.
 
     ``writer`` is the package and class that implements its ``_apply`` method.
     """
-    known = KNOWN.get(writer)
-    if known is None:
-        if accepted != "zone":
+    info = KNOWN_CLASSES.get(writer)
+    if info is None:
+        if accepted_behaviour != "zone":
             package, _, kind = writer.partition(".")
             raise ProviderRefusal(
                 f"dnslb does not know how {name} writes; it might rewrite whole zones and lose "
@@ -94,20 +94,20 @@ def check_write_behaviour(
                 'the risk, set dnslb-accept-writes = "zone" in [octodns]'
             )
         return
-    if known.behaviour is None:
+    if info.behaviour is None:
         raise ProviderRefusal(
             f"{name} is not supported: it treats the target zone as empty and would wipe it; "
             'for zone files, use provider = "file"'
         )
-    if WRITE_BEHAVIOURS.index(known.behaviour) <= WRITE_BEHAVIOURS.index(accepted):
+    if WRITE_BEHAVIOURS.index(info.behaviour) <= WRITE_BEHAVIOURS.index(accepted_behaviour):
         return
     hint = ""
-    if known.unless is not None:
-        key, value = known.unless
+    if info.unless is not None:
+        key, value = info.unless
         if settings.get(key) == value:
             return
         hint = f' Setting {key} = "{value}" in [octodns] avoids this.'
     raise ProviderRefusal(
-        f"{name} {DANGER[known.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "
-        f'= "{known.behaviour}" in [octodns]'
+        f"{name} {RISK_TEXTS[info.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "
+        f'= "{info.behaviour}" in [octodns]'
     )

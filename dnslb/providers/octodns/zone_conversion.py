@@ -12,16 +12,16 @@ from dnslb.providers.common.cname import stored_target
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 
 
-def to_contents(populated: Any, zone: str, names: Collection[str]) -> ZoneContents:
-    """Extract the records at ``names`` from ``populated``, an octodns.zone.Zone."""
+def to_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneContents:
+    """Extract the records at ``names`` from ``octo_zone``, an octodns.zone.Zone."""
     records: list[ServiceRecord] = []
-    refused: dict[str, Blocker] = {}
-    for record in populated.records:
+    blockers: dict[str, Blocker] = {}
+    for record in octo_zone.records:
         name, rtype = absolute_name(record.name, zone), str(record._type)
         if name not in names:
             continue
         if getattr(record, "dynamic", None) or getattr(record, "geo", None):
-            refused[name] = Blocker(
+            blockers[name] = Blocker(
                 f"{name} {rtype} is a dynamic record in octoDNS (it has pools or geo rules), "
                 "which dnslb will not overwrite",
                 "delete that record, or remove the name from dnslb",
@@ -29,14 +29,14 @@ def to_contents(populated: Any, zone: str, names: Collection[str]) -> ZoneConten
         records += [
             ServiceRecord(name, rtype, int(record.ttl), value) for value in values_of(record)
         ]
-    owners = ((absolute_name(record.name, zone), str(record._type)) for record in populated.records)
+    owners = ((absolute_name(record.name, zone), str(record._type)) for record in octo_zone.records)
     wildcards = find_wildcards(zone, names, owners)
-    return ZoneContents(records, len(populated.records), refused, wildcards=wildcards)
+    return ZoneContents(records, len(octo_zone.records), blockers, wildcards=wildcards)
 
 
-def absolute_name(relative: str, zone: str) -> str:
-    relative = relative.lower()
-    return f"{relative}.{zone}" if relative else zone
+def absolute_name(short_name: str, zone: str) -> str:
+    short_name = short_name.lower()
+    return f"{short_name}.{zone}" if short_name else zone
 
 
 def relative_name(name: str, zone: str) -> str:
@@ -52,6 +52,6 @@ def values_of(record: Any) -> tuple[str, ...]:
     rtype = str(record._type)
     if rtype == "CNAME":
         return (stored_target(str(record.value).rstrip(".")),)
-    found = getattr(record, "values", None) or (getattr(record, "value", None) or rtype,)
-    values = {str(value).strip('"') for value in found}
+    raw_values = getattr(record, "values", None) or (getattr(record, "value", None) or rtype,)
+    values = {str(value).strip('"') for value in raw_values}
     return tuple(sorted(address_of(value, rtype) or value for value in values))

@@ -18,7 +18,7 @@ T = TypeVar("T")
 SERVER = "/api/v1/servers/localhost"
 URL_ADVICE = "check powerdns-url, and that pdns.conf has api=yes"
 CONNECT_ADVICE = "check that it is running at that address, with api=yes"
-ADVICE = {
+STATUS_ADVICE = {
     401: "check that powerdns-key matches api-key in pdns.conf",
     404: URL_ADVICE,
     502: "check that PowerDNS is running, and that webserver-allow-from in pdns.conf lists the "
@@ -49,7 +49,7 @@ class ApiRRset(msgspec.Struct, frozen=True):
     @property
     def enabled(self) -> list[str]:
         """The contents of the records that PowerDNS serves."""
-        return [one.content for one in self.records if not one.disabled]
+        return [record.content for record in self.records if not record.disabled]
 
 
 class ApiZone(msgspec.Struct, frozen=True):
@@ -130,36 +130,36 @@ class PowerDnsApi:
         query = {"rrset_name": f"{name}."} if name else {}
         query |= {"rrset_type": rtype} if rtype else {}
         path = f"{SERVER}/zones/{zone_id}" + (f"?{urlencode(query)}" if query else "")
-        found = await self._api.read(path, f"reading {name or zone}", ApiZone)
-        if normalize_name(found.name) != zone:
+        api_zone = await self._api.read(path, f"reading {name or zone}", ApiZone)
+        if normalize_name(api_zone.name) != zone:
             raise ProviderTemporary(f"PowerDNS returned an invalid response for {zone}")
         if not name:
-            return found
+            return api_zone
         # Filter here too: PowerDNS ignores the filters before 4.7, and for comments before 4.9.
         rrsets = tuple(
-            one
-            for one in found.rrsets
-            if normalize_name(one.name) == name and rtype in ("", one.type) and one.records
+            rrset
+            for rrset in api_zone.rrsets
+            if normalize_name(rrset.name) == name and rtype in ("", rrset.type) and rrset.records
         )
-        return msgspec.structs.replace(found, rrsets=rrsets)
+        return msgspec.structs.replace(api_zone, rrsets=rrsets)
 
     async def search(self, zone_id: str, name: str) -> list[SearchResult] | None:
         """Return all records at ``name``, disabled ones too; None if the result was truncated."""
         # In a search, "*" matches any text and "?" one character.
         query = {"q": name.replace("*", "?"), "object_type": "record", "max": SEARCH_RESULTS_MAX}
         path = f"{SERVER}/search-data?{urlencode(query)}"
-        found = await self._api.read(path, f"searching for {name}", tuple[SearchResult, ...])
-        if len(found) >= SEARCH_RESULTS_MAX:
+        hits = await self._api.read(path, f"searching for {name}", tuple[SearchResult, ...])
+        if len(hits) >= SEARCH_RESULTS_MAX:
             return None
-        return [one for one in found if one.zone_id == zone_id and normalize_name(one.name) == name]
+        return [hit for hit in hits if hit.zone_id == zone_id and normalize_name(hit.name) == name]
 
     async def metadata(self, zone: ApiZone) -> Mapping[str, str] | None:
         """Return the first value of each kind of metadata; None if access is denied."""
         path, action = f"{SERVER}/zones/{zone.id}/metadata", f"reading the metadata of {zone.name}"
-        found = await self._read_if_allowed(path, action, tuple[_Metadata, ...])
-        if found is None:
+        entries = await self._read_if_allowed(path, action, tuple[_Metadata, ...])
+        if entries is None:
             return None
-        return {one.kind.upper(): one.metadata[0] for one in found if one.metadata}
+        return {entry.kind.upper(): entry.metadata[0] for entry in entries if entry.metadata}
 
     async def patch(self, zone: ApiZone, rrsets: Sequence[Mapping[str, object]]) -> None:
         """Change RRsets in one transaction."""
@@ -174,21 +174,21 @@ class PowerDnsApi:
     async def _list_zones(self) -> Mapping[str, str]:
         # Skip the DNSSEC status, which is slow for PowerDNS to compute for every zone.
         path = f"{SERVER}/zones?dnssec=false"
-        listed = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
-        if not listed:
+        api_zones = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
+        if not api_zones:
             raise ProviderRefusal("PowerDNS has no zones; check powerdns-url")
-        return {normalize_name(zone.name): zone.id for zone in listed}
+        return {normalize_name(zone.name): zone.id for zone in api_zones}
 
     async def _read_major_version(self) -> int | None:
         server = await self._read_if_allowed(SERVER, "reading the version", _Server)
         # Development builds have the major version 0.
-        found = re.match(r"([1-9][0-9]?)\.", server.version if server else "")
-        return int(found[1]) if found else None
+        match = re.match(r"([1-9][0-9]?)\.", server.version if server else "")
+        return int(match[1]) if match else None
 
     async def _read_settings(self) -> Mapping[str, str]:
         path, action = f"{SERVER}/config", "reading the configuration"
-        found = await self._read_if_allowed(path, action, tuple[_Setting, ...])
-        return {one.name: one.value for one in found or ()}
+        settings = await self._read_if_allowed(path, action, tuple[_Setting, ...])
+        return {setting.name: setting.value for setting in settings or ()}
 
     async def _read_if_allowed(self, path: str, action: str, kind: type[T]) -> T | None:
         """GET ``path``; return None if refused, since a proxy may limit a key to records."""

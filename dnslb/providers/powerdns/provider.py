@@ -18,12 +18,12 @@ from dnslb.net.tls import TlsFiles
 from dnslb.providers import features
 from dnslb.providers.common import http_api
 from dnslb.providers.common.generic_provider import ServiceProvider
-from dnslb.providers.common.http_dump import Dump
+from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.powerdns.api import (
-    ADVICE,
     CONNECT_ADVICE,
     HANG_UP_ADVICE,
+    STATUS_ADVICE,
     URL_ADVICE,
     ApiRecordContent,
     ApiRRset,
@@ -64,7 +64,7 @@ class PowerDnsService:
         url: str,
         key: Callable[[], str],
         key_file: SecretFile | None = None,
-        dump: Dump | None = None,
+        dump: DumpCallback | None = None,
         tls: TlsFiles | None = None,
     ) -> None:
         # The host names of each zone's name servers, as of its last read.
@@ -78,7 +78,7 @@ class PowerDnsService:
                 http_api.validate_api_url("powerdns-url", url, "http://127.0.0.1:8081"),
                 lambda: {"X-API-Key": self.key()},
                 renew=lambda: self.key_file is not None and self.key_file.renew(),
-                advice=ADVICE,
+                advice=STATUS_ADVICE,
                 url_advice=URL_ADVICE,
                 connect_advice=CONNECT_ADVICE,
                 hang_up_advice=HANG_UP_ADVICE,
@@ -91,7 +91,7 @@ class PowerDnsService:
     def session(self, purpose: str = "") -> PowerDnsService:
         return self
 
-    async def _id_of(self, zone: str, *ages_s_max: float) -> str:
+    async def _zone_id(self, zone: str, *ages_s_max: float) -> str:
         """Return the zone's id in the PowerDNS API, from the cached list of zones.
 
         Each of ``ages_s_max`` is one attempt, and gives the oldest list that the attempt accepts; 0
@@ -104,15 +104,15 @@ class PowerDnsService:
         raise ProviderRefusal(f"PowerDNS has no zone {zone}")
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
-        reader = PowerDnsZoneReader(self._api, await self._id_of(zone, inf, 0.0), zone)
+        reader = PowerDnsZoneReader(self._api, await self._zone_id(zone, inf, 0.0), zone)
         try:
             reading = await reader.read(names)
         except ProviderRefusal:
             # Look up the zone's id again, bypassing the cache: if the zone was deleted, that raises
             # a clearer error.
-            await self._id_of(zone, 0.0)
+            await self._zone_id(zone, 0.0)
             raise
-        unready = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
+        zone_blocker = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
         records = [
             ServiceRecord(name, rrset.type, rrset.ttl, content)
             for rrset in reading.zone.rrsets
@@ -121,16 +121,16 @@ class PowerDnsService:
         ]
         self.is_primary[zone] = reading.zone.is_primary
         self.name_servers[zone] = tuple(
-            normalize_name(one.value) for one in records if one.rtype == "NS" and one.name == zone
+            normalize_name(r.value) for r in records if r.rtype == "NS" and r.name == zone
         )
         return ZoneContents(
             records,
             len(reading.zone.rrsets),
-            refused=reading.refused,
+            refused=reading.name_blockers,
             basis=reading.zone,
-            unready=unready,
+            unready=zone_blocker,
             wildcards=reading.wildcards,
-            no_cname=reading.no_cname,
+            no_cname=reading.cname_blockers,
         )
 
     async def try_edits(
@@ -178,21 +178,21 @@ class PowerDnsService:
         await trio.lowlevel.checkpoint()
 
 
-def _patch_entry(edit: RRsetEdit, old: ApiRRset | None) -> dict[str, object]:
-    """Return the PATCH entry for ``edit``, which keeps the disabled records of ``old``."""
+def _patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, object]:
+    """Return the PATCH entry for ``edit``, which keeps the disabled records of ``old_rrset``."""
     name, rtype = edit.key
     values = [f'"{value}"' if rtype == "TXT" else value for value in edit.values]
     records = [ApiRecordContent(value) for value in values]
     ttl = edit.ttl
-    if old is not None:
+    if old_rrset is not None:
         # Keep the disabled records, except those whose address is now published: PowerDNS rejects
         # duplicates.
         records += [
             one
-            for one in old.records
+            for one in old_rrset.records
             if one.disabled and (address_of(one.content, rtype) or one.content) not in values
         ]
-        ttl = edit.ttl if edit.values else old.ttl
+        ttl = edit.ttl if edit.values else old_rrset.ttl
     change: dict[str, object] = {"name": f"{name}.", "type": rtype, "changetype": "DELETE"}
     if records:
         change |= {"changetype": "REPLACE", "ttl": ttl, "records": records}

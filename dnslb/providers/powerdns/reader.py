@@ -39,7 +39,7 @@ PARALLEL_CALLS_MAX = 4
 VERSION_AGE_S_MAX = 300.0
 MALFORMED_STATUSES = (422, 500)
 """The HTTP statuses that PowerDNS 5 and 4, respectively, return for an unparsable stored record."""
-UNREADABLE = "(unreadable)"
+UNREADABLE_VALUE = "(unreadable)"
 """A placeholder for records that PowerDNS cannot return, so that they never count as absent."""
 _ZONE_WIDE_TYPES = ("SOA", "NS", "DNAME")
 _NAME_TYPES = ("A", "AAAA", "CNAME", "ALIAS", "LUA")
@@ -52,9 +52,9 @@ class PowerDnsReading:
     zone: ApiZone
     """The zone, with at least the RRsets at the requested names and at the apex."""
     wildcards: Mapping[str, Wildcard]
-    refused: Mapping[str, Blocker] = field(default_factory=dict)
+    name_blockers: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that could not be read completely, and so must not be written."""
-    no_cname: Mapping[str, Blocker] = field(default_factory=dict)
+    cname_blockers: Mapping[str, Blocker] = field(default_factory=dict)
     """Names at which a malformed or disabled record would make PowerDNS reject a CNAME."""
 
 
@@ -63,13 +63,13 @@ async def gather_by_name(names: Iterable[str], call: Callable[[str], Awaitable[T
 
     The first error cancels the other calls and is raised.
     """
-    waiting = iter(sorted(names))
+    remaining_names = iter(sorted(names))
     results: dict[str, T] = {}
     errors: list[ProviderError] = []
 
-    async def work(scope: trio.CancelScope) -> None:
+    async def worker(scope: trio.CancelScope) -> None:
         try:
-            for name in waiting:
+            for name in remaining_names:
                 results[name] = await call(name)
         except ProviderError as error:
             errors.append(error)
@@ -77,7 +77,7 @@ async def gather_by_name(names: Iterable[str], call: Callable[[str], Awaitable[T
 
     async with trio.open_nursery() as nursery:
         for _ in range(PARALLEL_CALLS_MAX):
-            nursery.start_soon(work, nursery.cancel_scope)
+            nursery.start_soon(worker, nursery.cancel_scope)
     if errors:
         raise errors[0]
     return results
@@ -100,8 +100,8 @@ class PowerDnsZoneReader:
         self._api = api
         self._id = zone_id
         self._zone = zone
-        self._refused: dict[str, Blocker] = {}
-        self._no_cname: dict[str, Blocker] = {}
+        self._name_blockers: dict[str, Blocker] = {}
+        self._cname_blockers: dict[str, Blocker] = {}
 
     async def read(self, names: Collection[str]) -> PowerDnsReading:
         """Read ``names``, the apex and the ownership marker. Raises `ProviderError`."""
@@ -113,8 +113,8 @@ class PowerDnsZoneReader:
             # Read the whole zone to see where the wildcard applies: it does not cover a name that
             # has other names below it, and a read by name would not show them.
             return await unless_malformed(self._read_whole_zone(names)) or reading
-        whole = await unless_malformed(self._read_whole_zone(names))
-        return whole or await self._read_by_name(names, shows_disabled=shows_disabled)
+        full_reading = await unless_malformed(self._read_whole_zone(names))
+        return full_reading or await self._read_by_name(names, shows_disabled=shows_disabled)
 
     async def _read_whole_zone(self, names: Collection[str]) -> PowerDnsReading:
         return self._build_reading(await self._api.zone(self._id, self._zone), names)
@@ -123,26 +123,26 @@ class PowerDnsZoneReader:
         self, names: Collection[str], *, shows_disabled: bool
     ) -> PowerDnsReading:
         marker = marker_name(self._zone)
-        own = {*names, self._zone} - {marker}
-        found = await gather_by_name(own, self._read_name)
-        absent = (name for name in own if not any(one.enabled for one in found[name]))
-        wildcards = {above for name in absent for above in wildcards_above(name, self._zone)}
-        found |= await gather_by_name(wildcards - own, self._read_name)
+        query_names = {*names, self._zone} - {marker}
+        found = await gather_by_name(query_names, self._read_name)
+        absent = (name for name in query_names if not any(rrset.enabled for rrset in found[name]))
+        wildcards = {wildcard for name in absent for wildcard in wildcards_above(name, self._zone)}
+        found |= await gather_by_name(wildcards - query_names, self._read_name)
         if not shows_disabled:
             found |= await gather_by_name(
-                own & {*names}, lambda name: self._add_disabled_records(name, found[name])
+                query_names & {*names}, lambda name: self._add_disabled_records(name, found[name])
             )
         # Read the ownership marker last, so that it is as fresh as possible when a write follows.
         zone = await self._api.zone(self._id, self._zone, marker)
         found[marker] = zone.rrsets
         if not shows_disabled:
             found[marker] = await self._add_disabled_records(marker, zone.rrsets)
-            if (blocker := self._refused.get(marker)) is not None:
+            if (blocker := self._name_blockers.get(marker)) is not None:
                 # Fail the whole read if the ownership marker's disabled records cannot be listed.
                 # The PowerDNS backend may not support searching at all, and any name with only
                 # disabled records would then look empty.
                 raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}")
-        rrsets = tuple(one for at_name in found.values() for one in at_name)
+        rrsets = tuple(rrset for name_rrsets in found.values() for rrset in name_rrsets)
         return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
 
     async def _read_name(self, name: str) -> tuple[ApiRRset, ...]:
@@ -150,9 +150,9 @@ class PowerDnsZoneReader:
 
         If any RRset is malformed, return only the RRsets that affect the name's addresses.
         """
-        if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
-            return found.rrsets
-        self._no_cname[name] = Blocker(
+        if result := await unless_malformed(self._api.zone(self._id, self._zone, name)):
+            return result.rrsets
+        self._cname_blockers[name] = Blocker(
             f"{name} has a malformed record at PowerDNS, and a CNAME cannot coexist with other "
             "records",
             f"run 'pdnsutil check-zone {self._zone}' and delete that record",
@@ -161,10 +161,10 @@ class PowerDnsZoneReader:
         for rtype in _ZONE_WIDE_TYPES:
             rrsets += (await self._api.zone(self._id, self._zone, name, rtype)).rrsets
         for rtype in _NAME_TYPES:
-            if found := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
-                rrsets += found.rrsets
+            if result := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
+                rrsets += result.rrsets
             else:
-                rrsets.append(ApiRRset(f"{name}.", rtype, 0, (ApiRecordContent(UNREADABLE),)))
+                rrsets.append(ApiRRset(f"{name}.", rtype, 0, (ApiRecordContent(UNREADABLE_VALUE),)))
                 self._block_name(name, f"PowerDNS cannot return the {rtype} records of {name}")
         return tuple(rrsets)
 
@@ -176,37 +176,37 @@ class PowerDnsZoneReader:
         If PowerDNS cannot list those records, mark the name as not writable and return ``rrsets``
         unchanged.
         """
-        found = await unless_malformed(self._api.search(self._id, name))
-        enabled = {(one.type, one.content) for one in found or () if not one.disabled}
-        if found is None or enabled != {(one.type, c) for one in rrsets for c in one.enabled}:
+        hits = await unless_malformed(self._api.search(self._id, name))
+        enabled = {(hit.type, hit.content) for hit in hits or () if not hit.disabled}
+        if hits is None or enabled != {(rrset.type, c) for rrset in rrsets for c in rrset.enabled}:
             self._block_name(name, f"PowerDNS cannot list the disabled records of {name}")
             return rrsets
-        by_type = {one.type: one for one in rrsets}
-        for one in found:
-            rrset = by_type.get(one.type) or ApiRRset(one.name, one.type, one.ttl)
+        by_type = {rrset.type: rrset for rrset in rrsets}
+        for hit in hits:
+            rrset = by_type.get(hit.type) or ApiRRset(hit.name, hit.type, hit.ttl)
             if (
-                one.disabled
-                and (record := ApiRecordContent(one.content, True)) not in rrset.records
+                hit.disabled
+                and (record := ApiRecordContent(hit.content, True)) not in rrset.records
             ):
-                by_type[one.type] = msgspec.structs.replace(rrset, records=(*rrset.records, record))
+                by_type[hit.type] = msgspec.structs.replace(rrset, records=(*rrset.records, record))
         return tuple(by_type.values())
 
     def _block_name(self, name: str, cause: str) -> None:
         fix = f"run 'pdnsutil check-zone {self._zone}' and correct the malformed records"
-        self._refused.setdefault(name, Blocker(cause, fix))
+        self._name_blockers.setdefault(name, Blocker(cause, fix))
 
     def _build_reading(self, zone: ApiZone, names: Collection[str]) -> PowerDnsReading:
         if not zone.rrsets:
             raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}")
-        served = ((normalize_name(one.name), one.type) for one in zone.rrsets if one.enabled)
-        wanted = {*names} - {marker_name(self._zone)}
-        for one in zone.rrsets:
-            if one.type == CNAME and any(record.disabled for record in one.records):
-                name = normalize_name(one.name)
-                self._no_cname[name] = Blocker(
+        served_keys = ((normalize_name(r.name), r.type) for r in zone.rrsets if r.enabled)
+        record_names = {*names} - {marker_name(self._zone)}
+        for rrset in zone.rrsets:
+            if rrset.type == CNAME and any(record.disabled for record in rrset.records):
+                name = normalize_name(rrset.name)
+                self._cname_blockers[name] = Blocker(
                     f"{name} has a disabled CNAME record, and PowerDNS does not allow a second "
                     "CNAME",
                     "delete or enable that record",
                 )
-        wildcards = find_wildcards(self._zone, wanted, served)
-        return PowerDnsReading(zone, wildcards, self._refused, self._no_cname)
+        wildcards = find_wildcards(self._zone, record_names, served_keys)
+        return PowerDnsReading(zone, wildcards, self._name_blockers, self._cname_blockers)

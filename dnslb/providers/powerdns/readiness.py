@@ -57,7 +57,7 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
             f"run 'pdnsutil set-meta {name} SOA-EDIT-API DEFAULT'",
         )
     settings = await api.settings.get(settings_age_s_max)
-    if settings and all(settings.get(one, "") in _OFF for one in _NOTIFY_SETTINGS):
+    if settings and all(settings.get(key, "") in _OFF for key in _NOTIFY_SETTINGS):
         return Blocker(
             f"{name} is a primary zone, but PowerDNS is not configured to send NOTIFY, so "
             "secondary servers see a change only after the SOA refresh interval",
@@ -75,7 +75,7 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
         # The zone's metadata is unavailable, so look for stored RRSIG records instead. PowerDNS
         # never stores the signatures that it makes itself, so such records mean that the zone is
         # presigned.
-        is_presigned = any(one.type == "RRSIG" and one.enabled for one in zone.rrsets)
+        is_presigned = any(rrset.type == "RRSIG" and rrset.enabled for rrset in zone.rrsets)
     else:
         is_presigned = metadata.get("PRESIGNED") == "1"
     if is_presigned:
@@ -108,7 +108,7 @@ async def find_in_variants(
     for variant, zone_id in sorted(_variants(await api.zones.get(LISTING_AGE_S_MAX), zone).items()):
         names = {key.name for key in keys if is_within(key.name, variant.partition("..")[0])}
         rrsets = await _read_variant(api, zone_id, variant, names)
-        for key in {RRsetKey(normalize_name(one.name), one.type) for one in rrsets if one.enabled}:
+        for key in {RRsetKey(normalize_name(r.name), r.type) for r in rrsets if r.enabled}:
             holders.setdefault(key, []).append(variant)
     return {
         key: Blocker(
@@ -146,9 +146,9 @@ async def _read_variant(
     try:
         if len(names) > NAMES_MAX and (whole := await unless_malformed(api.zone(zone_id, variant))):
             return list(whole.rrsets)
-        found = await gather_by_name(names, partial(api.zone, zone_id, variant))
+        zones_by_name = await gather_by_name(names, partial(api.zone, zone_id, variant))
     except ProviderRefusal as refusal:
         if http_api.http_status_of(refusal) != 404:
             raise
         return []
-    return [one for at_name in found.values() for one in at_name.rrsets]
+    return [rrset for name_zone in zones_by_name.values() for rrset in name_zone.rrsets]

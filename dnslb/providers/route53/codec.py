@@ -36,7 +36,7 @@ class RecordSet(NamedTuple):
     rtype: str
     ttl: int
     values: tuple[str, ...]
-    special: tuple[str, ...] = ()
+    extra_fields: tuple[str, ...] = ()
     """The names of the fields that a simple record set does not have, such as ``Weight``."""
     alias: str = ""
     """The target, if this is an alias record."""
@@ -73,9 +73,9 @@ def _text(parent: Xml.Element, tag: str) -> str:
 
 
 def _children(parent: Xml.Element, tag: str) -> list[Xml.Element]:
-    if (found := parent.find(tag)) is None:
+    if (element := parent.find(tag)) is None:
         raise ValueError(f"{tag} is missing")
-    return list(found)
+    return list(element)
 
 
 def _next_page(page: Xml.Element, tags: Mapping[str, str]) -> dict[str, str]:
@@ -108,29 +108,29 @@ def parse_zone(body: bytes) -> HostedZone:
 def parse_zones(body: bytes) -> tuple[list[HostedZone], dict[str, str]]:
     """Parse a page of ListHostedZones into its zones and the query for the next page."""
     page = parse(body, "ListHostedZonesResponse")
-    zones = [_zone(one) for one in _children(page, "HostedZones")]
+    zones = [_zone(element) for element in _children(page, "HostedZones")]
     return zones, _next_page(page, {"marker": "NextMarker"})
 
 
 def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
     """Parse a page of ListResourceRecordSets into its sets and the query for the next page."""
     page = parse(body, "ListResourceRecordSetsResponse")
-    sets = [_record_set(one) for one in _children(page, "ResourceRecordSets")]
+    record_sets = [_record_set(element) for element in _children(page, "ResourceRecordSets")]
     tags = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
-    return sets, _next_page(page, tags)
+    return record_sets, _next_page(page, tags)
 
 
 def _record_set(element: Xml.Element) -> RecordSet:
-    values = tuple(_text(one, "Value") for one in element.iterfind("ResourceRecords/*"))
-    special = tuple(sorted({part.tag for part in element} - SIMPLE_FIELDS))
-    if not values and not special:
+    values = tuple(_text(record, "Value") for record in element.iterfind("ResourceRecords/*"))
+    extra_fields = tuple(sorted({child.tag for child in element} - SIMPLE_FIELDS))
+    if not values and not extra_fields:
         raise ValueError("a record set has no records")
     return RecordSet(
         unescape_name(_text(element, "Name")),
         _text(element, "Type"),
-        int(element.findtext("TTL", "0") if special else _text(element, "TTL")),
+        int(element.findtext("TTL", "0") if extra_fields else _text(element, "TTL")),
         values,
-        special,
+        extra_fields,
         element.findtext("AliasTarget/DNSName", "").removesuffix("."),
     )
 
@@ -140,22 +140,22 @@ def parse_error(body: bytes) -> tuple[str, str]:
     root = parse(body)
     # InvalidChangeBatch may come as the root element, with one message for each failed change.
     code = root.findtext(".//Code") or (root.tag if root.tag == "InvalidChangeBatch" else "")
-    return code, " ".join(one.text or "" for one in root.iter("Message"))
+    return code, " ".join(element.text or "" for element in root.iter("Message"))
 
 
 def change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
     """Return the body of ChangeResourceRecordSets for pairs of an action and a simple set."""
     root = Xml.Element("ChangeResourceRecordSetsRequest", xmlns=_NAMESPACE)
-    listed = _add(_add(root, "ChangeBatch"), "Changes")
-    for action, one in changes:
-        change = _add(listed, "Change")
+    changes_element = _add(_add(root, "ChangeBatch"), "Changes")
+    for action, record_set in changes:
+        change = _add(changes_element, "Change")
         _add(change, "Action", action)
         rrset = _add(change, "ResourceRecordSet")
-        _add(rrset, "Name", escape_name(one.name))
-        _add(rrset, "Type", one.rtype)
-        _add(rrset, "TTL", str(one.ttl))
+        _add(rrset, "Name", escape_name(record_set.name))
+        _add(rrset, "Type", record_set.rtype)
+        _add(rrset, "TTL", str(record_set.ttl))
         records = _add(rrset, "ResourceRecords")
-        for value in one.values:
+        for value in record_set.values:
             _add(_add(records, "ResourceRecord"), "Value", value)
     return Xml.tostring(root, encoding="unicode").encode()
 

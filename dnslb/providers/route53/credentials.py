@@ -48,7 +48,7 @@ class FoundCredentials(NamedTuple):
     is_temporary: bool
 
 
-class _Issued(NamedTuple):
+class _IssuedCredentials(NamedTuple):
     """botocore's objects for a source of credentials, and for what that source last returned."""
 
     source: Any
@@ -77,7 +77,7 @@ def _describe(error: BaseException) -> str:
 def _reword_refresh_warning(record: logging.LogRecord) -> bool:
     """Replace botocore's warning about a failed refresh, which quotes the error, with our own."""
     details = (*(record.exc_info or ()), *(record.args or ()))
-    if error := next((one for one in details if isinstance(one, BaseException)), None):
+    if error := next((detail for detail in details if isinstance(detail, BaseException)), None):
         record.msg = "could not refresh the AWS credentials; DNS updates stop if they expire: %s"
         record.args, record.exc_info = (_describe(error),), None
     return True
@@ -111,26 +111,26 @@ class AwsCredentials:
         self._profile = profile or ("default" if file else None)
         self._file = file
         self._mask = mask
-        self._issued: _Issued | None = None
+        self._credentials: _IssuedCredentials | None = None
         self._first_lookup_lock = trio.Lock()
-        self._threads = trio.CapacityLimiter(THREADS_MAX)
+        self._thread_limiter = trio.CapacityLimiter(THREADS_MAX)
 
     async def sign(self, method: str, url: str, body: bytes) -> Authorization:
-        current = (await self._current()).keys
-        secrets = tuple(filter(None, (current.access_key, current.secret_key, current.token)))
+        keys = (await self._get_credentials()).keys
+        secrets = tuple(filter(None, (keys.access_key, keys.secret_key, keys.token)))
         for secret in secrets:
             self._mask(secret)
         from botocore.auth import SigV4Auth  # noqa: PLC0415 - lazy: an optional dependency
         from botocore.awsrequest import AWSRequest  # noqa: PLC0415
 
         request = AWSRequest(method, url, data=body)
-        SigV4Auth(current, "route53", signing_region(self._url)).add_auth(request)
+        SigV4Auth(keys, "route53", signing_region(self._url)).add_auth(request)
         signature = request.headers["Authorization"].rpartition("Signature=")[2]
         return Authorization(dict(request.headers), secrets, signature)
 
     async def find(self) -> FoundCredentials:
         """Return the current credentials and their source. Raises `ProviderError`."""
-        source, keys = await self._current()
+        source, keys = await self._get_credentials()
         return FoundCredentials(source.method, keys.access_key, keys.secret_key, bool(keys.token))
 
     def renew(self) -> None:
@@ -140,12 +140,12 @@ class AwsCredentials:
         except ProviderError as error:
             log.warning("could not reload the AWS credentials; keeping the old ones: %s", error)
 
-    async def _current(self) -> _Issued:
-        if self._issued is not None and self._issued.is_valid:
+    async def _get_credentials(self) -> _IssuedCredentials:
+        if self._credentials is not None and self._credentials.is_valid:
             await self._refresh()
-            return self._issued
+            return self._credentials
         with trio.move_on_after(FETCH_S_MAX):
-            if self._issued is not None:
+            if self._credentials is not None:
                 return await self._fetch_in_thread()
             async with self._first_lookup_lock:  # Concurrent first requests share one search.
                 return await self._fetch_in_thread()
@@ -156,7 +156,7 @@ class AwsCredentials:
 
     async def _refresh(self) -> None:
         """Let botocore refresh the valid credentials if that is due, but wait only briefly."""
-        if self._threads.borrowed_tokens:
+        if self._thread_limiter.borrowed_tokens:
             return  # An earlier request has started a refresh.
         try:
             with trio.move_on_after(REFRESH_S_MAX):
@@ -168,20 +168,20 @@ class AwsCredentials:
                 error,
             )
 
-    async def _fetch_in_thread(self) -> _Issued:
+    async def _fetch_in_thread(self) -> _IssuedCredentials:
         return await trio.to_thread.run_sync(
-            self._fetch, abandon_on_cancel=True, limiter=self._threads
+            self._fetch, abandon_on_cancel=True, limiter=self._thread_limiter
         )
 
-    def _fetch(self, *, search_again: bool = False) -> _Issued:
+    def _fetch(self, *, search_again: bool = False) -> _IssuedCredentials:
         """Return the current credentials; ``search_again`` searches the chain first. Blocks."""
         from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
 
-        source = None if search_again or self._issued is None else self._issued.source
+        source = None if search_again or self._credentials is None else self._credentials.source
         try:
             signing_region(self._url)  # The first call reads files, so make it in this thread.
             source = source or self._session().get_credentials()
-            current = source and source.get_frozen_credentials()
+            frozen_keys = source and source.get_frozen_credentials()
         except ConfigParseError as error:
             # Hide the cause, which quotes the invalid line and may thus contain the secret key.
             raise ProviderRefusal(
@@ -203,14 +203,14 @@ class AwsCredentials:
             raise ProviderTemporary(
                 f"cannot get AWS credentials for Route 53: {_describe(error)}"
             ) from None
-        if current is None:
+        if frozen_keys is None:
             raise NoCredentials(
                 "no AWS credentials were found, so Route 53 was not contacted; set "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set route53-profile or "
                 "route53-credentials-file, or give this machine or pod an IAM role"
             )
-        self._issued = issued = _Issued(source, current)
-        return issued
+        self._credentials = credentials = _IssuedCredentials(source, frozen_keys)
+        return credentials
 
     def _session(self) -> Any:
         from botocore.session import Session  # noqa: PLC0415 - lazy: an optional dependency

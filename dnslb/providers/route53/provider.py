@@ -26,7 +26,7 @@ from dnslb.net.http.client import ClientResponse
 from dnslb.providers import features
 from dnslb.providers.common import http_api
 from dnslb.providers.common.call_budget import CallBudget
-from dnslb.providers.common.http_dump import Dump
+from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.readiness_trial import block_names
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 from dnslb.providers.hosted.api import Batch, Listing
@@ -39,7 +39,7 @@ from dnslb.providers.route53.zones import HostedZones, iam_advice, to_listing
 
 log = logging.getLogger(__name__)
 
-LIMIT, AVERAGE_LIMIT = RateLimit(5, 1.0), RateLimit(50, 10.0)
+RATE_LIMIT, AVERAGE_LIMIT = RateLimit(5, 1.0), RateLimit(50, 10.0)
 """Route 53's rate limit per account, and the same rate over a longer window, which is used to pace
 routine work.
 """
@@ -65,17 +65,17 @@ _CREDENTIAL_ADVICE = {
 }
 
 
-def _diagnose(answer: ClientResponse) -> http_api.Diagnosis:
+def _diagnose(response: ClientResponse) -> http_api.Diagnosis:
     try:
-        code, message = codec.parse_error(answer.body)
+        code, message = codec.parse_error(response.body)
     except ValueError:
         return http_api.Diagnosis()  # A proxy may have responded; its body is shown as it is.
-    found = http_api.Diagnosis(None, code, f"{code}: {message}" if code else "")
+    diagnosis = http_api.Diagnosis(None, code, f"{code}: {message}" if code else "")
     if code in ("Throttling", "ThrottlingException", "PriorRequestNotComplete"):
-        return found._replace(kind="throttled")
+        return diagnosis._replace(kind="throttled")
     if code in _CREDENTIAL_ADVICE:
-        return found._replace(kind="denied", advice=_CREDENTIAL_ADVICE[code])
-    return found
+        return diagnosis._replace(kind="denied", advice=_CREDENTIAL_ADVICE[code])
+    return diagnosis
 
 
 class Route53Api(HostedZones):
@@ -96,8 +96,8 @@ class Route53Api(HostedZones):
         credentials: AwsCredentials,
         zone_ids: Mapping[str, str] = {},
         *,
-        dump: Dump | None = None,
-        limit: RateLimit = LIMIT,
+        dump: DumpCallback | None = None,
+        limit: RateLimit = RATE_LIMIT,
         clock: Clock | None = None,
     ) -> None:
         http = http_api.HttpApi(
@@ -114,43 +114,43 @@ class Route53Api(HostedZones):
         super().__init__(http, zone_ids)
 
     async def read_zone(self, zone: str) -> Listing:
-        sets, _, calls = await self._record_sets(await self.hosted_zone(zone))
-        if not any((one.name, one.rtype) == (zone, "SOA") for one in sets):
+        record_sets, _, calls = await self._record_sets(await self.hosted_zone(zone))
+        if not any((rrset.name, rrset.rtype) == (zone, "SOA") for rrset in record_sets):
             raise self._http.invalid_response(f"reading {zone}", "the SOA record is missing")
-        self._hosted_zones[zone] = self._hosted_zones[zone]._replace(size=len(sets))
-        return to_listing(sets, calls)
+        self._hosted_zones[zone] = self._hosted_zones[zone]._replace(size=len(record_sets))
+        return to_listing(record_sets, calls)
 
     async def read_name(self, zone: str, name: str) -> Listing:
         """Read ``name``. Route 53 cannot filter, so the names that follow it are returned too."""
-        sets, next_name, calls = await self._record_sets(await self.hosted_zone(zone), name)
-        return to_listing([one for one in sets if one.name != next_name], calls)
+        rrsets, next_name, calls = await self._record_sets(await self.hosted_zone(zone), name)
+        return to_listing([rrset for rrset in rrsets if rrset.name != next_name], calls)
 
     def batch_share(self, edit: RRsetEdit) -> float:
         values = [
-            value for one in (*_as_read(edit.present), *_wanted(edit)) for value in one.values
+            value for rrset in (*_as_read(edit.present), *_wanted(edit)) for value in rrset.values
         ]
         return max(len(values) / BATCH_VALUES_MAX, sum(map(len, values)) / BATCH_CHARACTERS_MAX)
 
     async def send(self, batch: Batch) -> None:
         # Delete first, because a CNAME and addresses must not meet at one name.
-        old = [one for edit in batch.edits for one in _as_read(edit.present)]
-        new = [one for edit in batch.edits for one in _wanted(edit)]
-        same = _as_read(batch.condition)
-        await self._change(batch.zone, f"updating {batch.zone}", [*same, *old], [*same, *new])
+        old = [rrset for edit in batch.edits for rrset in _as_read(edit.present)]
+        new = [rrset for edit in batch.edits for rrset in _wanted(edit)]
+        guards = _as_read(batch.condition)
+        await self._change(batch.zone, f"updating {batch.zone}", [*guards, *old], [*guards, *new])
 
     async def _change(
         self,
         zone: str,
         action: str,
-        deleted: Sequence[RecordSet],
-        created: Sequence[RecordSet] = (),
+        deletions: Sequence[RecordSet],
+        creations: Sequence[RecordSet] = (),
     ) -> None:
         zone_id = (await self.hosted_zone(zone)).id
-        keys = list(dict.fromkeys(f"{one.name} {one.rtype}" for one in (*deleted, *created)))
-        shown = join_limited(keys, 4)
-        resource = f"on hostedzone/{zone_id} for {shown}, with the actions CREATE and DELETE"
+        keys = list(dict.fromkeys(f"{one.name} {one.rtype}" for one in (*deletions, *creations)))
+        key_summary = join_limited(keys, 4)
+        resource = f"on hostedzone/{zone_id} for {key_summary}, with the actions CREATE and DELETE"
         advice = iam_advice("ChangeResourceRecordSets", resource)
-        changes = [*(("DELETE", one) for one in deleted), *(("CREATE", one) for one in created)]
+        changes = [*(("DELETE", one) for one in deletions), *(("CREATE", one) for one in creations)]
         path = f"/2013-04-01/hostedzone/{zone_id}/rrset/"
         async with refreshing_zone(partial(self.zones_named, zone)):
             body = await self._http.call(
@@ -167,11 +167,11 @@ class Route53Api(HostedZones):
         The request deletes records that do not exist. Route 53 rejects it as invalid, but only
         after IAM has allowed it.
         """
-        sets = [
+        record_sets = [
             RecordSet(name, rtype, TTL_MAX, (_NONEXISTENT_VALUES[rtype],)) for name, rtype in keys
         ]
         try:
-            await self._change(zone, f"testing the permission to update {zone}", sets)
+            await self._change(zone, f"testing the permission to update {zone}", record_sets)
         except ProviderError as error:
             if http_api.error_code_of(error) != "InvalidChangeBatch":
                 raise
@@ -182,7 +182,7 @@ class Route53Api(HostedZones):
 
 def _as_read(records: Iterable[ServiceRecord]) -> list[RecordSet]:
     """Return the record sets that ``records`` were read from."""
-    return list(dict.fromkeys(one.raw for one in records if isinstance(one.raw, RecordSet)))
+    return list(dict.fromkeys(r.raw for r in records if isinstance(r.raw, RecordSet)))
 
 
 def _wanted(edit: RRsetEdit) -> list[RecordSet]:
@@ -207,7 +207,7 @@ class Route53Provider(
     def __init__(self, api: Route53Api, owner_id: str, clock: Clock | None = None) -> None:
         super().__init__(api, owner_id, AVERAGE_LIMIT, clock=clock)
         self._route53 = api
-        self._undelegated: dict[str, bool] = {}
+        self._is_undelegated: dict[str, bool] = {}
         self._endpoints: Mapping[str, Collection[str]] = {}
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
@@ -215,29 +215,29 @@ class Route53Provider(
         self._endpoints = {plain_name(lb.name): lb.addresses for lb in loadbalancers}
 
     async def find_zone(self, name: str) -> str | None:
-        api, longest = self._route53, await super().find_zone(name)
-        if longest is None:
+        api, longest_zone = self._route53, await super().find_zone(name)
+        if longest_zone is None:
             return None
         if api.has_zone_ids:
-            return (await api.hosted_zone(longest)).name
-        enclosing_zones = {one.id: one for one in await api.zones_around(name)}
+            return (await api.hosted_zone(longest_zone)).name
+        enclosing_zones = {zone.id: zone for zone in await api.enclosing_zones(name)}
         zones = [
-            Candidate(one.name, one.id, one.is_private, await api.is_undelegated(one))
-            for one in enclosing_zones.values()
+            Candidate(zone.name, zone.id, zone.is_private, await api.is_undelegated(zone))
+            for zone in enclosing_zones.values()
         ]
         chosen = await self._chooser.choose(
             name,
             zones,
-            lambda one: api.records_to_choose(enclosing_zones[one.id], name),
+            lambda candidate: api.records_to_choose(enclosing_zones[candidate.id], name),
             self._endpoints.get(name, ()),
         )
-        if len({one.name for one in chosen}) > 1:
+        if len({candidate.name for candidate in chosen}) > 1:
             raise ProviderRefusal(
                 "this name has records in several hosted zones, and its endpoints do not show "
                 f"which one dnslb should update: {', '.join(sorted(map(_describe, chosen)))}; list "
                 "only that zone in route53-zones"
             )
-        return (await api.hosted_zone(chosen[0].name, {one.id for one in chosen})).name
+        return (await api.hosted_zone(chosen[0].name, {candidate.id for candidate in chosen})).name
 
     async def read(
         self,
@@ -252,20 +252,20 @@ class Route53Provider(
         reading = await super().read(zone, names, scan=scan, configured=configured)
         try:
             with trio.move_on_after(SIDE_CHECK_S_MAX):
-                used = await self._route53.hosted_zone(zone)
-                self._undelegated[zone] = await self._route53.is_undelegated(used)
+                hosted_zone = await self._route53.hosted_zone(zone)
+                self._is_undelegated[zone] = await self._route53.is_undelegated(hosted_zone)
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
             log.warning("could not check that the zone %s is delegated: %s", zone, error)
-        if not self._undelegated.get(zone):
+        if not self._is_undelegated.get(zone):
             return reading
-        undelegated = Blocker(
+        blocker = Blocker(
             f"the public hosted zone {zone} is not delegated from its parent zone in this AWS "
             "account, so clients probably do not get its records",
             f"add the NS records of {zone} to the parent zone, or list only the zone that clients "
             "query in route53-zones",
         )
-        return replace(reading, blockers={**block_names(names, undelegated), **reading.blockers})
+        return replace(reading, blockers={**block_names(names, blocker), **reading.blockers})
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         if (await self._route53.hosted_zone(zone)).is_private:
@@ -287,11 +287,11 @@ class Route53Provider(
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Test the IAM permission to update ``names`` and the marker, without changing a record."""
-        present = (await self.read_snapshot(zone, names)).rrsets
-        absent = {*names} - {key.name for key in present}
-        keys = [(marker_name(zone), "TXT"), *present, *((name, "A") for name in sorted(absent))]
-        for at in range(0, len(keys), BATCH_VALUES_MAX):
-            await self._route53.try_permission(zone, keys[at : at + BATCH_VALUES_MAX])
+        rrsets = (await self.read_snapshot(zone, names)).rrsets
+        new_names = {*names} - {key.name for key in rrsets}
+        keys = [(marker_name(zone), "TXT"), *rrsets, *((name, "A") for name in sorted(new_names))]
+        for start in range(0, len(keys), BATCH_VALUES_MAX):
+            await self._route53.try_permission(zone, keys[start : start + BATCH_VALUES_MAX])
         return (
             "IAM allows dnslb to update the configured names and the ownership marker (tested "
             "with a request that cannot change any record)"

@@ -27,9 +27,9 @@ def routing_blocker(name: str, rtype: str, special: Collection[str]) -> Blocker 
     """
     if not special or rtype not in ("A", "AAAA", "CNAME"):
         return None
-    known = (feature for field, feature in _FEATURES.items() if field in special)
+    features = (feature for field, feature in _FEATURES.items() if field in special)
     return Blocker(
-        f"{name} {rtype} uses {next(known, ', '.join(sorted(special)))}, and dnslb manages only "
+        f"{name} {rtype} uses {next(features, ', '.join(sorted(special)))}, and dnslb manages only "
         "Route 53 record sets with simple routing",
         "replace its record sets with a simple one, or remove the name from dnslb",
     )

@@ -29,10 +29,10 @@ def signing_region(url: str) -> str:
     for partition, is_dual_stack in product(partitions["partitions"], (False, True)):
         for region in list(partition["regions"])[:1]:
             try:
-                found = rules.resolve_endpoint(Region=region, UseDualStack=is_dual_stack)
+                endpoint = rules.resolve_endpoint(Region=region, UseDualStack=is_dual_stack)
             except EndpointResolutionError:
                 continue  # This partition has no dual-stack endpoint.
-            scheme = found.properties.get("authSchemes", [{}])[0]
-            domain = found.url.partition(".")[2].removeprefix("global.")
+            scheme = endpoint.properties.get("authSchemes", [{}])[0]
+            domain = endpoint.url.partition(".")[2].removeprefix("global.")
             regions[f".{domain}"] = scheme.get("signingRegion", region)
     return regions[max(filter(host.endswith, regions), key=len)]

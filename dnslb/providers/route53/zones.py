@@ -49,8 +49,8 @@ class HostedZones:
         """The hosted zones by name. With ``zone_ids`` it has only the names; see `zones_named`."""
         self._zone_ids = zone_ids
         self.has_zone_ids = bool(zone_ids)
-        self._configured = CacheByKey[HostedZone]()
-        self._recent = CacheByKey[Sequence[ServiceRecord] | None]()
+        self._zone_cache = CacheByKey[HostedZone]()
+        self._record_cache = CacheByKey[Sequence[ServiceRecord] | None]()
         self._logged_choices: set[str] = set()
         # By zone name: the hosted zone in use, with its size as of the last complete read.
         self._hosted_zones: dict[str, HostedZone] = {}
@@ -65,33 +65,33 @@ class HostedZones:
         except ValueError as error:
             raise self._http.invalid_response(action, error) from error
 
-    async def _pages(
+    async def _read_pages(
         self,
         path: str,
         action: str,
         advice: Mapping[int, str],
         parse: Callable[[bytes], tuple[list[T], dict[str, str]]],
-        only: str = "",
+        only_name: str = "",
     ) -> tuple[list[T], str, int]:
-        """Fetch all pages of a listing, or those that contain the record sets at the name ``only``.
+        """Fetch all pages of a listing, or those that contain the record sets at ``only_name``.
 
         Returns the items, the name at which the listing continues, if any, and the calls made.
         """
         items: list[T] = []
-        size = {"maxitems": str(NAME_PAGE)} if only else {}
-        queries = [{"name": codec.escape_name(only)} if only else {}]
+        size = {"maxitems": str(NAME_PAGE)} if only_name else {}
+        queries = [{"name": codec.escape_name(only_name)} if only_name else {}]
         while True:
             query = urlencode(sorted((queries[-1] | size).items()), quote_via=quote)
-            page, following = await self._get(path + (query and f"?{query}"), action, advice, parse)
+            page, next_page = await self._get(path + (query and f"?{query}"), action, advice, parse)
             items += page
-            next_name = codec.unescape_name(following.get("name", ""))
-            if not following or (only and next_name != only):
+            next_name = codec.unescape_name(next_page.get("name", ""))
+            if not next_page or (only_name and next_name != only_name):
                 return items, next_name, len(queries)
-            if following in queries:
+            if next_page in queries:
                 raise self._http.invalid_response(action, "the listing repeats a page")
-            queries.append(following)
+            queries.append(next_page)
 
-    async def _look_up(self, zone: str, zone_id: str) -> HostedZone:
+    async def _get_zone(self, zone: str, zone_id: str) -> HostedZone:
         advice = iam_advice("GetHostedZone", f"on hostedzone/{zone_id}")
         advice[404] = (
             "check the zone's id in route53-zones, and that the credentials belong to the right "
@@ -110,72 +110,72 @@ class HostedZones:
         advice = iam_advice(
             "ListHostedZones", "on all resources (not needed if route53-zones is set)"
         )
-        listed, _, _ = await self._pages("", "listing the zones", advice, codec.parse_zones)
+        all_zones, _, _ = await self._read_pages("", "listing the zones", advice, codec.parse_zones)
         zones: dict[str, list[HostedZone]] = {}
-        for one in listed:
-            zones.setdefault(one.name, []).append(one)
+        for zone in all_zones:
+            zones.setdefault(zone.name, []).append(zone)
         return zones
 
     async def zones_named(self, zone: str, age_s_max: float = inf) -> Sequence[HostedZone]:
         """Return the hosted zones named ``zone``. Each configured id is looked up by itself."""
         if (zone_id := self._zone_ids.get(zone)) is None:
             return (await self.zones.get(age_s_max)).get(zone, ())
-        return [await self._configured.get(zone, age_s_max, partial(self._look_up, zone, zone_id))]
+        return [await self._zone_cache.get(zone, age_s_max, partial(self._get_zone, zone, zone_id))]
 
-    async def zones_around(self, name: str) -> list[HostedZone]:
+    async def enclosing_zones(self, name: str) -> list[HostedZone]:
         """Return the hosted zones that contain ``name``."""
         names = [zone for zone in await self.zones.get(inf) if is_within(name, zone)]
-        return [one for zone in names for one in await self.zones_named(zone)]
+        return [hosted_zone for zone in names for hosted_zone in await self.zones_named(zone)]
 
-    async def hosted_zone(self, zone: str, preferred: Collection[str] = ()) -> HostedZone:
+    async def hosted_zone(self, zone: str, preferred_ids: Collection[str] = ()) -> HostedZone:
         """Return the hosted zone named ``zone``, or raise `ProviderRefusal`.
 
         Of several, it is the one that is in use, or the only one with an ownership marker, or the
-        only one whose id is ``preferred``. If any ids are ``preferred``, it must be one of them.
+        only one whose id is in ``preferred_ids``. If any ids are preferred, it must be one of them.
         """
-        found = await self.zones_named(zone) or await self.zones_named(zone, 0.0)
-        if not found:
+        matches = await self.zones_named(zone) or await self.zones_named(zone, 0.0)
+        if not matches:
             raise ProviderRefusal(
                 f"Route 53 has no hosted zone {zone}, so dnslb cannot update it; check that the "
                 "zone exists in the AWS account of the credentials"
             )
-        usable = found if len(found) == 1 else await self._zones_in_use(found) or found
-        usable = [one for one in usable if not preferred or one.id in preferred]
-        if len(usable) != 1:
+        candidates = matches if len(matches) == 1 else await self._zones_in_use(matches) or matches
+        candidates = [one for one in candidates if not preferred_ids or one.id in preferred_ids]
+        if len(candidates) != 1:
             await self.zones_named(zone, DENIED_AGE_S_MAX)  # One of them may be gone by now.
-            raise ProviderRefusal(f"{_ambiguity(found)} (until then, dnslb cannot choose one)")
-        self._use(usable[0], found)
+            raise ProviderRefusal(f"{_ambiguity(matches)} (until then, dnslb cannot choose one)")
+        self._select_zone(candidates[0], matches)
         return self._hosted_zones[zone]
 
-    def _use(self, zone: HostedZone, namesakes: Sequence[HostedZone]) -> None:
+    def _select_zone(self, zone: HostedZone, same_name_zones: Sequence[HostedZone]) -> None:
         if zone.name not in self._hosted_zones or self._hosted_zones[zone.name].id != zone.id:
             self._hosted_zones[zone.name] = zone
-        if len(namesakes) > 1 and zone.id not in self._logged_choices:
+        if len(same_name_zones) > 1 and zone.id not in self._logged_choices:
             self._logged_choices.add(zone.id)
-            log.warning("%s. Until then, dnslb updates %s", _ambiguity(namesakes), zone.id)
+            log.warning("%s. Until then, dnslb updates %s", _ambiguity(same_name_zones), zone.id)
 
     async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
         """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
-        used, name = self._hosted_zones.get(zones[0].name), marker_name(zones[0].name)
-        return [one for one in zones if used and one.id == used.id] or [
-            one for one in zones if await self._values(one, name, "TXT")
+        active_zone, name = self._hosted_zones.get(zones[0].name), marker_name(zones[0].name)
+        return [zone for zone in zones if active_zone and zone.id == active_zone.id] or [
+            zone for zone in zones if await self._values(zone, name, "TXT")
         ]
 
     async def _values(self, zone: HostedZone, name: str, rtype: str) -> list[str] | None:
         """Return the values of a record set as recently read; None if access is denied."""
-        found = await self._recent_records(zone, name)
-        if found is None:
+        records = await self._recent_records(zone, name)
+        if records is None:
             return None
-        return [one.value for one in found if (one.name, one.rtype) == (name, rtype)]
+        return [record.value for record in records if (record.name, record.rtype) == (name, rtype)]
 
     async def _recent_records(
-        self, zone: HostedZone, only: str = ""
+        self, zone: HostedZone, only_name: str = ""
     ) -> Sequence[ServiceRecord] | None:
         async def load() -> Sequence[ServiceRecord] | None:
-            found = await unless_denied(self._record_sets(zone, only))
-            return found and to_listing(found[0], found[2]).records
+            result = await unless_denied(self._record_sets(zone, only_name))
+            return result and to_listing(result[0], result[2]).records
 
-        return await self._recent.get((zone.id, only), ZONE_MISS_AGE_S_MAX, load)
+        return await self._record_cache.get((zone.id, only_name), ZONE_MISS_AGE_S_MAX, load)
 
     async def records_to_choose(self, zone: HostedZone, name: str) -> Sequence[ServiceRecord]:
         """Return records of the zone that include those at ``name`` and the ownership marker."""
@@ -186,39 +186,39 @@ class HostedZones:
 
     async def is_undelegated(self, zone: HostedZone) -> bool:
         """Return whether ``zone`` is public and has public parents, none of which delegates it."""
-        public = [] if zone.is_private else await self.zones_around(zone.name)
-        public = [one for one in public if not one.is_private]
-        parents = [one for one in public if one.name != zone.name]
-        has_namesake = len(public) - len(parents) > 1
+        public_zones = [] if zone.is_private else await self.enclosing_zones(zone.name)
+        public_zones = [candidate for candidate in public_zones if not candidate.is_private]
+        parents = [candidate for candidate in public_zones if candidate.name != zone.name]
+        has_duplicate = len(public_zones) - len(parents) > 1
         for parent in parents:
-            for cut in set(ancestors(zone.name, parent.name)) - {one.name for one in parents}:
-                if await self._may_delegate(parent, cut, zone if has_namesake else None):
+            for zone_cut in set(ancestors(zone.name, parent.name)) - {z.name for z in parents}:
+                if await self._may_delegate(parent, zone_cut, zone if has_duplicate else None):
                     return False
         return bool(parents)
 
-    async def _may_delegate(self, parent: HostedZone, cut: str, to: HostedZone | None) -> bool:
+    async def _may_delegate(self, parent: HostedZone, cut: str, child: HostedZone | None) -> bool:
         """Return whether ``parent`` has NS records at ``cut``, or may not be read.
 
-        If ``to`` is a zone named ``cut``, the records must name one of its servers.
+        If ``child`` is a zone named ``cut``, the records must name one of its servers.
         """
         hosts = await self._values(parent, cut, "NS")
-        if hosts and to is not None and to.name == cut:
-            own = await unless_denied(self.name_servers_of(to)) or ()
-            return any(codec.unescape_name(one) in own for one in hosts)
+        if hosts and child is not None and child.name == cut:
+            child_servers = await unless_denied(self.name_servers_of(child)) or ()
+            return any(codec.unescape_name(host) in child_servers for host in hosts)
         return hosts is None or bool(hosts)
 
     async def calls_to_read_zone(self, zone: str) -> int:
-        used = await self.hosted_zone(zone)
-        listed = [one for one in await self.zones_named(zone) if one.id == used.id]
-        return max(1, ceil(max(one.size for one in (used, *listed)) / PAGE))
+        active_zone = await self.hosted_zone(zone)
+        listed_zones = [z for z in await self.zones_named(zone) if z.id == active_zone.id]
+        return max(1, ceil(max(z.size for z in (active_zone, *listed_zones)) / PAGE))
 
     async def _record_sets(
-        self, zone: HostedZone, only: str = ""
+        self, zone: HostedZone, only_name: str = ""
     ) -> tuple[list[RecordSet], str, int]:
-        path, action = f"/{zone.id}/rrset", f"reading {only or zone.name}"
+        path, action = f"/{zone.id}/rrset", f"reading {only_name or zone.name}"
         advice = iam_advice("ListResourceRecordSets", f"on hostedzone/{zone.id}")
         async with refreshing_zone(partial(self.zones_named, zone.name)):
-            return await self._pages(path, action, advice, codec.parse_record_sets, only)
+            return await self._read_pages(path, action, advice, codec.parse_record_sets, only_name)
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the hosts in the zone's NS records, which are read once for each hosted zone."""
@@ -228,29 +228,29 @@ class HostedZones:
         """Like `name_servers`, but also for one of several hosted zones with the same name."""
         if zone.id not in self._name_servers:
             sets, _, _ = await self._record_sets(zone, zone.name)
-            apex = (one for one in sets if (one.name, one.rtype) == (zone.name, "NS"))
-            hosts = (value for one in apex for value in one.values)
+            apex_sets = (rrset for rrset in sets if (rrset.name, rrset.rtype) == (zone.name, "NS"))
+            hosts = (value for rrset in apex_sets for value in rrset.values)
             self._name_servers[zone.id] = tuple(map(codec.unescape_name, hosts))
         return self._name_servers[zone.id]
 
 
 def _ambiguity(zones: Sequence[HostedZone]) -> str:
-    listed = ", ".join(f"{one.id} ({'private' if one.is_private else 'public'})" for one in zones)
+    id_list = ", ".join(f"{z.id} ({'private' if z.is_private else 'public'})" for z in zones)
     return (
-        f"Route 53 has several hosted zones named {zones[0].name} ({listed}); set the id of the "
+        f"Route 53 has several hosted zones named {zones[0].name} ({id_list}); set the id of the "
         "one to update in route53-zones"
     )
 
 
-def to_listing(sets: Iterable[RecordSet], calls: int) -> Listing:
+def to_listing(record_sets: Iterable[RecordSet], calls: int) -> Listing:
     records: list[ServiceRecord] = []
-    refused: dict[str, Blocker] = {}
-    for one in sets:
-        blocker = routing_blocker(one.name, one.rtype, one.special)
+    blockers: dict[str, Blocker] = {}
+    for one in record_sets:
+        blocker = routing_blocker(one.name, one.rtype, one.extra_fields)
         if blocker is not None:
-            refused[one.name] = blocker
+            blockers[one.name] = blocker
         rtype = "Route53/ALIAS" if blocker and not one.values else one.rtype
         records += (
             ServiceRecord(one.name, rtype, one.ttl, v, one) for v in one.values or [one.alias]
         )
-    return Listing(records, frozenset(one.name for one in records), refused, calls=calls)
+    return Listing(records, frozenset(record.name for record in records), blockers, calls=calls)

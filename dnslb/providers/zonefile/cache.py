@@ -17,21 +17,21 @@ from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion
 from dnslb.providers.zonefile.disk import Signatures, reject_dynamic_zone
 from dnslb.providers.zonefile.edit import delegation_above, serial_of
 from dnslb.providers.zonefile.parser import ZoneText, parse
-from dnslb.providers.zonefile.reload_verification import OTHERS_S, LoadedSerialMonitor
+from dnslb.providers.zonefile.reload_verification import EXTERNAL_EDIT_LOAD_S, LoadedSerialMonitor
 from dnslb.providers.zonefile.serial_store import ZoneVersionStore
 
-QUIET_S = 1.0
+SETTLE_S = 1.0
 """How long to wait before reading an externally modified file, which may still be being written."""
-QUIET_WAITS_MAX = 5
-"""How often a read waits `QUIET_S` for a file that keeps changing, before it fails."""
+SETTLE_WAITS_MAX = 5
+"""How often a read waits `SETTLE_S` for a file that keeps changing, before it fails."""
 T = TypeVar("T")
 
 
-class _StillChanging(ProviderTemporary):
+class _FileStillChanging(ProviderTemporary):
     """The zone file was modified too recently to be read."""
 
 
-class _Included(NamedTuple):
+class _IncludedFile(NamedTuple):
     """A file included by a zone file through $INCLUDE, as it was when last read."""
 
     path: Path
@@ -47,19 +47,19 @@ class CachedFile:
     text: ZoneText
     directory: Path
     """The base directory for the relative names of included files."""
-    included: tuple[_Included, ...] = ()
-    derived: bool = False
+    includes: tuple[_IncludedFile, ...] = ()
+    is_derived: bool = False
     """Whether ``text`` was produced by our own edit rather than by parsing the file."""
 
     def matches(self, snapshot: disk.FileSnapshot) -> bool:
         return self.snapshot.digest == snapshot.digest and all(
-            disk.signature_of(file.path) == file.signature for file in self.included
+            disk.signature_of(file.path) == file.signature for file in self.includes
         )
 
     @property
     def digest(self) -> str:
         """A hash of the zone's whole content, including its included files."""
-        digests = (self.snapshot.digest, *(file.digest for file in self.included))
+        digests = (self.snapshot.digest, *(file.digest for file in self.includes))
         return hashlib.blake2b(b"".join(digests), digest_size=16).hexdigest()
 
 
@@ -87,98 +87,98 @@ class ZoneFileCache:
         self._on_external_edit = on_external_edit
         self._clock = clock
         self.by_zone: dict[str, CachedFile] = {}
-        self.unreadable: set[str] = set()
+        self.unreadable_zones: set[str] = set()
         # The zones whose file dnslb is replacing, which must not be taken for an external edit.
-        self.replacing: set[str] = set()
+        self.zones_being_replaced: set[str] = set()
         # The zones whose file was edited externally, where the edit has so far been read only to
         # look up a name's zone. The cache is then current, but the controller has not seen the
         # edit, so the file watcher must still report it.
-        self._unread: set[str] = set()
+        self._unread_zones: set[str] = set()
         # Parsing is CPU-bound, so it gets only two threads, which leaves CPU for the event loop.
-        self._readers = trio.CapacityLimiter(2)
+        self._read_limiter = trio.CapacityLimiter(2)
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        return await trio.to_thread.run_sync(work, limiter=self._readers)
+        return await trio.to_thread.run_sync(work, limiter=self._read_limiter)
 
     async def once_quiet(self, read: Callable[[float], Awaitable[T]]) -> T:
         """Call ``read`` with the current time, and repeat that while the file is being edited."""
-        for _ in range(QUIET_WAITS_MAX):
+        for _ in range(SETTLE_WAITS_MAX):
             try:
                 return await read(self._clock.now().wall)
-            except _StillChanging:
-                await trio.sleep(QUIET_S)
+            except _FileStillChanging:
+                await trio.sleep(SETTLE_S)
         return await read(self._clock.now().wall)
 
     def digest_of(self, zone: str) -> str | None:
-        cached = self.by_zone.get(zone)
-        return None if cached is None else cached.digest
+        cached_file = self.by_zone.get(zone)
+        return None if cached_file is None else cached_file.digest
 
-    def find_zone(self, name: str, wall: float) -> str | None:
+    def find_zone(self, name: str, now_wall: float) -> str | None:
         zone = self._files.zone_of(name)
         if zone is None:
             return None
-        cached = self.by_zone.get(zone)
-        if cached is None or not cached.snapshot.is_unmodified():
-            if cached is not None:
-                self._unread.add(zone)
+        cached_file = self.by_zone.get(zone)
+        if cached_file is None or not cached_file.snapshot.is_unmodified():
+            if cached_file is not None:
+                self._unread_zones.add(zone)
             # Parse the file for this name now, so that the read that follows finds it cached. Most
             # zones have only one managed name.
-            cached = self.load(zone, frozenset({name}), wall)
-        if cut := delegation_above(cached.text, name):
+            cached_file = self.load(zone, frozenset({name}), now_wall)
+        if cut := delegation_above(cached_file.text, name):
             raise ProviderRefusal(
                 f"{name} is below the {cut[1]} record of {cut[0]} in {self._files.path(zone)}, so "
                 "that zone does not serve it"
             )
         return zone
 
-    def load_for_controller(self, zone: str, names: frozenset[str], wall: float) -> CachedFile:
+    def load_for_controller(self, zone: str, names: frozenset[str], now_wall: float) -> CachedFile:
         """Like `load`, for a read after which the controller knows of any external edit."""
-        self._unread.discard(zone)
-        return self.load(zone, names, wall, parsed=True)
+        self._unread_zones.discard(zone)
+        return self.load(zone, names, now_wall, must_parse=True)
 
     def load(
-        self, zone: str, names: frozenset[str], wall: float, *, parsed: bool = False
+        self, zone: str, names: frozenset[str], now_wall: float, *, must_parse: bool = False
     ) -> CachedFile:
         """Return the zone's current file, parsed for at least ``names``, from the cache if valid.
 
-        With ``parsed``, a cached text that was derived from our own edit is parsed again.
+        With ``must_parse``, a cached text that was derived from our own edit is parsed again.
         """
         path = self._files.find(zone)
         try:
             snapshot, data = disk.read_zone_file(path)
         except ProviderError:
-            self.unreadable.add(zone)
+            self.unreadable_zones.add(zone)
             raise
-        self.unreadable.discard(zone)
-        cached = self.by_zone.get(zone)
-        if cached is not None and cached.matches(snapshot):
-            if cached.snapshot.signature != snapshot.signature:
+        self.unreadable_zones.discard(zone)
+        cached_file = self.by_zone.get(zone)
+        if cached_file is not None and cached_file.matches(snapshot):
+            if cached_file.snapshot.signature != snapshot.signature:
                 self._broken_file_monitor.schedule_recheck(zone)
-            self.reject_dynamic_zone(snapshot, cached.text)
-            if names <= cached.text.names and not (parsed and cached.derived):
-                cached = self.by_zone[zone] = replace(cached, snapshot=snapshot)
-                return cached
-            names |= cached.text.names
+            self.reject_dynamic_zone(snapshot, cached_file.text)
+            if names <= cached_file.text.names and not (must_parse and cached_file.is_derived):
+                cached_file = self.by_zone[zone] = replace(cached_file, snapshot=snapshot)
+                return cached_file
+            names |= cached_file.text.names
         else:
-            if cached is not None and abs(wall - snapshot.modified_wall) < QUIET_S:
-                raise _StillChanging(
-                    f"the zone file {path} was modified less than {QUIET_S:g} s ago; waiting "
+            if cached_file is not None and abs(now_wall - snapshot.modified_wall) < SETTLE_S:
+                raise _FileStillChanging(
+                    f"the zone file {path} was modified less than {SETTLE_S:g} s ago; waiting "
                     "for it to stop changing before reading it",
-                    QUIET_S,
+                    SETTLE_S,
                 )
             self._on_external_edit(zone)
             self._broken_file_monitor.schedule_check(
-                zone, None if cached is None else serial_of(cached.text)
+                zone, None if cached_file is None else serial_of(cached_file.text)
             )
-        cached = parse_file(snapshot, data.decode("latin-1"), zone, names)
+        cached_file = parse_file(snapshot, data.decode("latin-1"), zone, names)
         self._versions.load()
-        if zone not in self.by_zone and (serial := serial_of(cached.text)) is not None:
-            unproven = self._versions.unproven_serial(zone, serial, cached.digest)
-            self._broken_file_monitor.note_first_serial(zone, unproven)
-        self.record_version(cached, OTHERS_S)
-        self.reject_dynamic_zone(snapshot, cached.text)
-        self.by_zone[zone] = cached
-        return cached
+        if zone not in self.by_zone and (serial := serial_of(cached_file.text)) is not None:
+            unproven_serial = self._versions.unproven_serial(zone, serial, cached_file.digest)
+            self._broken_file_monitor.note_first_serial(zone, unproven_serial)
+        self.record_version(cached_file, EXTERNAL_EDIT_LOAD_S)
+        self.reject_dynamic_zone(snapshot, cached_file.text)
+        self.by_zone[zone] = cached_file
+        return cached_file
 
     def read_uncached(self, zone: str, names: frozenset[str]) -> ZoneText:
         """Read and parse the zone's file without updating the cache that writes rely on."""
@@ -191,75 +191,75 @@ class ZoneFileCache:
                 serial = self._versions.newest_serial(text.zone)
                 reject_dynamic_zone(snapshot.path, journal, text.entries[0].text, serial)
 
-    def record_version(self, cached: CachedFile, loaded_within_s: float) -> None:
-        serial = serial_of(cached.text)
+    def record_version(self, cached_file: CachedFile, loaded_within_s: float) -> None:
+        serial = serial_of(cached_file.text)
         if serial is None:
             return
         if self._load_monitor is not None:
-            self._load_monitor.expect(cached.text.zone, serial, loaded_within_s)
-        self._versions.record_version(cached.text.zone, serial, cached.digest)
+            self._load_monitor.expect(cached_file.text.zone, serial, loaded_within_s)
+        self._versions.record_version(cached_file.text.zone, serial, cached_file.digest)
 
     def blocking_serial(self, zone: str) -> int | None:
         """If secondaries would ignore the current zone file because its serial is not newer than
         theirs, return the serial that they may have; otherwise None.
         """
-        cached = self.by_zone.get(zone)
-        serial = None if cached is None else serial_of(cached.text)
-        if cached is None or serial is None:
+        cached_file = self.by_zone.get(zone)
+        serial = None if cached_file is None else serial_of(cached_file.text)
+        if cached_file is None or serial is None:
             return None
-        ignored = self._versions.is_ignored_by_secondaries(zone, serial, cached.digest)
-        return self._versions.newest_serial(zone) if ignored else None
+        is_ignored = self._versions.is_ignored_by_secondaries(zone, serial, cached_file.digest)
+        return self._versions.newest_serial(zone) if is_ignored else None
 
     def _file_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
         """Return the metadata of a zone's file and its included files twice: as it is now, and as
         it was when dnslb last read them.
         """
-        if zone in self.replacing:
+        if zone in self.zones_being_replaced:
             return (), ()
         cached = self.by_zone.get(zone)
         if cached is None:
             return (disk.signature_of(self._files.path(zone)),), None
-        included = tuple(disk.signature_of(file.path) for file in cached.included)
-        last_read = (cached.snapshot.signature, *(file.signature for file in cached.included))
-        return (disk.signature_of(self._files.path(zone)), *included), last_read
+        include_signatures = tuple(disk.signature_of(file.path) for file in cached.includes)
+        read_signatures = (cached.snapshot.signature, *(file.signature for file in cached.includes))
+        return (disk.signature_of(self._files.path(zone)), *include_signatures), read_signatures
 
     def watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
         """Return a zone's file metadata for `ZoneFileWatcher`, like `_file_signatures`.
 
         An externally edited file keeps counting as changed until the controller has read the zone.
         """
-        now, last_read = self._file_signatures(zone)
-        return now, None if now and zone in self._unread else last_read
+        now, read_signatures = self._file_signatures(zone)
+        return now, None if now and zone in self._unread_zones else read_signatures
 
     def file_versions(self, zones: Sequence[str]) -> dict[str, FileVersion]:
         return {zone: file for zone in zones if (file := self._version(zone)) is not None}
 
     def _version(self, zone: str) -> FileVersion | None:
         """Return the current state of the zone's file, or None while it is being replaced."""
-        cached, path = self.by_zone.get(zone), self._files.path(zone)
-        now, last_read = self._file_signatures(zone)
+        cached_file, path = self.by_zone.get(zone), self._files.path(zone)
+        now, read_signatures = self._file_signatures(zone)
         if not now:
             return None
         size = disk.size_of(now)
-        if cached is None or now != last_read:
+        if cached_file is None or now != read_signatures:
             return FileVersion(path, path.parent, None, size, now)
-        return FileVersion(path, cached.directory, serial_of(cached.text), size, now)
+        return FileVersion(path, cached_file.directory, serial_of(cached_file.text), size, now)
 
 
 def parse_file(
     snapshot: disk.FileSnapshot, text: str, zone: str, names: frozenset[str]
 ) -> CachedFile:
     directory = snapshot.target.parent
-    included = []
+    included_files = []
 
-    def include(name: str) -> str:
+    def read_include(name: str) -> str:
         nonlocal directory
         file, signature, content = disk.read_included_file(snapshot.path, name)
         digest = hashlib.blake2b(content, digest_size=16).digest()
-        included.append(_Included(file, signature, digest))
+        included_files.append(_IncludedFile(file, signature, digest))
         if not Path(name).is_absolute():
             directory = file.parents[len(Path(name).parts) - 1]
         return content.decode("latin-1")
 
-    parsed = parse(text, zone, str(snapshot.path), names, include)
-    return CachedFile(snapshot, parsed, directory, tuple(included))
+    zone_text = parse(text, zone, str(snapshot.path), names, read_include)
+    return CachedFile(snapshot, zone_text, directory, tuple(included_files))

@@ -34,14 +34,14 @@ from dnslb.providers.zonefile.named_read_access import find_denied_process, runn
 from dnslb.providers.zonefile.reload_verification import QuerySerials
 from dnslb.providers.zonefile.serial_store import Zones
 
-AT_ONCE_MAX = 2
+PARALLEL_CHECKS_MAX = 2
 TIMEOUT_S = 10.0
 # Matches the source and line prefix of a BIND error message, so that it can be removed. For
 # $GENERATE the prefix contains a memory address, which differs between runs.
 _LOCATION_PREFIX = re.compile(
     r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?"
 )
-_NO_REASON = re.compile(
+_NO_REASON_PATTERN = re.compile(
     r"loading from master file|not loaded due to errors|loaded serial|OK$"
     # The remaining patterns match warnings, which do not stop a zone from loading.
     r"|.*(?:/(?:MX|SRV) '| GLUE |SPF)"
@@ -76,17 +76,17 @@ class ZoneError(NamedTuple):
 
 def _errors_in(lines: Iterable[str], path: str) -> list[ZoneError]:
     """Extract the distinct errors for the file ``path`` from the output of BIND's tools."""
-    found: dict[str, ZoneError] = {}
+    errors_by_reason: dict[str, ZoneError] = {}
     for line in (line.replace(path, "") for line in lines):
         location = _LOCATION_PREFIX.match(line)
         assert location is not None
         reason = line[location.end() :].strip()
-        if reason and not _NO_REASON.match(reason):
-            found.setdefault(reason, ZoneError(location[1] or "", reason))
-    return list(found.values())
+        if reason and not _NO_REASON_PATTERN.match(reason):
+            errors_by_reason.setdefault(reason, ZoneError(location[1] or "", reason))
+    return list(errors_by_reason.values())
 
 
-def _absolute(path: Path) -> str:
+def _abs_path(path: Path) -> str:
     return str(path.absolute())
 
 
@@ -123,7 +123,7 @@ class _CheckBatch:
     files: dict[str, Path]
     loaded: frozenset[str] = frozenset()
     """The zones that passed the check."""
-    done: trio.Event = field(default_factory=trio.Event)
+    done_event: trio.Event = field(default_factory=trio.Event)
 
 
 class NewZoneFileCheck:
@@ -134,7 +134,7 @@ class NewZoneFileCheck:
     """
 
     def __init__(self) -> None:
-        self._limiter = trio.CapacityLimiter(AT_ONCE_MAX)
+        self._limiter = trio.CapacityLimiter(PARALLEL_CHECKS_MAX)
         self._batches: dict[Path, _CheckBatch] = {}
         self._batch_lock = trio.Lock()
 
@@ -143,23 +143,23 @@ class NewZoneFileCheck:
         return _find_program("named-checkzone")
 
     async def find_new_error(
-        self, zone: str, new: Path, old: Path, directory: Path, *, any_name: bool
+        self, zone: str, new_file: Path, old_file: Path, directory: Path, *, any_name: bool
     ) -> str | None:
-        """Return an error that the file ``new`` has and ``old`` does not, or None.
+        """Return an error that ``new_file`` has and ``old_file`` does not, or None.
 
         None is also returned if the checker is missing or times out. ``directory`` is the base for
         relative $INCLUDE paths. ``any_name`` means that the server accepts addresses at invalid
         host names.
         """
-        if self._program is None or await self._passes_batch_check(zone, new, directory):
+        if self._program is None or await self._passes_batch_check(zone, new_file, directory):
             return None
         async with self._limiter:
-            found = await self._errors(zone, new, directory, any_name)
-            if not found:
+            new_errors = await self._errors(zone, new_file, directory, any_name)
+            if not new_errors:
                 return None
-            before = await self._errors(zone, old, directory, any_name)
-        known = {error.reason for error in before}
-        return next((error.reason for error in found if error.reason not in known), None)
+            old_errors = await self._errors(zone, old_file, directory, any_name)
+        old_reasons = {error.reason for error in old_errors}
+        return next((error.reason for error in new_errors if error.reason not in old_reasons), None)
 
     async def _passes_batch_check(self, zone: str, file: Path, directory: Path) -> bool:
         """Check ``file`` together with other waiting zone files, and return whether it passed.
@@ -168,7 +168,7 @@ class NewZoneFileCheck:
         """
         if (waiting := self._batches.get(directory)) is not None and zone not in waiting.files:
             waiting.files[zone] = file
-            await waiting.done.wait()
+            await waiting.done_event.wait()
             return zone in waiting.loaded
         batch = self._batches[directory] = _CheckBatch({zone: file})
         try:
@@ -180,15 +180,15 @@ class NewZoneFileCheck:
                 ):
                     command, text = (
                         [program, "-z", "/dev/stdin"],
-                        _configuration(batch.files, directory),
+                        _build_named_conf(batch.files, directory),
                     )
-                    ended = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
-                    lines = ended.stdout.decode(errors="replace").splitlines() if ended else []
+                    process = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
+                    lines = process.stdout.decode(errors="replace").splitlines() if process else []
                     result_lines = filter(None, map(_RESULT_LINE.match, lines))
                     batch.loaded = frozenset(v[1] for v in result_lines if v[2] == "loaded serial")
         finally:
             self._close_batch(directory, batch)
-            batch.done.set()
+            batch.done_event.set()
         return zone in batch.loaded
 
     def _close_batch(self, directory: Path, batch: _CheckBatch) -> None:
@@ -197,22 +197,22 @@ class NewZoneFileCheck:
             del self._batches[directory]
 
     async def _errors(
-        self, zone: str, file: Path, directory: Path, any_name: bool
+        self, zone: str, file: Path, directory: Path, allow_any_name: bool
     ) -> list[ZoneError]:
         assert self._program is not None
-        path = _absolute(file)
-        names = "ignore" if any_name else "fail"
+        path = _abs_path(file)
+        names = "ignore" if allow_any_name else "fail"
         command = [self._program, "-k", names, "-i", "local", zone, path]
-        ended = await _run(command, TIMEOUT_S, stderr=subprocess.STDOUT, cwd=directory)
-        if ended is None or ended.returncode == 0:
+        process = await _run(command, TIMEOUT_S, stderr=subprocess.STDOUT, cwd=directory)
+        if process is None or process.returncode == 0:
             return []
-        return _errors_in(ended.stdout.decode(errors="replace").splitlines(), path)
+        return _errors_in(process.stdout.decode(errors="replace").splitlines(), path)
 
 
 FILES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
 """The maximum total file size of one background check, about half a second of CPU time."""
-OWN_BYTES_MAX = 256 * 1024
+OWN_PARSER_BYTES_MAX = 256 * 1024
 """Replaces `BYTES_MAX` if BIND's tools are missing and dnslb's own parser checks the files.
 
 This much takes it 0.3 s in a thread.
@@ -242,7 +242,7 @@ class BackgroundZoneFileCheck:
     @property
     def bytes_max(self) -> int:
         """The maximum total size of the zone files in one background check."""
-        return BYTES_MAX if self.command else OWN_BYTES_MAX
+        return BYTES_MAX if self.command else OWN_PARSER_BYTES_MAX
 
     @cached_property
     def command(self) -> list[str]:
@@ -257,66 +257,66 @@ class BackgroundZoneFileCheck:
 
         Zones that could not be checked are omitted. All ``files`` must have the same directory.
         """
-        found = await self._errors_within(files)
+        found = await self._content_errors(files)
         valid = {zone: file for zone, file in files.items() if found.get(zone) == []}
         found |= await trio.to_thread.run_sync(_check_with_own_parser, valid, find_limit_violations)
-        return found | await trio.to_thread.run_sync(_unreadable, files)
+        return found | await trio.to_thread.run_sync(_permission_errors, files)
 
-    async def _errors_within(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
+    async def _content_errors(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
         if not self.command:
             return await trio.to_thread.run_sync(_check_with_own_parser, files, find_zone_errors)
         directory = next(iter(files.values())).directory
-        stdin = _configuration({zone: file.path for zone, file in files.items()}, directory)
-        ended = await _run(self.command, IDLE_TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=stdin)
+        stdin = _build_named_conf({zone: file.path for zone, file in files.items()}, directory)
+        result = await _run(self.command, IDLE_TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=stdin)
         return (
-            {} if ended is None else _errors_by_zone(ended.stdout.decode(errors="replace"), files)
+            {} if result is None else _errors_by_zone(result.stdout.decode(errors="replace"), files)
         )
 
 
-def _unreadable(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
-    found: dict[str, list[ZoneError]] = {}
+def _permission_errors(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
+    errors_by_zone: dict[str, list[ZoneError]] = {}
     servers = tuple(running_named_processes())
     for zone, file in files.items() if servers else ():
         if (server := find_denied_process(servers, file.path)) is not None:
-            why = f"named runs as {server.user_name}, which has no permission to read this file"
+            reason = f"named runs as {server.user_name}, which has no permission to read this file"
             advice = (
                 f"make the file readable, for example with chmod o+r {shlex.quote(str(file.path))}"
             )
-            found[zone] = [ZoneError("", why, advice)]
-    return found
+            errors_by_zone[zone] = [ZoneError("", reason, advice)]
+    return errors_by_zone
 
 
 def _check_with_own_parser(
     files: Mapping[str, FileVersion], find_errors: Callable[..., Iterator[tuple[int, str]]]
 ) -> dict[str, list[ZoneError]]:
     """Check zone files with our own parser. ``find_errors`` is one of the functions in `lint`."""
-    found: dict[str, list[ZoneError]] = {}
+    errors_by_zone: dict[str, list[ZoneError]] = {}
     for zone, file in files.items():
-        if file.size <= OWN_BYTES_MAX:
+        if file.size <= OWN_PARSER_BYTES_MAX:
             # Skip an unreadable file: the provider reports the error when it next reads the zone.
             with contextlib.suppress(ProviderError):
                 _, data = disk.read_zone_file(file.path)
-                include = partial(_included, file.path)
-                faults = find_errors(data.decode("latin-1"), zone, str(file.path), include)
-                found[zone] = [ZoneError(str(line), reason) for line, reason in faults]
-    return found
+                read_include = partial(_read_include, file.path)
+                faults = find_errors(data.decode("latin-1"), zone, str(file.path), read_include)
+                errors_by_zone[zone] = [ZoneError(str(line), reason) for line, reason in faults]
+    return errors_by_zone
 
 
-def _included(path: Path, name: str) -> str:
+def _read_include(path: Path, name: str) -> str:
     return disk.read_included_file(path, name)[2].decode("latin-1")
 
 
-def _configuration(files: Mapping[str, Path], directory: Path) -> bytes:
+def _build_named_conf(files: Mapping[str, Path], directory: Path) -> bytes:
     """Build a named.conf for checking ``files`` with the server's defaults, without lookups."""
     zones = (
-        f'zone "{zone}" {{ type master; file {_quoted(path)}; }};\n' for zone, path in files.items()
+        f'zone "{zone}" {{ type master; file {_quote(path)}; }};\n' for zone, path in files.items()
     )
-    text = f"options {{ directory {_quoted(directory)}; }};\n{''.join(zones)}"
+    text = f"options {{ directory {_quote(directory)}; }};\n{''.join(zones)}"
     return text.encode(errors="surrogateescape")
 
 
-def _quoted(path: Path) -> str:
-    return '"' + re.sub(r'(["\\])', r"\\\1", _absolute(path)) + '"'
+def _quote(path: Path) -> str:
+    return '"' + re.sub(r'(["\\])', r"\\\1", _abs_path(path)) + '"'
 
 
 def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
@@ -324,7 +324,7 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
 
     The last line about a zone says whether it loaded, and the lines before it give the reasons.
     """
-    found: dict[str, list[ZoneError]] = {}
+    errors_by_zone: dict[str, list[ZoneError]] = {}
     lines: list[str] = []
     for line in text.splitlines():
         lines.append(line)
@@ -333,21 +333,21 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
             continue
         if (file := files.get(result_line[1])) is not None:
             errors = (
-                [] if result_line[2] == "loaded serial" else _errors_in(lines, _absolute(file.path))
+                [] if result_line[2] == "loaded serial" else _errors_in(lines, _abs_path(file.path))
             )
             if result_line[2] != "loaded serial" and not errors:
                 errors = [ZoneError("", lines[-2:][0].rpartition(": ")[2])]
-            found[result_line[1]] = errors
+            errors_by_zone[result_line[1]] = errors
         lines = []
-    return found
+    return errors_by_zone
 
 
 KIND = Kind.BROKEN_ZONE_FILE
-ROWS_MAX = 20
+ALERTS_MAX = 20
 POLL_S = 1.0
 PAUSE_S_MAX = 20.0
 RECHECK_S = 60.0
-SHARE_MAX = 0.05
+TIME_SHARE_MAX = 0.05
 """The maximum fraction of time to spend on background checks."""
 WRITE_PAUSE_S = 3.0
 """How long background checks pause after a write, since more writes usually follow."""
@@ -390,7 +390,7 @@ class BrokenFileMonitor:
         # Each zone's serial as found at startup. Name servers may have loaded that serial before
         # errors were added to the file, so serving it does not prove that the file loads.
         self._first_serial: dict[str, int | None] = {}
-        self._rows: dict[str, _AlertText] = {}
+        self._alert_texts: dict[str, _AlertText] = {}
         self._firing_subjects: set[str] = set()
         self._paused_until_mono = -math.inf
         self._check_scope = trio.CancelScope()
@@ -426,12 +426,12 @@ class BrokenFileMonitor:
         while True:
             await trio.sleep(pause_s)
             began_mono = self._clock.now().mono
-            if due := self._due_zones():
+            if due_zones := self._due_zones():
                 with trio.CancelScope() as self._check_scope:
-                    await self._check_zones(due)
+                    await self._check_zones(due_zones)
             self._update_alerts(alerts)
-            taken_s = self._clock.now().mono - began_mono
-            pause_s = min(max(POLL_S, taken_s / SHARE_MAX), PAUSE_S_MAX)
+            elapsed_s = self._clock.now().mono - began_mono
+            pause_s = min(max(POLL_S, elapsed_s / TIME_SHARE_MAX), PAUSE_S_MAX)
 
     async def check_now(self, zone: str) -> Caveat | None:
         """Check one file as `run` does; return None if it is known to load, or else a caveat.
@@ -441,9 +441,9 @@ class BrokenFileMonitor:
         """
         self._serial_before[zone], self._due_mono[zone] = None, math.inf
         await self._check_zones([zone])
-        if (row := self._rows.get(zone)) is not None:
-            text = f"{row.sentence}; {row.next_step}"
-            if row.severity == "critical":
+        if (alert_text := self._alert_texts.get(zone)) is not None:
+            text = f"{alert_text.sentence}; {alert_text.next_step}"
+            if alert_text.severity == "critical":
                 raise ProviderRefusal(text)
             return Caveat(text, is_warning=True)
         if zone in self._due_mono:
@@ -451,32 +451,34 @@ class BrokenFileMonitor:
         return None
 
     def _due_zones(self) -> list[str]:
-        mono = self._clock.now().mono
+        now_mono = self._clock.now().mono
         while self._queued_zones:
-            zone, before = self._queued_zones.popitem()
-            self._serial_before[zone] = before
+            zone, previous_serial = self._queued_zones.popitem()
+            self._serial_before[zone] = previous_serial
             # Check recently edited files first.
-            self._due_mono[zone] = mono if before is None else -math.inf
-        if mono < self._paused_until_mono:
+            self._due_mono[zone] = now_mono if previous_serial is None else -math.inf
+        if now_mono < self._paused_until_mono:
             return []
-        ours = self._zones()
-        due = [zone for zone, at in self._due_mono.items() if at <= mono and zone in ours]
-        return sorted(due, key=self._due_mono.__getitem__)[:FILES_MAX]
+        managed_zones = self._zones()
+        due_zones = [
+            zone for zone, at in self._due_mono.items() if at <= now_mono and zone in managed_zones
+        ]
+        return sorted(due_zones, key=self._due_mono.__getitem__)[:FILES_MAX]
 
     async def _check_zones(self, zones: Sequence[str]) -> None:
         files = _select_batch(await self._read_files(zones), self._check.bytes_max)
         if not files:
             return
-        found = await self._check.errors(files)
+        errors_by_zone = await self._check.errors(files)
         now = await self._read_files(tuple(files))
         for zone, file in files.items():
-            errors = found.get(zone)
+            errors = errors_by_zone.get(zone)
             if errors is not None and now.get(zone) != file:
                 continue  # The file changed during the check, so the result is outdated.
             if errors and not await self._are_accepted(zone, file.serial, errors):
-                self._rows[zone] = self._alert_for(zone, file.path, errors)
+                self._alert_texts[zone] = self._alert_for(zone, file.path, errors)
             elif errors is not None:
-                self._rows.pop(zone, None)
+                self._alert_texts.pop(zone, None)
                 del self._due_mono[zone]
                 continue
             self._due_mono[zone] = self._clock.now().mono + RECHECK_S
@@ -493,20 +495,20 @@ class BrokenFileMonitor:
             self._serial_before[zone] = self._first_serial.get(zone, serial)
         if self._query_servers is None or serial in (None, self._serial_before[zone]):
             return False
-        return any(one.serial == serial for one in await self._query_servers(zone))
+        return any(response.serial == serial for response in await self._query_servers(zone))
 
     def _alert_for(self, zone: str, path: Path, errors: list[ZoneError]) -> _AlertText:
         first = min(errors, key=lambda error: error.depends_on_settings)
-        more = f" (and {plural(len(errors) - 1, 'more error')})" if len(errors) > 1 else ""
+        suffix = f" (and {plural(len(errors) - 1, 'more error')})" if len(errors) > 1 else ""
         sentence = (
-            f"name servers cannot load {path}: {first}{more}; they will stop serving the whole "
+            f"name servers cannot load {path}: {first}{suffix}; they will stop serving the whole "
             "zone at their next restart, if not sooner"
         )
         step = f"{first.advice or 'correct the file'}, then reload the zone"
         may_be_allowed = self._query_servers is None and first.depends_on_settings
         if may_be_allowed:
             sentence = (
-                f"named cannot load {path} with its default settings: {first}{more}. If your "
+                f"named cannot load {path} with its default settings: {first}{suffix}. If your "
                 "server uses those defaults, it will stop serving the whole zone at its next "
                 "restart, if not sooner"
             )
@@ -520,34 +522,34 @@ class BrokenFileMonitor:
         return _AlertText("warning" if may_be_allowed else "critical", sentence, step)
 
     def _update_alerts(self, alerts: Alerts) -> None:
-        ours = self._zones()
-        zones = [zone for zone in self._rows if zone in ours]
-        rows = {zone: self._rows[zone] for zone in zones[:ROWS_MAX]}
-        if more := zones[ROWS_MAX:]:
+        managed_zones = self._zones()
+        zones = [zone for zone in self._alert_texts if zone in managed_zones]
+        alert_texts = {zone: self._alert_texts[zone] for zone in zones[:ALERTS_MAX]}
+        if more := zones[ALERTS_MAX:]:
             sentence = (
                 f"name servers cannot load the files of {len(more)} more zones, including {more[0]}"
             )
-            rows["more"] = _AlertText(
+            alert_texts["more"] = _AlertText(
                 "critical",
                 sentence,
                 "fix the zone files named in the other alerts first; dnslb will then report "
                 "the remaining files",
             )
-        for subject in self._firing_subjects - rows.keys():
+        for subject in self._firing_subjects - alert_texts.keys():
             alerts.clear(KIND, subject)
-        for subject, row in rows.items():
-            alerts.put(row.severity, KIND, subject, row.sentence, row.next_step)
-        self._firing_subjects = set(rows)
+        for subject, alert in alert_texts.items():
+            alerts.put(alert.severity, KIND, subject, alert.sentence, alert.next_step)
+        self._firing_subjects = set(alert_texts)
 
 
 def _select_batch(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
     """Select the first files that share a directory and together fit into ``bytes_max``."""
-    chosen: dict[str, FileVersion] = {}
+    batch: dict[str, FileVersion] = {}
     size = 0
     for zone, file in files.items():
         size += file.size
-        if chosen and size > bytes_max:
+        if batch and size > bytes_max:
             break
-        if file.directory == next(iter(chosen.values()), file).directory:
-            chosen[zone] = file
-    return chosen
+        if file.directory == next(iter(batch.values()), file).directory:
+            batch[zone] = file
+    return batch

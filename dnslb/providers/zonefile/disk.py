@@ -97,19 +97,19 @@ def signature_of(path: Path) -> tuple[int, ...] | None:
 def _usual_names(zone: str) -> tuple[str, ...]:
     # Do not try db.ZONE or ZONE.db for a single-label zone: Debian's db.local holds the zone
     # "localhost", not "local".
-    others = (f"db.{zone}", f"{zone}.db") if "." in zone else ()
-    return (f"{zone}.zone", *others)
+    db_names = (f"db.{zone}", f"{zone}.db") if "." in zone else ()
+    return (f"{zone}.zone", *db_names)
 
 
 class ZoneFileLocator:
-    """Maps zones to their files: those in ``named``, or conventional names in ``directory``.
+    """Maps zones to their files: those in ``zone_paths``, or conventional names in ``directory``.
 
     All methods except `path` may block.
     """
 
-    def __init__(self, directory: Path, named: Mapping[str, Path] | None = None) -> None:
+    def __init__(self, directory: Path, zone_paths: Mapping[str, Path] | None = None) -> None:
         self._directory = directory
-        self._configured_paths = dict(named or {})
+        self._configured_paths = dict(zone_paths or {})
         self._discovered_paths: dict[str, Path] = {}
 
     def path(self, zone: str) -> Path:
@@ -125,7 +125,7 @@ class ZoneFileLocator:
 
         Raises `ProviderError` if the directory is unreadable or the file is ambiguous.
         """
-        self._first_of([zone])
+        self._first_with_file([zone])
         return self.path(zone)
 
     def zone_of(self, name: str) -> str | None:
@@ -134,9 +134,9 @@ class ZoneFileLocator:
         A broken symbolic link counts as a file. Raises `ProviderError` as `find` does.
         """
         labels = name.split(".")
-        return self._first_of([".".join(labels[i:]) for i in range(len(labels))])
+        return self._first_with_file([".".join(labels[i:]) for i in range(len(labels))])
 
-    def _first_of(self, zones: Sequence[str]) -> str | None:
+    def _first_with_file(self, zones: Sequence[str]) -> str | None:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
         with _convert_os_errors(f"the directory {self._directory}"):
             for zone in zones:
@@ -145,12 +145,12 @@ class ZoneFileLocator:
                 ):
                     return zone
             # Fall back to file names with capital letters, which needs a slower directory listing.
-            capitals: dict[str, list[str]] = {}
+            by_lowercase: dict[str, list[str]] = {}
             for file in os.listdir(self._directory):
                 if file != file.lower():
-                    capitals.setdefault(file.lower(), []).append(file)
+                    by_lowercase.setdefault(file.lower(), []).append(file)
             for zone in zones:
-                files = [file for name in _usual_names(zone) for file in capitals.get(name, ())]
+                files = [file for name in _usual_names(zone) for file in by_lowercase.get(name, ())]
                 if self._remember_file(zone, files):
                     return zone
         for zone in zones:
@@ -158,10 +158,10 @@ class ZoneFileLocator:
         return None
 
     def _candidate_files(self, zone: str) -> list[str]:
-        first, *others = _usual_names(zone)
-        if _exists(self._directory / first):
-            return [first]
-        return [name for name in others if _exists(self._directory / name)]
+        default_name, *other_names = _usual_names(zone)
+        if _exists(self._directory / default_name):
+            return [default_name]
+        return [name for name in other_names if _exists(self._directory / name)]
 
     def _remember_file(self, zone: str, files: Sequence[str]) -> bool:
         if len(files) > 1:
@@ -209,25 +209,25 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
     `named` resolves relative names against its ``directory`` option. We do not know that option, so
     the zone file's directory and its parents are searched.
     """
-    found: dict[tuple[int, int], Path] = {}
+    paths_by_inode: dict[tuple[int, int], Path] = {}
     for directory in (path.parent, *path.absolute().parent.parents):
         file = directory / name
         with _convert_os_errors(f"the included file {file}"):
             if _exists(file):
                 status = os.stat(file)
-                found.setdefault((status.st_dev, status.st_ino), file)
-    if len(found) != 1:
-        there = (
-            " and ".join(map(str, found.values()))
+                paths_by_inode.setdefault((status.st_dev, status.st_ino), file)
+    if len(paths_by_inode) != 1:
+        locations = (
+            " and ".join(map(str, paths_by_inode.values()))
             or f"searched next to {path} and in its parent directories"
         )
-        state = "is ambiguous" if found else "was not found"
+        state = "is ambiguous" if paths_by_inode else "was not found"
         raise ProviderRefusal(
-            f"the file {name!r}, included by {path}, {state} ({there}); use an absolute path "
+            f"the file {name!r}, included by {path}, {state} ({locations}); use an absolute path "
             "in the $INCLUDE line, so that dnslb can check that file for records of the "
             "managed names"
         )
-    (file,) = found.values()
+    (file,) = paths_by_inode.values()
     snapshot, data = _read_file(file, file, "included file")
     return file, snapshot.signature, data
 
@@ -260,11 +260,11 @@ def check_replaceable(snapshot: FileSnapshot) -> None:
     directory = snapshot.target.parent
     with _convert_os_errors(f"the new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
-        space = os.statvfs(directory)
-        free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
+        fs_stats = os.statvfs(directory)
+        free_blocks = fs_stats.f_bfree if os.geteuid() == 0 else fs_stats.f_bavail
         # Skip the free-space check if the total is zero blocks, as some network file systems
         # report.
-        if space.f_blocks and free_blocks * space.f_frsize < status.st_size:
+        if fs_stats.f_blocks and free_blocks * fs_stats.f_frsize < status.st_size:
             cause = (
                 f"the file system of {directory} has no space for a new version of the zone file"
             )
@@ -339,8 +339,8 @@ def replace_if_unchanged(temp_file: Path, snapshot: FileSnapshot, data: bytes) -
     The rename survives a power failure only once the caller has synced the directory. Raises
     `ProviderConflict` if the zone file has changed, and `OutcomeUnknown` if the new file vanishes.
     """
-    current, _ = read_zone_file(snapshot.path)
-    if (current.digest, current.target) != (snapshot.digest, snapshot.target):
+    current_snapshot, _ = read_zone_file(snapshot.path)
+    if (current_snapshot.digest, current_snapshot.target) != (snapshot.digest, snapshot.target):
         raise ProviderConflict(
             f"the zone file {snapshot.path} was modified by another process during the update, so "
             "dnslb did not overwrite it"
@@ -359,12 +359,12 @@ def replace_if_unchanged(temp_file: Path, snapshot: FileSnapshot, data: bytes) -
 def remove_stale_temp_files(directory: Path) -> None:
     """Delete stale temporary files that killed dnslb processes left in ``directory``."""
     with _convert_os_errors(f"the directory {directory}"):
-        before = os.stat(directory).st_mtime - _STALE_TEMP_FILE_AGE_S
-        with os.scandir(directory) as found:
-            left = [f.path for f in found if f.name[0] == "." and _TEMP_FILE_MARK in f.name]
-    for path in left:
+        cutoff_wall = os.stat(directory).st_mtime - _STALE_TEMP_FILE_AGE_S
+        with os.scandir(directory) as entries:
+            leftovers = [f.path for f in entries if f.name[0] == "." and _TEMP_FILE_MARK in f.name]
+    for path in leftovers:
         with contextlib.suppress(OSError):
-            if os.stat(path).st_mtime < before:
+            if os.stat(path).st_mtime < cutoff_wall:
                 os.unlink(path)
 
 
@@ -401,7 +401,7 @@ def _copy_attributes(snapshot: FileSnapshot, status: os.stat_result, descriptor:
             os.fchown(descriptor, status.st_uid, status.st_gid)
         except OSError as e:
             raise _owner_refusal(snapshot, status) from e
-    for name in _attributes(snapshot.target):
+    for name in _xattr_names(snapshot.target):
         try:
             value = os.getxattr(snapshot.target, name)
             os.setxattr(descriptor, name, value)
@@ -414,7 +414,7 @@ def _copy_attributes(snapshot: FileSnapshot, status: os.stat_result, descriptor:
     os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
 
 
-def _attributes(target: Path) -> list[str]:
+def _xattr_names(target: Path) -> list[str]:
     try:
         return os.listxattr(target)
     except (OSError, AttributeError):  # the file system or OS has no extended attributes
@@ -422,10 +422,10 @@ def _attributes(target: Path) -> list[str]:
 
 
 @contextmanager
-def _convert_os_errors(subject: str, if_missing: str = "") -> Iterator[None]:
+def _convert_os_errors(subject: str, missing_hint: str = "") -> Iterator[None]:
     """Convert `OSError` into `ProviderTemporary` or, if retrying cannot help, `ProviderRefusal`.
 
-    ``subject`` names the file in the message. ``if_missing`` is advice to append if it does not
+    ``subject`` names the file in the message. ``missing_hint`` is advice to append if it does not
     exist.
     """
     try:
@@ -433,7 +433,7 @@ def _convert_os_errors(subject: str, if_missing: str = "") -> Iterator[None]:
     except ProviderError:
         raise
     except FileNotFoundError as e:
-        raise ProviderRefusal(f"{subject} does not exist{if_missing}") from e
+        raise ProviderRefusal(f"{subject} does not exist{missing_hint}") from e
     except OSError as e:
         kind = ProviderRefusal if e.errno in _PERMANENT_ERRNOS else ProviderTemporary
         raise kind(f"{subject} cannot be read or written: {e.strerror or e}") from e
@@ -441,7 +441,7 @@ def _convert_os_errors(subject: str, if_missing: str = "") -> Iterator[None]:
 
 # BIND's journal header (lib/dns/journal.c): a 16-byte format, then first and last (serial, offset).
 _HEADER = struct.Struct(">16sIIII")
-_FORMATS = (b";BIND LOG V9\n", b";BIND LOG V9.2\n")
+_JOURNAL_MAGICS = (b";BIND LOG V9\n", b";BIND LOG V9.2\n")
 # Matches the start of a zone file dumped by BIND, in "relative" or "full" style (masterdump.c).
 _BIND_DUMP_START = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
 
@@ -456,7 +456,7 @@ def last_serial(journal: Path) -> int | None:
     if len(header) < _HEADER.size:
         return None
     magic, _, _, serial, _ = _HEADER.unpack(header)
-    return serial if magic.rstrip(b"\0") in _FORMATS else None
+    return serial if magic.rstrip(b"\0") in _JOURNAL_MAGICS else None
 
 
 def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None) -> None:
@@ -473,31 +473,31 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
         'For a dynamic zone, use provider = "bind". If the zone is no longer dynamic, remove '
         "the journal with 'rndc sync -clean'"
     )
-    found = f"the zone file {path} has a BIND journal ({journal.name})"
+    summary = f"the zone file {path} has a BIND journal ({journal.name})"
     try:
         last = last_serial(journal)
     except FileNotFoundError:
         return
     except OSError as e:
         raise ProviderRefusal(
-            f"{found} that cannot be read ({e.strerror}), so dnslb cannot tell whether the "
+            f"{summary} that cannot be read ({e.strerror}), so dnslb cannot tell whether the "
             f"zone is dynamic. Make the journal readable for the dnslb user. {advice}"
         ) from e
     if last is None or serial is None or _BIND_DUMP_START.match(head):
         raise ProviderRefusal(
-            f"{found}, so the zone appears to be dynamic: named rewrites this file itself, and "
+            f"{summary}, so the zone appears to be dynamic: named rewrites this file itself, and "
             f"dnslb cannot safely edit it. {advice}"
         )
     if is_newer_serial(last, serial):
         raise ProviderRefusal(
-            f"{found} with changes up to serial {last}, but the file has serial {serial}; the "
+            f"{summary} with changes up to serial {last}, but the file has serial {serial}; the "
             f"zone appears to be dynamic, so dnslb will not edit the file. {advice}. If the "
             f"zone has never been dynamic, set the file's serial above {last}"
         )
 
 
 @dataclass(eq=False, slots=True)
-class _Sync:
+class _SharedFsync:
     """One fsync of a directory, whose result is shared by all tasks that wait for it."""
 
     has_ended: bool = False
@@ -508,7 +508,7 @@ class DirectorySync:
     """Makes renames durable, batching them so that one directory fsync covers many renames."""
 
     def __init__(self) -> None:
-        self._pending_syncs: dict[Path, _Sync] = {}
+        self._pending_syncs: dict[Path, _SharedFsync] = {}
         self._locks: dict[Path, trio.Lock] = {}
 
     async def sync(self, directory: Path) -> None:
@@ -516,7 +516,7 @@ class DirectorySync:
 
         It cannot be cancelled, because the renamed file is already in place.
         """
-        batch = self._pending_syncs.setdefault(directory, _Sync())
+        batch = self._pending_syncs.setdefault(directory, _SharedFsync())
         with trio.CancelScope(shield=True):
             async with self._locks.setdefault(directory, trio.Lock()):
                 # The first task to get here runs one fsync for all tasks in the batch.
@@ -541,7 +541,7 @@ GetSignatures = Callable[[str], tuple[Signatures, Signatures | None]]
 """A function that returns the metadata of a zone's files twice: as it is now, and as it was when
 dnslb last read or wrote them. It may block.
 """
-Found = dict[str, Signatures]
+SignaturesByZone = dict[str, Signatures]
 
 
 def size_of(signatures: Signatures) -> int:
@@ -558,35 +558,35 @@ class ZoneFileWatcher:
 
     def __init__(
         self,
-        in_thread: Callable[[Callable[[], Found]], Awaitable[Found]],
+        in_thread: Callable[[Callable[[], SignaturesByZone]], Awaitable[SignaturesByZone]],
         get_signatures: GetSignatures,
         clock: Clock,
     ) -> None:
         self._in_thread = in_thread
         self._get_signatures = get_signatures
         self._clock = clock
-        self._reported_signatures: Found = {}
+        self._reported_signatures: SignaturesByZone = {}
 
     async def run(self, listener: ZoneChangeListener) -> None:
-        changed: Found = {}
+        changes: SignaturesByZone = {}
         pause_s = POLL_S
         while True:
             await trio.sleep(pause_s)
-            began = self._clock.now().mono
-            before, zones = changed, tuple(listener.zones())
-            changed = await self._in_thread(partial(self._changed, zones))
+            start_mono = self._clock.now().mono
+            previous_changes, zones = changes, tuple(listener.zones())
+            changes = await self._in_thread(partial(self._find_changes, zones))
             self._reported_signatures = {
-                zone: s for zone, s in self._reported_signatures.items() if zone in changed
+                zone: s for zone, s in self._reported_signatures.items() if zone in changes
             }
-            quiet = [
+            stable_zones = [
                 zone
-                for zone, signatures in changed.items()
-                if before.get(zone) == signatures != self._reported_signatures.get(zone)
+                for zone, signatures in changes.items()
+                if previous_changes.get(zone) == signatures != self._reported_signatures.get(zone)
             ]
-            self._reported_signatures.update({zone: changed[zone] for zone in quiet})
-            listener.report_changed(quiet)
-            pause_s = max(POLL_S, (self._clock.now().mono - began) / POLL_SHARE_MAX)
+            self._reported_signatures.update({zone: changes[zone] for zone in stable_zones})
+            listener.report_changed(stable_zones)
+            pause_s = max(POLL_S, (self._clock.now().mono - start_mono) / POLL_SHARE_MAX)
 
-    def _changed(self, zones: Collection[str]) -> Found:
+    def _find_changes(self, zones: Collection[str]) -> SignaturesByZone:
         signatures = ((zone, *self._get_signatures(zone)) for zone in zones)
-        return {zone: now for zone, now, last_read in signatures if now != last_read}
+        return {zone: now for zone, now, read_signatures in signatures if now != read_signatures}

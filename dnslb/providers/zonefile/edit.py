@@ -32,13 +32,13 @@ from dnslb.providers.zonefile.parser import (
     word_spans,
 )
 
-_PLAIN = re.compile(
+_SIMPLE_RECORD = re.compile(
     r"(?P<head>[^ \t();\"$\\]+[ \t]+(?P<ttl>[0-9]+)[ \t]+(?:IN[ \t]+)?(?:A|AAAA|CNAME)[ \t]+)"
     r"(?P<value>[\w:.-]+)[ \t]*(?:;[^\r\n]*)?\r?\n?",
     re.IGNORECASE,
 )
 
-Located = dict[str, list[int]]
+EntryIndexes = dict[str, list[int]]
 """The indexes into `ZoneText.entries` of each requested name's records."""
 
 
@@ -51,18 +51,18 @@ class _InheritedOwnerChanged(WriteBlocked):
         self.owner = owner
 
 
-def locate_entries(zone: ZoneText, names: Collection[str]) -> Located:
+def locate_entries(zone: ZoneText, names: Collection[str]) -> EntryIndexes:
     """Return the entry indexes of each of ``names``, for which ``zone`` must have been parsed."""
     assert zone.names.issuperset(names)
-    found: Located = {name: [] for name in names}
+    indexes: EntryIndexes = {name: [] for name in names}
     for i, entry in enumerate(zone.entries):
-        if entry.owner in found:
-            found[entry.owner].append(i)
-    return found
+        if entry.owner in indexes:
+            indexes[entry.owner].append(i)
+    return indexes
 
 
-def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
-    """Return the A, AAAA and CNAME RRsets at the names in ``located``.
+def rrsets_of(zone: ZoneText, indexes: EntryIndexes) -> dict[RRsetKey, RRset]:
+    """Return the A, AAAA and CNAME RRsets at the names in ``indexes``.
 
     If the records of an RRset have different TTLs, use the same TTL as `named`. Where a name's
     records are spread over the file, that is the RRset's first TTL in the last group of
@@ -70,11 +70,11 @@ def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
     """
     values: dict[RRsetKey, set[str]] = {}
     ttls: dict[RRsetKey, int] = {}
-    for positions in located.values():
+    for positions in indexes.values():
         run: set[RRsetKey] = set()
-        for before, position in zip([-1, *positions], positions, strict=False):
+        for previous_position, position in zip([-1, *positions], positions, strict=False):
             record = zone.entries[position]
-            if any(entry.kind != "gap" for entry in zone.entries[before + 1 : position]):
+            if any(entry.kind != "gap" for entry in zone.entries[previous_position + 1 : position]):
                 run.clear()
             if record.rtype in MANAGED_RTYPES:
                 key = RRsetKey(record.owner, record.rtype)
@@ -82,12 +82,12 @@ def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
                 if key not in run:
                     ttls[key] = record.ttl
                     run.add(key)
-    for indirect in zone.indirect:
-        if indirect.owner in located and indirect.rtype in MANAGED_RTYPES:
-            key = RRsetKey(indirect.owner, indirect.rtype)
-            values.setdefault(key, set()).add(_value_of(indirect))
-            ttls.setdefault(key, indirect.ttl)
-    return {k: RRset(k, ttls[k], tuple(sorted(found))) for k, found in values.items()}
+    for indirect_record in zone.indirect:
+        if indirect_record.owner in indexes and indirect_record.rtype in MANAGED_RTYPES:
+            key = RRsetKey(indirect_record.owner, indirect_record.rtype)
+            values.setdefault(key, set()).add(_value_of(indirect_record))
+            ttls.setdefault(key, indirect_record.ttl)
+    return {k: RRset(k, ttls[k], tuple(sorted(rrset_values))) for k, rrset_values in values.items()}
 
 
 def _value_of(record: ZoneFileEntry | IndirectRecord) -> str:
@@ -95,39 +95,39 @@ def _value_of(record: ZoneFileEntry | IndirectRecord) -> str:
     return stored_target(record.value) if record.rtype == CNAME else record.value
 
 
-def cnames_of(zone: ZoneText, located: Located) -> dict[str, str]:
+def cnames_of(zone: ZoneText, indexes: EntryIndexes) -> dict[str, str]:
     """Return the CNAME target of each located name that has one."""
-    return {r.owner: r.value for r in _records(zone, located) if r.rtype == "CNAME"}
+    return {r.owner: r.value for r in _records(zone, indexes) if r.rtype == "CNAME"}
 
 
-def _records(zone: ZoneText, located: Located) -> Iterable[ZoneFileEntry | IndirectRecord]:
+def _records(zone: ZoneText, indexes: EntryIndexes) -> Iterable[ZoneFileEntry | IndirectRecord]:
     entries: list[ZoneFileEntry | IndirectRecord] = [
-        zone.entries[i] for at in located.values() for i in at
+        zone.entries[i] for positions in indexes.values() for i in positions
     ]
-    return entries + [indirect for indirect in zone.indirect if indirect.owner in located]
+    return entries + [record for record in zone.indirect if record.owner in indexes]
 
 
 def delegation_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
     """Return the owner and type of the NS or DNAME record that hides ``name``, or None."""
-    below = name
-    while below != zone.zone and below:
-        if (rtype := zone.cuts.get(below)) and not (rtype == "DNAME" and below == name):
-            return below, rtype
-        below = below.partition(".")[2]
-    if name != zone.zone and zone.cuts.get(zone.zone) == "DNAME":
+    ancestor = name
+    while ancestor != zone.zone and ancestor:
+        if (rtype := zone.zone_cuts.get(ancestor)) and not (rtype == "DNAME" and ancestor == name):
+            return ancestor, rtype
+        ancestor = ancestor.partition(".")[2]
+    if name != zone.zone and zone.zone_cuts.get(zone.zone) == "DNAME":
         return zone.zone, "DNAME"
     return None
 
 
-def next_serial(serial: int, above: int | None = None) -> int:
-    """Return the next SOA serial (RFC 1982), which is also newer than ``above`` and never 0.
+def next_serial(serial: int, floor_serial: int | None = None) -> int:
+    """Return the next SOA serial (RFC 1982), which is also newer than ``floor_serial`` and never 0.
 
     The serial is always incremented by one, even if it looks like a date. Jumping to today's date
     would allow only a hundred changes a day before a manually written date serial is lower and
     secondaries stop updating.
     """
-    if above is not None and is_newer_serial(above, serial):
-        serial = above
+    if floor_serial is not None and is_newer_serial(floor_serial, serial):
+        serial = floor_serial
     return (serial + 1) % 2**32 or 1
 
 
@@ -137,12 +137,12 @@ def serial_of(zone: ZoneText) -> int | None:
     return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) < 2**32 else None
 
 
-def apply_plan(zone: ZoneText, plan: Plan, path: str, above: int | None = None) -> ZoneText:
+def apply_plan(zone: ZoneText, plan: Plan, path: str, floor_serial: int | None = None) -> ZoneText:
     """Return the zone text with ``plan`` applied and the serial raised.
 
-    The new serial is also newer than ``above``, if that is given. ``path`` is the file's path, for
-    messages. Raises `ProviderConflict` if the file differs from what the plan expects, and
-    `ProviderRefusal` if unmanaged text would have to change.
+    The new serial is also newer than ``floor_serial``, if that is given. ``path`` is the file's
+    path, for messages. Raises `ProviderConflict` if the file differs from what the plan expects,
+    and `ProviderRefusal` if unmanaged text would have to change.
     """
     editor = ZoneTextEditor(zone, {change.key.name for change in plan.changes}, path)
     plan.check(editor.names)
@@ -150,7 +150,7 @@ def apply_plan(zone: ZoneText, plan: Plan, path: str, above: int | None = None) 
         raise PlanRefused(f"{path} contains the zone {zone.zone}, not {plan.zone}")
     editor.check_file()
     entries = editor.edit(plan.changes).edited_entries()
-    return zone._replace(entries=_with_raised_serial(zone, entries, path, above))
+    return zone._replace(entries=_with_raised_serial(zone, entries, path, floor_serial))
 
 
 class ZoneTextEditor:
@@ -164,18 +164,18 @@ class ZoneTextEditor:
         self.zone = zone
         self.names = names
         self.path = path
-        self.located = locate_entries(zone, names)
-        self.rrsets = rrsets_of(zone, self.located)
-        self.cnames = cnames_of(zone, self.located)
-        found = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
-        self.ttl_from = next(found, len(zone.entries))
+        self.indexes = locate_entries(zone, names)
+        self.rrsets = rrsets_of(zone, self.indexes)
+        self.cnames = cnames_of(zone, self.indexes)
+        ttl_indexes = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
+        self.default_ttl_index = next(ttl_indexes, len(zone.entries))
         """The index of the entry with the first $TTL directive."""
-        self._generated_by = {(one.owner, one.rtype): one.by for one in reversed(zone.indirect)}
+        self._generated_by = {(r.owner, r.rtype): r.source for r in reversed(zone.indirect)}
 
     def check_file(self) -> None:
         """Raise `ProviderRefusal` if the file is signed, or its serial cannot be incremented."""
-        if self.zone.signed:
-            raise WriteBlocked(_signed_file_blocker(self.zone.signed, self.path))
+        if self.zone.dnssec_rtype:
+            raise WriteBlocked(_signed_file_blocker(self.zone.dnssec_rtype, self.path))
         _with_raised_serial(self.zone, self.zone.entries, self.path, None)
 
     def edit(self, changes: Sequence[Change]) -> _LineEdits:
@@ -195,12 +195,12 @@ class ZoneTextEditor:
 
     @cached_property
     def _rtypes(self) -> dict[str, set[str]]:
-        return _types(self.zone, self.names)
+        return _rtypes_by_name(self.zone, self.names)
 
     def line_of(self, position: int) -> int:
         """Return the line on which the first record of the entry at ``position`` begins."""
-        alone = self.zone._replace(entries=(self.zone.entries[position],))
-        return self._lines_before[position] + alone.line_of(0)
+        single_entry_zone = self.zone._replace(entries=(self.zone.entries[position],))
+        return self._lines_before[position] + single_entry_zone.line_of(0)
 
     @cached_property
     def _lines_before(self) -> list[int]:
@@ -223,19 +223,19 @@ class ZoneTextEditor:
             )
             fix = "delete that record, or remove the name from dnslb"
             raise WriteBlocked(Blocker(cause, fix))
-        if (by := self._generated_by.get(key)) is not None:
+        if (source := self._generated_by.get(key)) is not None:
             article, subject = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
-            cause = f"{article} {subject} in {path} comes from {by}, which dnslb cannot edit"
+            cause = f"{article} {subject} in {path} comes from {source}, which dnslb cannot edit"
             fix = (
                 f"remove the {subject} from there, and add it to the zone file as a regular record"
             )
-            raise WriteBlocked(Blocker(cause, fix), f"{key} in {path} comes from {by}; {fix}")
+            raise WriteBlocked(Blocker(cause, fix), f"{key} in {path} comes from {source}; {fix}")
 
     def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
-        located = {change.key.name: self.located[change.key.name] for change in changes}
+        indexes = {change.key.name: self.indexes[change.key.name] for change in changes}
         anchors: dict[int, str] = {}
         while True:
-            edit = _LineEdits(self, located, append=append)
+            edit = _LineEdits(self, indexes, append=append)
             for change in changes:
                 edit.change(change, anchors)
             try:
@@ -263,20 +263,20 @@ class _LineEdits:
     """The planned line edits for one zone file, by entry index.
 
     A line can be inserted ``before`` or ``after`` an entry, replace it (``instead``, where None
-    deletes it), or be appended to the file (``tail``).
+    deletes it), or be appended to the file (``tail_entries``).
     """
 
-    def __init__(self, editor: ZoneTextEditor, located: Located, *, append: bool) -> None:
+    def __init__(self, editor: ZoneTextEditor, indexes: EntryIndexes, *, append: bool) -> None:
         self.zone = editor.zone
-        self.located = located
+        self.indexes = indexes
         self.path = editor.path
         self.append = append
         self.before: dict[int, ZoneFileEntry] = {}
         self.replacements: dict[int, ZoneFileEntry | None] = {}
         self.after: dict[int, list[ZoneFileEntry]] = {}
-        self.tail: list[ZoneFileEntry] = []
+        self.tail_entries: list[ZoneFileEntry] = []
         self._line_of = editor.line_of
-        self._ttl_from = editor.ttl_from
+        self._default_ttl_index = editor.default_ttl_index
         self._replaced_ranges: list[tuple[int, int, list[ZoneFileEntry]]] = []
         """The result of `preserve_inheritance`: ranges of entry indexes, each with its replacement
         entries.
@@ -288,75 +288,75 @@ class _LineEdits:
         Lines that are already correct are kept, lines of removed values are reused for new values,
         and any remaining values get new lines.
         """
-        key, after = change.key, change.after
-        entries, siblings = self.zone.entries, self.located[change.key.name]
-        same_type = [i for i in siblings if entries[i].rtype == key.rtype]
-        todo = list(after.values) if after else []
-        ttl = after.ttl if after else 0
+        key, new_rrset = change.key, change.after
+        entries, siblings = self.zone.entries, self.indexes[change.key.name]
+        rrset_indexes = [i for i in siblings if entries[i].rtype == key.rtype]
+        values_to_add = list(new_rrset.values) if new_rrset else []
+        ttl = new_rrset.ttl if new_rrset else 0
         kept_records: list[tuple[int, str]] = []
-        free: list[int] = []
-        for i in same_type:
+        free_indexes: list[int] = []
+        for i in rrset_indexes:
             value = _value_of(entries[i])
-            if value in todo and entries[i].ttl == ttl:
-                todo.remove(value)
+            if value in values_to_add and entries[i].ttl == ttl:
+                values_to_add.remove(value)
                 kept_records.append((i, value))
             else:
-                free.append(i)
+                free_indexes.append(i)
         for i, owner in anchors.items():
-            if owner != key.name or i in self.before or not (todo or kept_records):
+            if owner != key.name or i in self.before or not (values_to_add or kept_records):
                 continue
-            if not todo:
-                moved, value = kept_records.pop()
-                free.append(moved)
-                todo.append(value)
-            self.before[i] = self._build_line(i, key, ttl, todo.pop(0))
-        self._reuse_lines(free, key, ttl, todo)
-        last = None if self.append else max(same_type or siblings, default=None)
-        added = [self._build_line(last, key, ttl, value) for value in todo]
-        if added and last is not None:
-            self.after.setdefault(last, []).extend(added)
+            if not values_to_add:
+                moved_index, value = kept_records.pop()
+                free_indexes.append(moved_index)
+                values_to_add.append(value)
+            self.before[i] = self._build_line(i, key, ttl, values_to_add.pop(0))
+        self._reuse_lines(free_indexes, key, ttl, values_to_add)
+        last_index = None if self.append else max(rrset_indexes or siblings, default=None)
+        new_entries = [self._build_line(last_index, key, ttl, value) for value in values_to_add]
+        if new_entries and last_index is not None:
+            self.after.setdefault(last_index, []).extend(new_entries)
         else:
-            self.tail += added
+            self.tail_entries += new_entries
 
-    def _reuse_lines(self, free: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
-        """Overwrite the zone file lines in ``free`` with the values in ``todo``, and delete the
+    def _reuse_lines(self, slots: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
+        """Overwrite the zone file lines in ``slots`` with the values in ``todo``, and delete the
         lines that are left over.
 
         A line keeps its former value if that value is still needed.
         """
-        for i in free:
+        for i in slots:
             self.replacements[i] = None
             value = _value_of(self.zone.entries[i])
             if value in todo:
                 todo.remove(value)
                 self.replacements[i] = self._build_line(i, key, ttl, value)
-        for i in sorted(free):
+        for i in sorted(slots):
             if todo and self.replacements[i] is None and not self.append:
                 self.replacements[i] = self._build_line(i, key, ttl, todo.pop(0))
 
     def _build_line(
-        self, at: int | None, key: RRsetKey, ttl: int, value: str, note: str = ""
+        self, template_index: int | None, key: RRsetKey, ttl: int, value: str, note: str = ""
     ) -> ZoneFileEntry:
-        """Build a record line with explicit owner and TTL, styled like the entry ``at``."""
+        """Build a record line with explicit owner and TTL, styled like entry ``template_index``."""
         zone = self.zone
-        position = len(zone.entries) if at is None else at
+        position = len(zone.entries) if template_index is None else template_index
         origin = zone.entries[min(position, len(zone.entries) - 1)].origin
-        template = None if at is None else zone.entries[at]
+        template = None if template_index is None else zone.entries[template_index]
         is_same_rrset = template and (template.owner, template.rtype) == key
-        form = _PLAIN.fullmatch(template.text) if template and is_same_rrset else None
-        if form and int(form["ttl"]) == ttl:
-            text = form["head"] + value
+        match = _SIMPLE_RECORD.fullmatch(template.text) if template and is_same_rrset else None
+        if match and int(match["ttl"]) == ttl:
+            text = match["head"] + value
         else:
-            text = f"{_relative(key.name, origin)}\t{ttl}\tIN\t{key.rtype}\t{value}"
+            text = f"{_relative_name(key.name, origin)}\t{ttl}\tIN\t{key.rtype}\t{value}"
         text += note + zone.newline
-        stated = DEFAULT_TTL if position > self._ttl_from else ttl
+        stated_ttl = DEFAULT_TTL if position > self._default_ttl_index else ttl
         entry = parse_line(text, origin, zone.zone, self.path)
         if (entry.owner, entry.rtype, entry.ttl, _value_of(entry)) != (*key, ttl, value):
             raise ProviderRefusal(
                 f"{self.path} was not changed because of an internal error: the generated "
                 f"line {text.strip()!r} does not parse as {key} {value}; please report this bug"
             )
-        return entry._replace(stated_ttl=stated)
+        return entry._replace(stated_ttl=stated_ttl)
 
     def preserve_inheritance(self) -> None:
         """Ensure that the edits change no record's inherited owner or TTL.
@@ -364,59 +364,60 @@ class _LineEdits:
         Address lines at the planned names get an explicit owner and TTL where needed. Other lines
         are never modified; if one would be affected, `ProviderRefusal` is raised.
         """
-        done = 0
+        next_index = 0
         for position in sorted({*self.before, *self.replacements, *self.after}):
-            if position >= done:
+            if position >= next_index:
                 new_entries: list[ZoneFileEntry] = []
-                done = self._fix_inheritance_from(position, new_entries)
-                self._replaced_ranges.append((position, done, new_entries))
+                next_index = self._fix_inheritance_from(position, new_entries)
+                self._replaced_ranges.append((position, next_index, new_entries))
 
     def edited_entries(self) -> tuple[ZoneFileEntry, ...]:
         """Return the entries of the new file, after `preserve_inheritance`."""
         entries = self.zone.entries
-        settled: list[ZoneFileEntry] = []
-        done = 0
+        result: list[ZoneFileEntry] = []
+        next_index = 0
         for start, end, new_entries in self._replaced_ranges:
-            settled += entries[done:start]
-            settled += new_entries
-            done = end
-        settled += entries[done:]
-        for entry in self.tail:
-            self._append(settled, entry)
-        return tuple(settled)
+            result += entries[next_index:start]
+            result += new_entries
+            next_index = end
+        result += entries[next_index:]
+        for entry in self.tail_entries:
+            self._append(result, entry)
+        return tuple(result)
 
-    def _fix_inheritance_from(self, position: int, settled: list[ZoneFileEntry]) -> int:
-        """Append the entries from ``position`` on to ``settled``, writing out any owner name or TTL
-        that they can no longer inherit from the line above.
+    def _fix_inheritance_from(self, position: int, new_entries: list[ZoneFileEntry]) -> int:
+        """Append the entries from ``position`` on to ``new_entries``.
+
+        Any owner name or TTL that they can no longer inherit from the line above is written out.
 
         Returns the index of the first entry that the edit does not affect.
         """
         entries = self.zone.entries
         owner, ttl = self._inherited_at(position)
         for i in range(position, len(entries)):
-            for one in self._entries_at(i):
-                entry = self._with_explicit_fields(i, one, owner, ttl)
-                self._append(settled, entry)
+            for candidate in self._entries_at(i):
+                entry = self._with_explicit_fields(i, candidate, owner, ttl)
+                self._append(new_entries, entry)
                 if entry.kind == "record":
                     owner = entry.owner
                 ttl = ttl if entry.stated_ttl is None else entry.stated_ttl
-            touched = i in self.replacements or i in self.after
+            is_edited = i in self.replacements or i in self.after
             # Stop at the first entry that the edit cannot affect: it is unedited, has its own owner
             # name, and does not inherit a changed TTL. Blocks of unmanaged text qualify, because a
             # block that follows one of our records always starts with an explicit owner.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
-            knows_ttl = i > self._ttl_from or entries[i].stated_ttl is not None
+            knows_ttl = i > self._default_ttl_index or entries[i].stated_ttl is not None
             knows_ttl = knows_ttl or entries[i].borrowed_ttl == ttl
-            if states_owner and knows_ttl and not touched:
+            if states_owner and knows_ttl and not is_edited:
                 return i + 1
         return len(entries)
 
     def _entries_at(self, position: int) -> list[ZoneFileEntry]:
         """Return the entries that take the place of the entry at ``position`` after the edits."""
-        row = [self.before[position]] if position in self.before else []
-        kept = self.replacements.get(position, self.zone.entries[position])
-        row += [kept] if kept is not None else []
-        return row + self.after.get(position, [])
+        entries = [self.before[position]] if position in self.before else []
+        entry = self.replacements.get(position, self.zone.entries[position])
+        entries += [entry] if entry is not None else []
+        return entries + self.after.get(position, [])
 
     def _inherited_at(self, position: int) -> tuple[str, int]:
         """Return the owner and TTL that an entry at ``position`` inherits in the original file."""
@@ -440,32 +441,32 @@ class _LineEdits:
         lost_ttl = entry.borrowed_ttl is not None and entry.borrowed_ttl != ttl
         if not (lost_owner or lost_ttl):
             return entry
-        if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.located:
+        if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.indexes:
             self._refuse(position, entry, lost_owner)
         key = RRsetKey(entry.owner, entry.rtype)
         return self._build_line(position, key, entry.ttl, _value_of(entry), _comment(entry.text))
 
-    def _append(self, settled: list[ZoneFileEntry], entry: ZoneFileEntry) -> None:
-        if settled and not settled[-1].text.endswith(("\n", "\r")):
-            text = settled[-1].text + self.zone.newline
-            settled[-1] = settled[-1]._replace(text=text)
-        settled.append(entry)
+    def _append(self, entries: list[ZoneFileEntry], entry: ZoneFileEntry) -> None:
+        if entries and not entries[-1].text.endswith(("\n", "\r")):
+            text = entries[-1].text + self.zone.newline
+            entries[-1] = entries[-1]._replace(text=text)
+        entries.append(entry)
 
     def _refuse(self, position: int, entry: ZoneFileEntry, lost_owner: bool) -> NoReturn:
-        at = f"{self.path}, line {self._line_of(position)}"
+        loc = f"{self.path}, line {self._line_of(position)}"
         if lost_owner:
             cause = (
-                f"{at}: this {entry.rtype} record inherits its name from a line that dnslb would "
+                f"{loc}: this {entry.rtype} record inherits its name from a line that dnslb would "
                 "remove"
             )
             fix = f"start the line with {entry.owner}. as its explicit name"
             raise _InheritedOwnerChanged(Blocker(cause, fix), position, entry.owner)
-        cause = f"{at}: this record inherits its TTL from a line that dnslb would change"
+        cause = f"{loc}: this record inherits its TTL from a line that dnslb would change"
         fix = "add a $TTL line at the top of the file, or give this record its own TTL"
         raise WriteBlocked(Blocker(cause, fix))
 
 
-def _relative(name: str, origin: str) -> str:
+def _relative_name(name: str, origin: str) -> str:
     if name == origin:
         return "@"
     if origin and name.endswith("." + origin):
@@ -475,40 +476,40 @@ def _relative(name: str, origin: str) -> str:
 
 def _comment(text: str) -> str:
     """Return the trailing comment of a one-line record, with its leading whitespace."""
-    found = re.fullmatch(r"[^;()\"\\\n]*?([ \t]*;[^\r\n]*)\r?\n?", text)
-    return found[1] if found else ""
+    match = re.fullmatch(r"[^;()\"\\\n]*?([ \t]*;[^\r\n]*)\r?\n?", text)
+    return match[1] if match else ""
 
 
 def _with_raised_serial(
-    zone: ZoneText, entries: tuple[ZoneFileEntry, ...], path: str, above: int | None
+    zone: ZoneText, entries: tuple[ZoneFileEntry, ...], path: str, floor_serial: int | None
 ) -> tuple[ZoneFileEntry, ...]:
     serial = serial_of(zone)
     if serial is None:
         cause = f"{path}: the serial in the SOA record is not a plain number"
         raise WriteBlocked(Blocker(cause, "write it as a decimal number below 4294967296"))
-    raised = str(next_serial(serial, above))
+    new_serial = str(next_serial(serial, floor_serial))
     position = next(i for i, e in enumerate(entries) if e.rtype == "SOA")
     soa = entries[position]
     spans = word_spans(soa.text)[0 if soa.inherits_owner else 1 :]
-    at = next(n for n, (a, b) in enumerate(spans) if soa.text[a:b].upper() in ("SOA", "TYPE6"))
-    start, end = spans[at + 3]
+    soa_pos = next(n for n, (a, b) in enumerate(spans) if soa.text[a:b].upper() in ("SOA", "TYPE6"))
+    start, end = spans[soa_pos + 3]
     if soa.text[start:end] != soa.value:
         raise ProviderRefusal(f"{path}: the serial in the SOA record was not found")
-    text = f"{soa.text[:start]}{raised}{soa.text[end:]}"
-    changed = soa._replace(text=text, value=raised)
-    return (*entries[:position], changed, *entries[position + 1 :])
+    text = f"{soa.text[:start]}{new_serial}{soa.text[end:]}"
+    new_soa = soa._replace(text=text, value=new_serial)
+    return (*entries[:position], new_soa, *entries[position + 1 :])
 
 
 RECORDS_MAX = 100
 TYPES_MAX = 100
-_ADDRESS_AT_NO_HOST = re.compile(
+_ADDRESS_AT_INVALID_HOSTNAME = re.compile(
     r"^(?=[^\s;]*_)[^\s;$]+[ \t]+(?:(?:\d\w*|IN)[ \t]+){0,2}(?:A|AAAA)[ \t]",
     re.IGNORECASE | re.MULTILINE,
 )
 CHECK_NAMES = "check-names"
 _MAX_RECORDS = "max-records-per-type"
-_NOTE = "; dnslb: this file had records that {} forbids"
-_NOTED = re.compile(f"^{_NOTE.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
+_LIMIT_COMMENT = "; dnslb: this file had records that {} forbids"
+_NOTED = re.compile(f"^{_LIMIT_COMMENT.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
 
 
 def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
@@ -518,11 +519,11 @@ def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> froze
     ``text`` that exceeds the limit, a comment left by `with_limit_comments`, or one of ``changes``
     that restores such a record after an external deletion.
     """
-    lifted = set(_NOTED.findall(text))
-    restored = (c.key for c in changes if c.cause == "drift" and c.before is None)
-    if any(map(_fails_check_names, restored)) or _ADDRESS_AT_NO_HOST.search(text):
-        lifted.add(CHECK_NAMES)
-    return frozenset(lifted)
+    disabled_limits = set(_NOTED.findall(text))
+    restored_keys = (c.key for c in changes if c.cause == "drift" and c.before is None)
+    if any(map(_fails_check_names, restored_keys)) or _ADDRESS_AT_INVALID_HOSTNAME.search(text):
+        disabled_limits.add(CHECK_NAMES)
+    return frozenset(disabled_limits)
 
 
 def _fails_check_names(key: RRsetKey) -> bool:
@@ -534,43 +535,43 @@ def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
     """Return the default limits of BIND (check-names, records per type) that an RRset exceeds
     before ``plan`` is applied, but not afterwards.
     """
-    passed = set()
+    limits = set()
     for change in plan.changes:
-        before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
-        if _fails_check_names(change.key) and before and not after:
-            passed.add(CHECK_NAMES)
-        if before > RECORDS_MAX >= after:
-            passed.add(_MAX_RECORDS)
-    return frozenset(passed)
+        old_count, new_count = (len(r.values) if r else 0 for r in (change.before, change.after))
+        if _fails_check_names(change.key) and old_count and not new_count:
+            limits.add(CHECK_NAMES)
+        if old_count > RECORDS_MAX >= new_count:
+            limits.add(_MAX_RECORDS)
+    return frozenset(limits)
 
 
-def with_limit_comments(revised: ZoneText, plan: Plan) -> ZoneText:
+def with_limit_comments(new_text: ZoneText, plan: Plan) -> ZoneText:
     """Append a comment to the file if ``plan`` removes the last records that exceed a default limit
     of BIND, such as ``check-names``.
 
     Those records were the only evidence that this server does not enforce the limit. The comment
     preserves that evidence, so that dnslb can publish a withdrawn address again.
     """
-    gone = limits_no_longer_exceeded(plan)
-    if gone:
-        gone -= unenforced_bind_limits(revised.text)
-    entries, newline = revised.entries, revised.newline
-    for limit in sorted(gone):
-        ending = "" if entries[-1].text.endswith(("\n", "\r")) else newline
-        text = f"{ending}{_NOTE.format(limit)}{newline}"
+    cleared_limits = limits_no_longer_exceeded(plan)
+    if cleared_limits:
+        cleared_limits -= unenforced_bind_limits(new_text.text)
+    entries, newline = new_text.entries, new_text.newline
+    for limit in sorted(cleared_limits):
+        line_break = "" if entries[-1].text.endswith(("\n", "\r")) else newline
+        text = f"{line_break}{_LIMIT_COMMENT.format(limit)}{newline}"
         entries = (*entries, ZoneFileEntry(text, "gap", origin=entries[-1].origin))
-    return revised._replace(entries=entries)
+    return new_text._replace(entries=entries)
 
 
 def reject_unloadable_rrset(
-    after: RRset,
+    rrset: RRset,
     before: RRset | None,
     text: str,
     path: str,
     changes: Collection[Change] = (),
     lifted: Collection[str] = (),
 ) -> None:
-    """Raise `ProviderRefusal` if the RRset ``after`` would stop `named` from loading the zone.
+    """Raise `ProviderRefusal` if ``rrset`` would stop `named` from loading the zone.
 
     By default `named` rejects a whole zone that has an address at an invalid host name
     (``check-names``), or more than 100 records of one type at a name (``max-records-per-type``).
@@ -580,8 +581,8 @@ def reject_unloadable_rrset(
     ``changes`` are all planned changes to it. ``lifted`` are the limits that an earlier version of
     the file exceeded.
     """
-    name, count = after.key.name, len(after.values)
-    is_invalid_name = _fails_check_names(after.key) and before is None and CHECK_NAMES not in lifted
+    name, count = rrset.key.name, len(rrset.values)
+    is_invalid_name = _fails_check_names(rrset.key) and before is None and CHECK_NAMES not in lifted
     if is_invalid_name and CHECK_NAMES not in unenforced_bind_limits(text, changes):
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
@@ -589,10 +590,10 @@ def reject_unloadable_rrset(
             f"'check-names ignore', add the first address record to {path} by hand"
         )
     count_before = 0 if before is None else len(before.values)
-    is_long = count_before <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
-    if is_long and _MAX_RECORDS not in unenforced_bind_limits(text):
+    has_too_many = count_before <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
+    if has_too_many and _MAX_RECORDS not in unenforced_bind_limits(text):
         raise ProviderRefusal(
-            f"{after.key} would have {count} records, and by default named refuses to load a "
+            f"{rrset.key} would have {count} records, and by default named refuses to load a "
             f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If you have "
             f"raised max-records-per-type, add {RECORDS_MAX + 1} of the records to {path} by "
             "hand: dnslb takes that as proof that the server accepts more"
@@ -600,26 +601,26 @@ def reject_unloadable_rrset(
 
 
 def reject_too_many_types(
-    zone: ZoneText, revised: ZoneText, names: Collection[str], path: str
+    zone: ZoneText, new_zone: ZoneText, names: Collection[str], path: str
 ) -> None:
     """Raise `ProviderRefusal` if one of ``names`` would exceed BIND's ``max-types-per-name``.
 
     If the name already exceeds that limit, the server evidently accepts it.
     """
-    if len(revised.records) + len(revised.indirect) <= TYPES_MAX:
+    if len(new_zone.records) + len(new_zone.indirect) <= TYPES_MAX:
         return
-    types_before, types_after = _types(zone, names), _types(revised, names)
+    types_before, types_after = _rtypes_by_name(zone, names), _rtypes_by_name(new_zone, names)
     for name in names:
-        before, after = len(types_before[name]), len(types_after[name])
-        if before <= TYPES_MAX < after:
+        old_count, new_count = len(types_before[name]), len(types_after[name])
+        if old_count <= TYPES_MAX < new_count:
             raise ProviderRefusal(
-                f"{name} would have {after} record types in {path}, and by default named "
+                f"{name} would have {new_count} record types in {path}, and by default named "
                 f"refuses to load a zone with more than {TYPES_MAX} at one name "
                 "(max-types-per-name); choose another name, or delete other records"
             )
 
 
-def _types(zone: ZoneText, names: Collection[str]) -> dict[str, set[str]]:
+def _rtypes_by_name(zone: ZoneText, names: Collection[str]) -> dict[str, set[str]]:
     """Return the record types that exist at each of ``names``."""
     types: dict[str, set[str]] = {name: set() for name in names}
     for record in _records(zone, locate_entries(zone, names)):
@@ -643,17 +644,17 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
         values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
         if not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
             continue
-        after = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
-        before, text, path = None, "", "the zone file"
+        new_rrset = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
+        old_rrset, text, path = None, "", "the zone file"
         # If the file is unreadable, assume that the server enforces BIND's default limits.
         with contextlib.suppress(ProviderError):
             zone, path = _read_records(files, lb.name)
-            before, text = (
-                rrsets_of(zone, locate_entries(zone, {lb.name})).get(after.key),
+            old_rrset, text = (
+                rrsets_of(zone, locate_entries(zone, {lb.name})).get(new_rrset.key),
                 zone.text,
             )
         try:
-            reject_unloadable_rrset(after, before, text, path)
+            reject_unloadable_rrset(new_rrset, old_rrset, text, path)
         except ProviderRefusal as refusal:
             yield str(refusal)
 
@@ -665,7 +666,7 @@ def _read_records(files: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str
     path = files.path(zone)
     snapshot, data = disk.read_zone_file(path)
 
-    def include(file: str) -> str:
+    def read_include(file: str) -> str:
         return disk.read_included_file(snapshot.path, file)[2].decode("latin-1")
 
-    return parse(data.decode("latin-1"), zone, str(path), {name}, include), str(path)
+    return parse(data.decode("latin-1"), zone, str(path), {name}, read_include), str(path)

@@ -11,29 +11,29 @@ from collections import Counter
 from collections.abc import Iterator
 
 from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_MAX
-from dnslb.providers.zonefile.parser import ADDRESS_TYPES, Include, ZoneFileEntry, parse_all
+from dnslb.providers.zonefile.parser import ADDRESS_TYPES, ReadInclude, ZoneFileEntry, parse_all
 
 _TYPE = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
 _ALLOWED_WITH_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 
 
 def find_zone_errors(
-    text: str, zone: str, path: str, include: Include | None = None
+    text: str, zone: str, path: str, include: ReadInclude | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield the line number and reason of each error; the fallback if BIND's tools are missing.
 
     Raises `ProviderRefusal` if the file cannot be parsed.
     """
-    whole = parse_all(text, zone, path, include)
-    aliases = {entry.owner for entry in whole.entries if entry.rtype == "CNAME"}
-    aliases |= {record.owner for record in whole.indirect if record.rtype == "CNAME"}
-    for position, entry in enumerate(whole.entries):
+    zone_text = parse_all(text, zone, path, include)
+    aliases = {entry.owner for entry in zone_text.entries if entry.rtype == "CNAME"}
+    aliases |= {record.owner for record in zone_text.indirect if record.rtype == "CNAME"}
+    for position, entry in enumerate(zone_text.entries):
         if (reason := _entry_error(entry, aliases)) is not None:
-            yield whole.line_of(position), reason
+            yield zone_text.line_of(position), reason
 
 
 def find_limit_violations(
-    text: str, zone: str, path: str, include: Include | None = None
+    text: str, zone: str, path: str, include: ReadInclude | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield the line number and reason wherever a name exceeds BIND's record or type limit.
 
@@ -42,21 +42,21 @@ def find_limit_violations(
     """
     if not _may_exceed_limits(text):
         return
-    whole = parse_all(text, zone, path, include)
-    found: dict[tuple[str, str], set[str]] = {}
-    types: Counter[str] = Counter()
-    for position, entry in enumerate(whole.entries):
-        if entry.kind == "record" and (entry.owner, entry.rtype) not in found:
-            types[entry.owner] += 1
-            if types[entry.owner] == TYPES_MAX + 1:
+    zone_text = parse_all(text, zone, path, include)
+    values_by_rrset: dict[tuple[str, str], set[str]] = {}
+    type_counts: Counter[str] = Counter()
+    for position, entry in enumerate(zone_text.entries):
+        if entry.kind == "record" and (entry.owner, entry.rtype) not in values_by_rrset:
+            type_counts[entry.owner] += 1
+            if type_counts[entry.owner] == TYPES_MAX + 1:
                 reason = f"{entry.owner} has more than {TYPES_MAX} record types"
-                yield whole.line_of(position), f"{reason} (max-types-per-name)"
-        values = found.setdefault((entry.owner, entry.rtype), set())
+                yield zone_text.line_of(position), f"{reason} (max-types-per-name)"
+        values = values_by_rrset.setdefault((entry.owner, entry.rtype), set())
         if entry.kind == "record" and entry.value not in values:
             values.add(entry.value)
             if len(values) == RECORDS_MAX + 1:
                 reason = f"{entry.owner} has more than {RECORDS_MAX} records of type {entry.rtype}"
-                yield whole.line_of(position), f"{reason} (max-records-per-type)"
+                yield zone_text.line_of(position), f"{reason} (max-records-per-type)"
 
 
 def _may_exceed_limits(text: str) -> bool:

@@ -33,24 +33,24 @@ class NamedProcess(NamedTuple):
             return f"uid {self.user}"
 
 
-def running_named_processes(processes: Path = Path("/proc")) -> Iterator[NamedProcess]:
+def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedProcess]:
     """Yield the local `named` processes that are subject to file permissions.
 
     Processes in other containers are not considered.
     """
-    for process in processes.glob("[0-9]*"):
+    for process in proc_dir.glob("[0-9]*"):
         # The process may exit while we read its /proc entry.
         with contextlib.suppress(OSError, KeyError, ValueError):
             if (process / "comm").read_text() != "named\n":
                 continue
             lines = (process / "status").read_text().splitlines()
-            about = {
+            fields = {
                 key: value.split() for key, _, value in (line.partition(":") for line in lines)
             }
-            if len(about["NSpid"]) == 1 and not int(about["CapEff"][0], 16) & _DAC_BYPASS_CAPS:
+            if len(fields["NSpid"]) == 1 and not int(fields["CapEff"][0], 16) & _DAC_BYPASS_CAPS:
                 # The fourth Uid and Gid fields are the ids used for file system access.
-                groups = frozenset(map(int, [about["Gid"][3], *about["Groups"]]))
-                yield NamedProcess(int(about["Uid"][3]), groups)
+                groups = frozenset(map(int, [fields["Gid"][3], *fields["Groups"]]))
+                yield NamedProcess(int(fields["Uid"][3]), groups)
 
 
 def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
@@ -58,7 +58,7 @@ def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedPro
 
     Returns None if there is no such process, or if another of ``servers`` can read the file.
     """
-    refused = None
+    denied_server = None
     try:
         target = Path(os.path.realpath(file, strict=True))
         for server in servers:
@@ -66,17 +66,17 @@ def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedPro
                 continue  # A `named` that cannot reach the directory does not serve this file.
             if _has_permission(server, target, stat.S_IROTH):
                 return None
-            refused = server
+            denied_server = server
     except OSError:
         return None
-    return refused
+    return denied_server
 
 
-def _has_permission(server: NamedProcess, path: Path, right: int) -> bool:
-    """Return whether ``server`` has the permission ``right``, given as an S_I*OTH mode bit."""
+def _has_permission(server: NamedProcess, path: Path, mode_bit: int) -> bool:
+    """Return whether ``server`` has the permission ``mode_bit``, given as an S_I*OTH mode bit."""
     status = os.stat(path)
     if server.user == status.st_uid:
-        right <<= 6
+        mode_bit <<= 6
     elif status.st_gid in server.groups:
-        right <<= 3
-    return bool(status.st_mode & right) or _ACL_XATTR in os.listxattr(path)
+        mode_bit <<= 3
+    return bool(status.st_mode & mode_bit) or _ACL_XATTR in os.listxattr(path)

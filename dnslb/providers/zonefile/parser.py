@@ -15,7 +15,7 @@ from dnslb.errors import InvalidValue, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import to_address
 
-INCLUDES_DEEP_MAX = 8
+INCLUDE_DEPTH_MAX = 8
 TTL_MAX = 2**31 - 1
 ADDRESS_TYPES = ("A", "AAAA")
 NO_TTL = -1
@@ -30,7 +30,7 @@ rather than from this entry.
 _CUT_TYPES = frozenset({"NS", "DNAME"})
 _SIGNED_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3", "ZONEMD"})
 _INSPECTED_TYPES = _CUT_TYPES | _SIGNED_TYPES | {"SOA", "TYPE2", "TYPE6", "TYPE39"}
-_MADE_TYPES = frozenset({"A", "AAAA", "CNAME"})
+_GENERATED_TYPES = frozenset({"A", "AAAA", "CNAME"})
 _GENERIC_TYPES = {
     "TYPE1": "A",
     "TYPE2": "NS",
@@ -45,8 +45,8 @@ _CLASSES = ("IN", "CLASS1")
 # use atomic groups, because possessive quantifiers on groups are broken in Python 3.11.2 (Debian
 # 12).
 _QUOTED = r'"(?>(?:[^"\\\r\n]++|\\.)*)"'
-_GROUP = rf'\((?>(?:[^;()"\\]++|{_QUOTED}|\\.|;[^\n]*+)*)\)'
-_REST = rf'(?>(?:[^;()"\\\r\n]++|{_QUOTED}|\\[^\r\n]?+|;[^\n]*+|{_GROUP})*)(?:\r\n?+|\n|\Z)'
+_PAREN_GROUP = rf'\((?>(?:[^;()"\\]++|{_QUOTED}|\\.|;[^\n]*+)*)\)'
+_REST = rf'(?>(?:[^;()"\\\r\n]++|{_QUOTED}|\\[^\r\n]?+|;[^\n]*+|{_PAREN_GROUP})*)(?:\r\n?+|\n|\Z)'
 _TTL = r"(?>(?:(\d[0-9A-Za-z]*+)[ \t]++)?)"
 _ENTRY = re.compile(
     # Blank lines and comments, which set no capture group.
@@ -59,8 +59,8 @@ _ENTRY = re.compile(
     rf"|((?!\Z){_REST})|(.)",
     re.DOTALL,
 )
-_PLAIN, _LONG = 4, 6
-_PIECE = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
+_PLAIN_GROUP, _LONG_GROUP = 4, 6
+_SYNTAX_TOKEN = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
 _WORD = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|(?>(?:[^ \t\r\n;()"\\]++|\\.)+)', re.DOTALL)
 _ESCAPE = re.compile(r"\\(\d{3}|.)", re.DOTALL)
 _TTL_FORM = re.compile(r"\d+|(?:\d+[wdhms])+", re.IGNORECASE)
@@ -69,7 +69,7 @@ _SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _BYTE_ORDER_MARK = "\xef\xbb\xbf"
 _UTF_16_MARKS = ("\xff\xfe", "\xfe\xff")
 
-Include = Callable[[str], str]
+ReadInclude = Callable[[str], str]
 """Returns the text of an included file, given its name. Raises `ProviderRefusal` on failure."""
 
 
@@ -80,7 +80,7 @@ class IndirectRecord(NamedTuple):
     rtype: str
     ttl: int
     value: str
-    by: str
+    source: str
     """The record's source, for messages: "$GENERATE" or the included file."""
 
 
@@ -124,9 +124,9 @@ class ZoneText(NamedTuple):
     indirect: tuple[IndirectRecord, ...]
     """The records that $GENERATE and $INCLUDE add at ``names``."""
     newline: str
-    cuts: Mapping[str, str]
+    zone_cuts: Mapping[str, str]
     """The record type (NS or DNAME) at each name that is delegated or redirected."""
-    signed: str
+    dnssec_rtype: str
     """A record type that shows that the file is already signed, or ""."""
     servers: tuple[str, ...] = ()
     """The host names in the zone's own NS records."""
@@ -143,12 +143,12 @@ class ZoneText(NamedTuple):
         """Return the line number of the first record in the entry at ``position``."""
         text = self.entries[position].text
         gap = _ENTRY.match(text)
-        before = sum(entry.text.count("\n") for entry in self.entries[:position])
-        return 1 + before + (gap[0].count("\n") if gap and gap.lastindex is None else 0)
+        lines_before = sum(entry.text.count("\n") for entry in self.entries[:position])
+        return 1 + lines_before + (gap[0].count("\n") if gap and gap.lastindex is None else 0)
 
 
 def parse(
-    text: str, zone: str, path: str, names: Collection[str] = (), include: Include | None = None
+    text: str, zone: str, path: str, names: Collection[str] = (), include: ReadInclude | None = None
 ) -> ZoneText:
     """Parse a zone file, with a separate entry for each record at ``names``.
 
@@ -158,7 +158,7 @@ def parse(
     return _scan_file(_Scan(zone, frozenset(names), path, include), text)
 
 
-def parse_all(text: str, zone: str, path: str, include: Include | None = None) -> ZoneText:
+def parse_all(text: str, zone: str, path: str, include: ReadInclude | None = None) -> ZoneText:
     """Parse a zone file, with an entry for every record and its raw data as the ``value``.
 
     Lines without a record type stay in entries of the kind ``others``. Raises `ProviderRefusal` if
@@ -168,7 +168,7 @@ def parse_all(text: str, zone: str, path: str, include: Include | None = None) -
 
 
 def owners_and_types(
-    text: str, zone: str, path: str, names: Collection[str], include: Include
+    text: str, zone: str, path: str, names: Collection[str], include: ReadInclude
 ) -> set[tuple[str, str]]:
     """Return the name and type of every record in a zone file.
 
@@ -176,34 +176,34 @@ def owners_and_types(
     """
     scan = _OwnerScan(zone, frozenset(names), path, include)
     scan.read(text)
-    return scan.owners | {(record.owner, record.rtype) for record in scan.indirect}
+    return scan.owners | {(record.owner, record.rtype) for record in scan.indirect_records}
 
 
 def _scan_file(scan: _Scan, text: str) -> ZoneText:
     scan.read(text)
-    if not scan.soas and "\0" in text:
+    if not scan.soa_count and "\0" in text:
         scan.raise_utf16_error()
-    if scan.soas != 1:
-        found = "no SOA record" if not scan.soas else "more than one SOA record"
-        raise ProviderRefusal(f"{scan.path} has {found}; expected exactly one at {scan.zone}")
+    if scan.soa_count != 1:
+        problem = "no SOA record" if not scan.soa_count else "more than one SOA record"
+        raise ProviderRefusal(f"{scan.path} has {problem}; expected exactly one at {scan.zone}")
     newline = "\r\n" if "\r\n" in text else "\n"
-    indirect = tuple(scan.indirect)
+    indirect_records = tuple(scan.indirect_records)
     return ZoneText(
         scan.zone,
         scan.names,
         tuple(scan.entries),
-        indirect,
+        indirect_records,
         newline,
-        scan.cuts,
-        scan.signed,
+        scan.zone_cuts,
+        scan.dnssec_rtype,
         tuple(scan.servers),
     )
 
 
 def parse_line(line: str, origin: str, zone: str, path: str) -> ZoneFileEntry:
     """Parse a single record line, resolving relative names against ``origin``."""
-    words = [line[start:end] for start, end in word_spans(line)]
-    name = _absolute(words[0], f"{origin}.") if words else "."
+    tokens = [line[start:end] for start, end in word_spans(line)]
+    name = _to_fqdn(tokens[0], f"{origin}.") if tokens else "."
     scan = _Scan(zone, frozenset({name[:-1]}), path, None, f"{origin}.")
     scan.read(line)
     if [entry.kind for entry in scan.entries] != ["record"]:
@@ -223,7 +223,7 @@ class _Scan:
     written.
     """
 
-    notes_owners = False
+    tracks_owners = False
     """Whether to collect all owner names in ``owners``, which slows the scan down."""
 
     def __init__(
@@ -231,7 +231,7 @@ class _Scan:
         zone: str,
         names: frozenset[str],
         path: str,
-        include: Include | None,
+        include: ReadInclude | None,
         origin: str | None = None,
         depth: int = 0,
     ) -> None:
@@ -239,12 +239,12 @@ class _Scan:
         self.names = names
         self.path = path
         self.entries: list[ZoneFileEntry] = []
-        self.indirect: list[IndirectRecord] = []
-        self.cuts: dict[str, str] = {}
+        self.indirect_records: list[IndirectRecord] = []
+        self.zone_cuts: dict[str, str] = {}
         self.servers: list[str] = []
         self.owners: set[tuple[str, str]] = set()
-        self.signed = ""
-        self.soas = 0
+        self.dnssec_rtype = ""
+        self.soa_count = 0
         self.owner = f"{zone}."
         self.default_ttl: int | None = None
         self.may_borrow = True
@@ -252,8 +252,8 @@ class _Scan:
         self._origin = f"{zone}." if origin is None else origin
         self._include = include
         self._depth = depth
-        wanted = (f"{name}." for name in names)
-        self._wanted = names if isinstance(names, _AnyName) else frozenset(wanted)
+        absolute_names = (f"{name}." for name in names)
+        self._wanted_names = names if isinstance(names, _AnyName) else frozenset(absolute_names)
         self._text = ""
         self._after_generate = False
         # The fields below describe the current block of unmanaged text, which is copied unchanged.
@@ -278,60 +278,60 @@ class _Scan:
 
         This is the hot loop, which runs for every record of a large zone.
         """
-        wanted, owner, notes_owners = self._wanted, self.owner, self.notes_owners
+        wanted_names, owner, tracks_owners = self._wanted_names, self.owner, self.tracks_owners
         suffix = "." + self._origin.removeprefix(".")
-        is_ours = owner in wanted
-        for found in _ENTRY.finditer(self._text, position):
-            kind = found.lastindex
-            if kind == _PLAIN:
-                name, first_ttl, second_ttl, rtype, _, _ = found.groups()
+        is_ours = owner in wanted_names
+        for match in _ENTRY.finditer(self._text, position):
+            kind = match.lastindex
+            if kind == _PLAIN_GROUP:
+                name, first_ttl, second_ttl, rtype, _, _ = match.groups()
                 if name is not None:
                     if name == "@":
                         owner = self._origin
                     else:
                         owner = (name if name[-1] == "." else name + suffix).lower()
-                    is_ours = owner in wanted
-                if is_ours or self.may_borrow or notes_owners or rtype.upper() in _INSPECTED_TYPES:
+                    is_ours = owner in wanted_names
+                if is_ours or self.may_borrow or tracks_owners or rtype.upper() in _INSPECTED_TYPES:
                     self.owner = owner
                     ttl = first_ttl or second_ttl
-                    self._add_record(found.start(), found.end(), ttl, rtype, found.end(4))
+                    self._add_record(match.start(), match.end(), ttl, rtype, match.end(4))
                 else:
                     self._has_records = True
             elif kind is not None:
                 self.owner = owner
-                start, end = found.span()
-                if kind == _LONG:
+                start, end = match.span()
+                if kind == _LONG_GROUP:
                     end = self._end_of_entry(start)
                 self._read_other(start, end)
-                if kind == _LONG:
+                if kind == _LONG_GROUP:
                     return end
                 owner, suffix = self.owner, "." + self._origin.removeprefix(".")
-                is_ours = owner in wanted
+                is_ours = owner in wanted_names
         self.owner = owner
         return len(self._text)
 
     def _end_of_entry(self, start: int) -> int:
         """Find the end of an entry that has nested parentheses or a multi-line string."""
-        opened: list[int] = []
-        for piece in _PIECE.finditer(self._text, start):
-            match piece[0][0]:
+        open_parens: list[int] = []
+        for token in _SYNTAX_TOKEN.finditer(self._text, start):
+            match token[0][0]:
                 case "(":
-                    opened.append(piece.start())
-                case ")" if opened:
-                    opened.pop()
+                    open_parens.append(token.start())
+                case ")" if open_parens:
+                    open_parens.pop()
                 case '"':
-                    self._check_quoted(piece.start(), piece[0])
-                case "\r" | "\n" if not opened:
-                    return piece.end()
-        if opened:
-            self._raise_at(opened[0], "this parenthesis is not closed")
+                    self._check_quoted(token.start(), token[0])
+                case "\r" | "\n" if not open_parens:
+                    return token.end()
+        if open_parens:
+            self._raise_at(open_parens[0], "this parenthesis is not closed")
         return len(self._text)
 
-    def _check_quoted(self, start: int, quoted: str) -> None:
+    def _check_quoted(self, start: int, quoted_text: str) -> None:
         """Reject an unclosed quotation mark that would hide managed records inside a string."""
-        lines = re.split(r"\r\n?|\n", quoted)
-        hidden = (_absolute(m[0], self._origin) for m in map(_WORD.match, lines[1:]) if m)
-        if quoted == '"' or not self._wanted.isdisjoint(hidden):
+        lines = re.split(r"\r\n?|\n", quoted_text)
+        hidden_names = (_to_fqdn(m[0], self._origin) for m in map(_WORD.match, lines[1:]) if m)
+        if quoted_text == '"' or not self._wanted_names.isdisjoint(hidden_names):
             self._raise_at(start, "this quotation mark is not closed on its line")
 
     def raise_utf16_error(self) -> NoReturn:
@@ -340,9 +340,9 @@ class _Scan:
             f"{self.path} is encoded as UTF-16, which name servers cannot read; save it as UTF-8"
         )
 
-    def _raise_at(self, position: int, why: str) -> NoReturn:
+    def _raise_at(self, position: int, reason: str) -> NoReturn:
         line = self._text.count("\n", 0, position) + 1
-        raise ProviderRefusal(f"{self.path}, line {line}: {why}")
+        raise ProviderRefusal(f"{self.path}, line {line}: {reason}")
 
     # ------------------------------------------------------------------------- single entries
 
@@ -354,24 +354,24 @@ class _Scan:
         """
         rtype = _GENERIC_TYPES.get(rtype.upper(), rtype.upper())
         owner = self.owner[:-1]
-        if self.notes_owners:
+        if self.tracks_owners:
             self.owners.add((owner, rtype))
         own_ttl = None if ttl is None else _to_seconds(ttl)
-        is_ours, is_soa = self.owner in self._wanted, rtype == "SOA" and owner == self.zone
-        if is_ours:
+        is_wanted, is_soa = self.owner in self._wanted_names, rtype == "SOA" and owner == self.zone
+        if is_wanted:
             self._check_owner(start)
         self._note_zone_structure(owner, rtype, data, end)
-        if not (is_ours or is_soa):
+        if not (is_wanted or is_soa):
             self._has_records = True
             self._track_skipped_ttl(*self._track_ttl(own_ttl))
             return
         self._flush_text_block(start)
-        words = [self._text[data + a : data + b] for a, b in word_spans(self._text[data:end])]
+        tokens = [self._text[data + a : data + b] for a, b in word_spans(self._text[data:end])]
         if is_soa:
-            self.soas += 1
+            self.soa_count += 1
             if own_ttl is None and self.default_ttl is None and self.last_ttl == NO_TTL:
-                self.default_ttl = (_to_seconds(words[6]) if len(words) > 6 else None) or 0
-        borrowed, stated = self._track_ttl(own_ttl)
+                self.default_ttl = (_to_seconds(tokens[6]) if len(tokens) > 6 else None) or 0
+        inherited_ttl, stated_ttl = self._track_ttl(own_ttl)
         effective_ttl = self.last_ttl if self.default_ttl is None else self.default_ttl
         effective_ttl = effective_ttl if own_ttl is None else own_ttl
         if effective_ttl == NO_TTL or (ttl is not None and own_ttl is None):
@@ -383,10 +383,10 @@ class _Scan:
                 owner,
                 rtype,
                 effective_ttl,
-                self._value(start, rtype, words),
+                self._value(start, rtype, tokens),
                 self._origin[:-1],
-                borrowed,
-                stated,
+                inherited_ttl,
+                stated_ttl,
             )
         )
         self._block_start = end
@@ -395,12 +395,12 @@ class _Scan:
     def _note_zone_structure(self, owner: str, rtype: str, data: int, end: int) -> None:
         """Note a delegation, a name server of the zone, or a sign that the zone is signed."""
         if rtype in _CUT_TYPES and (owner != self.zone or rtype == "DNAME"):
-            self.cuts[owner] = rtype
+            self.zone_cuts[owner] = rtype
         elif rtype == "NS":
             for a, b in word_spans(self._text[data:end])[:1]:
-                self.servers.append(_absolute(self._text[data + a : data + b], self._origin)[:-1])
+                self.servers.append(_to_fqdn(self._text[data + a : data + b], self._origin)[:-1])
         if rtype in _SIGNED_TYPES:
-            self.signed = self.signed or rtype
+            self.dnssec_rtype = self.dnssec_rtype or rtype
 
     def _check_owner(self, start: int) -> None:
         """Reject a record that inherits its owner after $GENERATE, because servers disagree.
@@ -415,8 +415,8 @@ class _Scan:
                 "the record's name is ambiguous after $GENERATE; start the line with its name",
             )
 
-    def _track_ttl(self, own: int | None) -> tuple[int | None, int | None]:
-        """Track TTL inheritance for one record, whose explicit TTL is ``own`` (None if it has
+    def _track_ttl(self, own_ttl: int | None) -> tuple[int | None, int | None]:
+        """Track TTL inheritance for one record, whose explicit TTL is ``own_ttl`` (None if it has
         none).
 
         Returns the record's ``borrowed_ttl`` and ``stated_ttl``: the TTL that it inherits, and the
@@ -424,27 +424,27 @@ class _Scan:
         """
         if not self.may_borrow:
             return None, DEFAULT_TTL
-        if own is None:
+        if own_ttl is None:
             return self.last_ttl, None
-        self.last_ttl = own
-        return None, own
+        self.last_ttl = own_ttl
+        return None, own_ttl
 
-    def _track_skipped_ttl(self, borrowed: int | None, stated: int | None) -> None:
+    def _track_skipped_ttl(self, inherited_ttl: int | None, stated_ttl: int | None) -> None:
         if self._inherited_ttl is None and self._explicit_ttl is None:
-            self._inherited_ttl = borrowed
-        self._explicit_ttl = self._explicit_ttl if stated is None else stated
+            self._inherited_ttl = inherited_ttl
+        self._explicit_ttl = self._explicit_ttl if stated_ttl is None else stated_ttl
 
     def _flush_text_block(self, end: int) -> None:
         if end > self._block_start:
             kind: Literal["others", "gap"] = "others" if self._has_records else "gap"
-            stated = self._explicit_ttl if self.may_borrow else DEFAULT_TTL
+            stated_ttl = self._explicit_ttl if self.may_borrow else DEFAULT_TTL
             self.entries.append(
                 ZoneFileEntry(
                     self._text[self._block_start : end],
                     kind,
                     origin=self._origin[:-1],
                     borrowed_ttl=self._inherited_ttl,
-                    stated_ttl=stated,
+                    stated_ttl=stated_ttl,
                 )
             )
         self._block_start, self._has_records = end, False
@@ -454,8 +454,8 @@ class _Scan:
         if rtype == "SOA":
             return words[2] if len(words) > 2 else ""
         if rtype == "CNAME" and len(words) == 1:
-            return _absolute(words[0], self._origin)[:-1]
-        if rtype not in _MADE_TYPES:
+            return _to_fqdn(words[0], self._origin)[:-1]
+        if rtype not in _GENERATED_TYPES:
             return ""
         try:
             return _to_value(rtype, words)
@@ -466,86 +466,86 @@ class _Scan:
         """Process a directive, or a record that is not in the simple form."""
         text = self._text[start:end]
         spans = word_spans(text)
-        words = [text[a:b] for a, b in spans]
-        if not words:
+        tokens = [text[a:b] for a, b in spans]
+        if not tokens:
             return
         if text[0] == "$":
-            self._read_directive(start, words)
+            self._read_directive(start, tokens)
             return
-        first = 0
+        first_index = 0
         if text[0] not in " \t":
-            self.owner, first = _absolute(words[0], self._origin), 1
-        at, ttl = _find_type_and_ttl(words, first)
-        if at < len(words):
-            self._add_record(start, end, ttl, words[at], start + spans[at][1])
+            self.owner, first_index = _to_fqdn(tokens[0], self._origin), 1
+        type_index, ttl = _find_type_and_ttl(tokens, first_index)
+        if type_index < len(tokens):
+            self._add_record(start, end, ttl, tokens[type_index], start + spans[type_index][1])
         else:
             self._has_records = True
 
     # ----------------------------------------------------------------------------- directives
 
-    def _read_directive(self, start: int, words: list[str]) -> None:
+    def _read_directive(self, start: int, tokens: list[str]) -> None:
         """Process a $ directive. Unknown directives are passed through unchanged."""
-        match words[0].upper():
-            case "$ORIGIN" if len(words) > 1:
-                self._origin = _absolute(words[1], self._origin)
-            case "$TTL" if len(words) > 1:
-                self.default_ttl, self.may_borrow = _to_seconds(words[1]) or 0, False
-            case "$INCLUDE" if len(words) > 1:
-                self._scan_include(start, words)
+        match tokens[0].upper():
+            case "$ORIGIN" if len(tokens) > 1:
+                self._origin = _to_fqdn(tokens[1], self._origin)
+            case "$TTL" if len(tokens) > 1:
+                self.default_ttl, self.may_borrow = _to_seconds(tokens[1]) or 0, False
+            case "$INCLUDE" if len(tokens) > 1:
+                self._scan_include(start, tokens)
             case "$GENERATE":
-                self._generate(start, words)
+                self._read_generate(start, tokens)
             case _:
                 pass
 
-    def _scan_include(self, start: int, words: list[str]) -> None:
+    def _scan_include(self, start: int, tokens: list[str]) -> None:
         """Scan an included file for records at the requested names. It is never written to."""
-        file = _unquoted(words[1])
-        if self._include is None or self._depth == INCLUDES_DEEP_MAX:
+        file = _unquote(tokens[1])
+        if self._include is None or self._depth == INCLUDE_DEPTH_MAX:
             self._raise_at(
-                start, f"cannot follow $INCLUDE {file} (the nesting limit is {INCLUDES_DEEP_MAX})"
+                start, f"cannot follow $INCLUDE {file} (the nesting limit is {INCLUDE_DEPTH_MAX})"
             )
-        origin = _absolute(words[2], self._origin) if len(words) > 2 else self._origin
-        inner = type(self)(self.zone, self.names, file, self._include, origin, self._depth + 1)
-        inner.owner, inner.may_borrow = self.owner, self.may_borrow
-        inner.default_ttl, inner.last_ttl = self.default_ttl, self.last_ttl
-        inner.read(self._include(file))
-        if inner.soas:
+        origin = _to_fqdn(tokens[2], self._origin) if len(tokens) > 2 else self._origin
+        child_scan = type(self)(self.zone, self.names, file, self._include, origin, self._depth + 1)
+        child_scan.owner, child_scan.may_borrow = self.owner, self.may_borrow
+        child_scan.default_ttl, child_scan.last_ttl = self.default_ttl, self.last_ttl
+        child_scan.read(self._include(file))
+        if child_scan.soa_count:
             self._raise_at(
                 start, f"the SOA record is in {file}; it must be in the zone file itself"
             )
-        for entry in inner.entries:
+        for entry in child_scan.entries:
             self._track_skipped_ttl(entry.borrowed_ttl, entry.stated_ttl)
             if entry.kind == "record":
-                indirect = (entry.owner, entry.rtype, entry.ttl, entry.value)
-                self.indirect.append(IndirectRecord(*indirect, f"the included file {file}"))
-        self.indirect += inner.indirect
-        self.cuts.update(inner.cuts)
-        self.servers += inner.servers
-        self.owners |= inner.owners
-        self.signed = self.signed or inner.signed
-        self.default_ttl, self.last_ttl = inner.default_ttl, inner.last_ttl
-        self.may_borrow = inner.may_borrow
+                fields = (entry.owner, entry.rtype, entry.ttl, entry.value)
+                self.indirect_records.append(IndirectRecord(*fields, f"the included file {file}"))
+        self.indirect_records += child_scan.indirect_records
+        self.zone_cuts.update(child_scan.zone_cuts)
+        self.servers += child_scan.servers
+        self.owners |= child_scan.owners
+        self.dnssec_rtype = self.dnssec_rtype or child_scan.dnssec_rtype
+        self.default_ttl, self.last_ttl = child_scan.default_ttl, child_scan.last_ttl
+        self.may_borrow = child_scan.may_borrow
 
-    def _generate(self, start: int, words: list[str]) -> None:
+    def _read_generate(self, start: int, tokens: list[str]) -> None:
         """Process the directive ``$GENERATE range name [TTL] [class] type data``."""
         self._after_generate = True
-        at, ttl = _find_type_and_ttl(words, 3)
-        if at >= len(words):
+        type_index, ttl = _find_type_and_ttl(tokens, 3)
+        if type_index >= len(tokens):
             return
         own_ttl = None if ttl is None else _to_seconds(ttl)
         self._track_skipped_ttl(*self._track_ttl(own_ttl))
-        rtype = _GENERIC_TYPES.get(words[at].upper(), words[at].upper())
-        if rtype not in _CUT_TYPES and not self._may_generate_wanted_name(words[2]):
+        rtype = _GENERIC_TYPES.get(tokens[type_index].upper(), tokens[type_index].upper())
+        if rtype not in _CUT_TYPES and not self._may_generate_wanted_name(tokens[2]):
             return
         effective_ttl = self.last_ttl if self.default_ttl is None else self.default_ttl
         effective_ttl = max(effective_ttl if own_ttl is None else own_ttl, 0)
-        data = " ".join(words[at + 1 :])
+        data = " ".join(tokens[type_index + 1 :])
         try:
-            for owner, value in expand_generate(words[1], words[2], rtype, data, self._origin):
+            for owner, value in expand_generate(tokens[1], tokens[2], rtype, data, self._origin):
                 if rtype in _CUT_TYPES:
-                    self.cuts[owner] = rtype
+                    self.zone_cuts[owner] = rtype
                 elif owner in self.names:
-                    self.indirect.append(
+                    self.indirect_records.append(
                         IndirectRecord(owner, rtype, effective_ttl, value, "$GENERATE")
                     )
         except ValueError as e:
@@ -553,9 +553,9 @@ class _Scan:
 
     def _may_generate_wanted_name(self, template: str) -> bool:
         """Return whether this $GENERATE template could produce one of the requested names."""
-        parts = re.split(r"\$(?:\{[^}]*\})?", _absolute(template, self._origin))
+        parts = re.split(r"\$(?:\{[^}]*\})?", _to_fqdn(template, self._origin))
         pattern = re.compile("[-0-9a-f.]*".join(map(re.escape, parts)))
-        return any(pattern.fullmatch(wanted) for wanted in self._wanted)
+        return any(pattern.fullmatch(name) for name in self._wanted_names)
 
 
 class _AnyName(frozenset[str]):
@@ -568,7 +568,7 @@ class _AnyName(frozenset[str]):
 class _OwnerScan(_Scan):
     """A scan that also collects the name and type of every record."""
 
-    notes_owners = True
+    tracks_owners = True
 
 
 class _RecordScan(_Scan):
@@ -585,20 +585,20 @@ class _RecordScan(_Scan):
         return words[2] if rtype == "SOA" and len(words) > 2 else " ".join(words)
 
 
-def _find_type_and_ttl(words: list[str], first: int) -> tuple[int, str | None]:
-    """Return the index of a record's type in ``words``, and its TTL if it has one.
+def _find_type_and_ttl(tokens: list[str], start: int) -> tuple[int, str | None]:
+    """Return the index of a record's type in ``tokens``, and its TTL if it has one.
 
     The TTL and the class are both optional, and may come in either order.
     """
     ttl = None
-    at = first
-    while at < min(first + 2, len(words)):
-        if ttl is None and _TTL_FORM.fullmatch(words[at]):
-            ttl = words[at]
-        elif words[at].upper() not in _CLASSES:
+    index = start
+    while index < min(start + 2, len(tokens)):
+        if ttl is None and _TTL_FORM.fullmatch(tokens[index]):
+            ttl = tokens[index]
+        elif tokens[index].upper() not in _CLASSES:
             break
-        at += 1
-    return at, ttl
+        index += 1
+    return index, ttl
 
 
 def _to_seconds(ttl: str) -> int | None:
@@ -609,46 +609,46 @@ def _to_seconds(ttl: str) -> int | None:
     """
     if len(ttl) > 63 or not _TTL_FORM.fullmatch(ttl):
         return None
-    total = sum(int(n) * _SECONDS[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
-    return total if total <= TTL_MAX else 0
+    total_s = sum(int(n) * _SECONDS[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
+    return total_s if total_s <= TTL_MAX else 0
 
 
-def _unquoted(word: str) -> str:
-    return word[1:-1] if word[0] == '"' else word
+def _unquote(token: str) -> str:
+    return token[1:-1] if token[0] == '"' else token
 
 
-def _absolute(word: str, origin: str) -> str:
+def _to_fqdn(token: str, origin: str) -> str:
     """Return a zone file name in absolute, lower-case form, with only the necessary escapes."""
-    name = _unquoted(word)
+    name = _unquote(token)
     if name == "@":
         return origin
     if "\\" in name:
-        name = _ESCAPE.sub(_unescaped, name)
+        name = _ESCAPE.sub(_unescape, name)
     if name[-1:] != "." or name.endswith("\\."):
         name = f"{name}.{origin.removeprefix('.')}"
     return name.lower()
 
 
-def _unescaped(found: re.Match[str]) -> str:
-    code = found[1]
+def _unescape(match: re.Match[str]) -> str:
+    code = match[1]
     character = chr(int(code) % 256) if len(code) == 3 else code
     return f"\\{character}" if character in ".\\" else character
 
 
-def _to_value(rtype: str, words: list[str]) -> str:
+def _to_value(rtype: str, tokens: list[str]) -> str:
     """Return the canonical form of a record's data; raise `InvalidValue` or `ValueError`."""
-    if words[:1] == ["\\#"]:
+    if tokens[:1] == ["\\#"]:
         import dns.exception  # noqa: PLC0415 - lazy: hardly any file needs it
         import dns.rdata  # noqa: PLC0415
 
         try:
-            text = dns.rdata.from_text("IN", rtype, " ".join(words)).to_text()
+            text = dns.rdata.from_text("IN", rtype, " ".join(tokens)).to_text()
         except dns.exception.DNSException as e:
             raise ValueError(str(e)) from e
         return text.removesuffix(".").lower()
-    if len(words) != 1 or rtype == "CNAME":
+    if len(tokens) != 1 or rtype == "CNAME":
         raise ValueError
-    address = to_address(words[0])
+    address = to_address(tokens[0])
     if rtype_of(address) != rtype:
         raise ValueError
     return address
@@ -662,50 +662,50 @@ _GENERATE_PLACEHOLDER = re.compile(
 
 
 def expand_generate(
-    numbers: str, template: str, rtype: str, data: str, origin: str
+    range_text: str, template: str, rtype: str, data: str, origin: str
 ) -> Iterator[tuple[str, str]]:
     """Yield the owner and value of each record that a $GENERATE directive produces in `named`.
 
     ``origin`` has a trailing dot; the yielded owners do not. Raises `ValueError` for an invalid
     directive.
     """
-    found = _RANGE.fullmatch(numbers)
-    if found is None:
-        raise ValueError(f"expected 'start-stop[/step]', found {numbers[:40]!r}")
-    start, stop, step = int(found[1]), int(found[2]), int(found[3] or 1)
+    match = _RANGE.fullmatch(range_text)
+    if match is None:
+        raise ValueError(f"expected 'start-stop[/step]', found {range_text[:40]!r}")
+    start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
     if step < 1 or stop < start or (stop - start) // step >= GENERATED_MAX:
         raise ValueError(f"the range must produce 1 to {GENERATED_MAX} records")
     if not data:
         raise ValueError(f"the {rtype} record has no data")
-    for number in range(start, stop + 1, step):
-        value = _fill_template(data, number)
+    for counter in range(start, stop + 1, step):
+        value = _fill_template(data, counter)
         if rtype == "CNAME":
-            value = _absolute(value, origin)[:-1]
+            value = _to_fqdn(value, origin)[:-1]
         elif rtype in ADDRESS_TYPES:
-            value = _to_value(rtype, [_unquoted(value)])
-        yield _absolute(_fill_template(template, number), origin)[:-1], value
+            value = _to_value(rtype, [_unquote(value)])
+        yield _to_fqdn(_fill_template(template, counter), origin)[:-1], value
 
 
-def _fill_template(template: str, number: int) -> str:
-    """Substitute ``number`` into a $GENERATE template.
+def _fill_template(template: str, counter: int) -> str:
+    """Substitute ``counter`` into a $GENERATE template.
 
     An offset given in one placeholder also applies to later placeholders that have none.
     """
     offset = 0
 
-    def fill(found: re.Match[str]) -> str:
+    def substitute(match: re.Match[str]) -> str:
         nonlocal offset
-        escaped, given, width_text, form, unreadable = found.groups()
-        if escaped:
-            return "$" if escaped == "$$" else escaped
-        if unreadable:
+        escape_text, offset_text, width_text, radix, invalid_text = match.groups()
+        if escape_text:
+            return "$" if escape_text == "$$" else escape_text
+        if invalid_text:
             raise ValueError("expected '${offset[,width[,type]]}'")
-        offset = int(given or offset)
-        width, form = int(width_text or 0), form or "d"
-        if form in "nN":
-            digits = f"{number + offset:{'x' if form == 'n' else 'X'}}"
+        offset = int(offset_text or offset)
+        width, radix = int(width_text or 0), radix or "d"
+        if radix in "nN":
+            digits = f"{counter + offset:{'x' if radix == 'n' else 'X'}}"
             nibbles = ".".join(reversed(digits))
             return nibbles + (".0" * width)[: max(0, width - len(nibbles))]
-        return f"{number + offset:0{width}{form}}"
+        return f"{counter + offset:0{width}{radix}}"
 
-    return _GENERATE_PLACEHOLDER.sub(fill, template)
+    return _GENERATE_PLACEHOLDER.sub(substitute, template)

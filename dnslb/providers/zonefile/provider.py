@@ -39,7 +39,11 @@ from dnslb.providers.zonefile.readiness import text_blockers
 from dnslb.providers.zonefile.reload import ReloadCommand, ReloadQueue
 from dnslb.providers.zonefile.reload_marker import can_hold_marker, marker_in
 from dnslb.providers.zonefile.reload_probe import ProbedFile, QueryText, ReloadProbe
-from dnslb.providers.zonefile.reload_verification import OURS_S, LoadedSerialMonitor, QuerySerials
+from dnslb.providers.zonefile.reload_verification import (
+    OWN_WRITE_LOAD_S,
+    LoadedSerialMonitor,
+    QuerySerials,
+)
 from dnslb.providers.zonefile.risky_changes import RiskyChangeReview
 from dnslb.providers.zonefile.serial_store import StaleSerialMonitor, ZoneVersionStore
 from dnslb.providers.zonefile.wildcards import wildcards_of
@@ -73,7 +77,7 @@ class ZoneFileProvider(
     features.Caveats,
     features.NameServers,
     features.Background,
-    features.Watch,
+    features.Watcher,
     features.Closable,
 ):
     """The DNS provider that edits zone files in ``directory``.
@@ -81,7 +85,7 @@ class ZoneFileProvider(
     - ``reload_command``: runs after each write, except in a dry run.
     - ``shared``: whether other dnslb instances see the same files.
     - ``query_serials``: returns the serials that the name servers have loaded.
-    - ``named``: explicit file paths, by zone.
+    - ``zone_paths``: explicit file paths, by zone.
     - ``state_file``: a state file in which to remember zone versions across restarts.
     - ``query_text``, ``verify_timeout_s``: see `ReloadProbe`.
 
@@ -95,17 +99,17 @@ class ZoneFileProvider(
         shared: bool = False,
         clock: Clock | None = None,
         query_serials: QuerySerials | None = None,
-        named: Mapping[str, Path] | None = None,
+        zone_paths: Mapping[str, Path] | None = None,
         state_file: Path | None = None,
         *,
         query_text: QueryText | None = None,
         verify_timeout_s: float = 0.0,
         dry_run: bool = False,
     ) -> None:
-        self._files = files = disk.ZoneFileLocator(directory, named)
+        self._files = files = disk.ZoneFileLocator(directory, zone_paths)
         self._versions = versions = ZoneVersionStore(state_file)
-        configured = _command_of(reload_command)
-        command = None if dry_run else configured
+        configured_command = _command_of(reload_command)
+        command = None if dry_run else configured_command
         self._dry_run = dry_run
         self.capabilities = Capabilities(
             shared=shared, verifiable=True, pause_s=0.05 if command is None else 1.0
@@ -114,7 +118,7 @@ class ZoneFileProvider(
         self._probe = ReloadProbe(
             query_text,
             self._probed_file,
-            configured,
+            configured_command,
             clock,
             timeout_s=verify_timeout_s,
             dry_run=dry_run,
@@ -137,7 +141,7 @@ class ZoneFileProvider(
             self._zones, cache.blocking_serial, files.path, clock
         )
         # Zone lookups get their own thread, so that they do not queue behind reads.
-        self._search = BatchedZoneLookup(
+        self._lookup = BatchedZoneLookup(
             partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1))
         )
 
@@ -154,7 +158,7 @@ class ZoneFileProvider(
         Raises `ProviderRefusal` if that zone delegates the name.
         """
         return await self._cache.once_quiet(
-            lambda wall: self._search.find(name, lambda name: self._cache.find_zone(name, wall))
+            lambda wall: self._lookup.find(name, lambda name: self._cache.find_zone(name, wall))
         )
 
     async def read(
@@ -195,21 +199,21 @@ class ZoneFileProvider(
         gate protect them.
         """
         self._broken_file_monitor.pause_for_write()
-        prepared = await self._writer.prepare(plan, self._clock.now().wall)
+        write = await self._writer.prepare(plan, self._clock.now().wall)
         try:
             before, reloads = self._cache.by_zone[plan.zone].text, self._reloads.command is not None
-            await self._risky_changes.validate(prepared, before, reloads=reloads)
+            await self._risky_changes.validate(write, before, reloads=reloads)
         except BaseException:
-            await prepared.aclose()
+            await write.aclose()
             raise
-        return prepared
+        return write
 
     def _probed_file(self, zone: str) -> ProbedFile | None:
-        cached = self._cache.by_zone.get(zone)
-        if cached is None or not can_hold_marker(cached.text):
+        cached_file = self._cache.by_zone.get(zone)
+        if cached_file is None or not can_hold_marker(cached_file.text):
             return None
         return ProbedFile(
-            self._files.path(zone), marker_in(cached.text), self._versions.serials(zone)
+            self._files.path(zone), marker_in(cached_file.text), self._versions.serials(zone)
         )
 
     async def review(self, plan: Plan) -> Rollback | None:
@@ -257,8 +261,8 @@ class ZoneFileProvider(
             if zone is None:
                 return None
             text = self._cache.read_uncached(zone, names)
-            found = rrsets_of(text, locate_entries(text, names)).values()
-            return tuple(value for rrset in found for value in rrset.values)
+            rrsets = rrsets_of(text, locate_entries(text, names)).values()
+            return tuple(value for rrset in rrsets for value in rrset.values)
 
         return await self._cache.in_thread(read_addresses)
 
@@ -277,74 +281,74 @@ class ZoneFileProvider(
 
     def _has_other_alert(self, zone: str) -> bool:
         """Return whether another alert would explain why the zone's file is not loaded."""
-        is_reported = zone in self._cache.unreadable or self._probe.blocker(zone) is not None
+        is_reported = zone in self._cache.unreadable_zones or self._probe.blocker(zone) is not None
         return is_reported or self._reloads.is_pending(zone)
 
     async def _file_versions(self, zones: Sequence[str]) -> dict[str, FileVersion]:
         return await self._cache.in_thread(partial(self._cache.file_versions, zones))
 
     def _read(
-        self, zone: str, names: frozenset[str], aliased: frozenset[str], wall: float
+        self, zone: str, names: frozenset[str], alias_names: frozenset[str], now_wall: float
     ) -> ZoneReading:
-        cached = self._cache.load_for_controller(zone, names, wall)
-        editor = ZoneTextEditor(cached.text, names, str(self._files.path(zone)))
-        tried = self._blockers(cached, editor, names)
-        blockers = with_cname_blockers(tried, aliased, editor.cname_conflict)
-        ours = (key for key in editor.rrsets if (key.rtype == CNAME) == (key.name in aliased))
+        cached_file = self._cache.load_for_controller(zone, names, now_wall)
+        editor = ZoneTextEditor(cached_file.text, names, str(self._files.path(zone)))
+        trial_blockers = self._blockers(cached_file, editor, names)
+        blockers = with_cname_blockers(trial_blockers, alias_names, editor.cname_conflict)
+        ours = (key for key in editor.rrsets if (key.rtype == CNAME) == (key.name in alias_names))
         can_write = any(key not in blockers for key in ours)
-        if (not_loaded := self._probe.blocker(zone)) is not None:
-            tried = {**block_names(names, not_loaded), **tried}
-            blockers = with_cname_blockers(tried, aliased, editor.cname_conflict)
+        if (reload_blocker := self._probe.blocker(zone)) is not None:
+            trial_blockers = {**block_names(names, reload_blocker), **trial_blockers}
+            blockers = with_cname_blockers(trial_blockers, alias_names, editor.cname_conflict)
         return ZoneReading(
             zone=zone,
             names=names,
             rrsets=editor.rrsets,
             cnames=editor.cnames,
-            wildcards=wildcards_of(cached.text, names, cached.snapshot.path),
-            basis=cached.snapshot.digest,
+            wildcards=wildcards_of(cached_file.text, names, cached_file.snapshot.path),
+            basis=cached_file.snapshot.digest,
             serial_fell=self._cache.blocking_serial(zone) is not None,
             blockers=blockers,
             needs_test_write=can_write and self._probe.wants_write(zone),
         )
 
     def _blockers(
-        self, cached: CachedFile, editor: ZoneTextEditor, names: frozenset[str]
+        self, cached_file: CachedFile, editor: ZoneTextEditor, names: frozenset[str]
     ) -> Mapping[RRsetKey, Blocker]:
         """Return the RRsets that could not fail over, each with the reason.
 
         The check of the file's contents is cached until the file or ``names`` change. The check
         that the file can be replaced on disk runs every time.
         """
-        zone, digest = cached.text.zone, cached.digest
-        tried = self._readiness_results.get(zone)
-        if tried is None or (tried.digest, tried.names) != (digest, names):
-            tried = self._readiness_results[zone] = _ReadinessResult(
+        zone, digest = cached_file.text.zone, cached_file.digest
+        result = self._readiness_results.get(zone)
+        if result is None or (result.digest, result.names) != (digest, names):
+            result = self._readiness_results[zone] = _ReadinessResult(
                 digest, names, text_blockers(editor)
             )
         try:
-            disk.check_replaceable(cached.snapshot)
+            disk.check_replaceable(cached_file.snapshot)
         except ProviderError as error:
-            return {**block_names(names, blocker_of(error)), **tried.blockers}
-        return tried.blockers
+            return {**block_names(names, blocker_of(error)), **result.blockers}
+        return result.blockers
 
     async def _install(self, write: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
         zone = write.plan.zone
         self._broken_file_monitor.pause_for_write()
-        cached = await self._writer.replace_file(write)
+        cached_file = await self._writer.replace_file(write)
         # Without a reload command, the name server must notice the new file by itself, so use the
         # reload test's time limit.
         self._cache.record_version(
-            cached, OURS_S if self._reloads.command else self._probe.load_s_max
+            cached_file, OWN_WRITE_LOAD_S if self._reloads.command else self._probe.load_s_max
         )
         if write.marker is not None:
             self._probe.note_written(zone, write.marker)
         failure = None
-        self._risky_changes.pending.pop(zone, None)
-        with trio.move_on_after(RELOAD_S_MAX) as waiting:
+        self._risky_changes.pending_writes.pop(zone, None)
+        with trio.move_on_after(RELOAD_S_MAX) as timeout_scope:
             failure = await self._reloads.reload(zone)
-        if write.risky and failure is None and not waiting.cancelled_caught:
-            self._risky_changes.pending[zone] = write
+        if write.risky and failure is None and not timeout_scope.cancelled_caught:
+            self._risky_changes.pending_writes[zone] = write
         rrsets = tuple(c.after for c in write.plan.changes if c.after is not None)
         notices = () if failure is None else (failure,)
-        return WriteReceipt(rrsets=rrsets, basis=cached.snapshot.digest, notices=notices)
+        return WriteReceipt(rrsets=rrsets, basis=cached_file.snapshot.digest, notices=notices)

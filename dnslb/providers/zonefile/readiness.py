@@ -25,10 +25,10 @@ def text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
         editor.check_file()
     except ProviderRefusal as refusal:
         return block_names(editor.names, blocker_of(refusal))
-    return refused_changes(_trials(editor), lambda change: editor.edit([change]))
+    return refused_changes(_trial_changes(editor), lambda change: editor.edit([change]))
 
 
-def _trials(editor: ZoneTextEditor) -> Iterator[Change]:
+def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
     rrsets = editor.rrsets
     for key, rrset in rrsets.items():
         if key.name in editor.cnames:

@@ -62,8 +62,8 @@ class ReloadCommand:
         except TimeoutError:
             return f"the reload command {name!r} timed out while starting for {zone}"
         except (OSError, ValueError) as e:
-            why = (e.strerror if isinstance(e, OSError) else None) or str(e)
-            return f"cannot run the reload command {name!r} for {zone} ({why.lower()})"
+            reason = (e.strerror if isinstance(e, OSError) else None) or str(e)
+            return f"cannot run the reload command {name!r} for {zone} ({reason.lower()})"
         if code == 0:
             return None
         outcome = (
@@ -71,14 +71,14 @@ class ReloadCommand:
             if code is None
             else f"failed (exit code {code})"
         )
-        words = f' (output "{output}")' if output else ""
+        output_note = f' (output "{output}")' if output else ""
         return (
-            f"the reload command {name!r} {outcome} for {zone}{words}; the zone file was "
+            f"the reload command {name!r} {outcome} for {zone}{output_note}; the zone file was "
             "updated, but the name server may still serve the old records"
         )
 
 
-AT_ONCE_MAX = 8
+PARALLEL_RELOADS_MAX = 8
 """The maximum number of concurrent runs of a per-zone reload command."""
 FAILURES_MAX = 3
 """After this many failed reloads, the remaining zones wait for the next retry, because a reload
@@ -122,10 +122,10 @@ class ReloadQueue:
         self._versions = versions
         self._open_batches: dict[str, _Batch] = {}
         # Zones whose latest file may not be loaded yet, each with the batch that should reload it.
-        self._due: dict[str, _Batch] = {}
-        self._failed: dict[str, str] = {}
-        self._left: dict[str, None] = {}
-        self._caught_up: set[str] = set()
+        self._due_batches: dict[str, _Batch] = {}
+        self._failures: dict[str, str] = {}
+        self._cancelled_zones: dict[str, None] = {}
+        self._caught_up_zones: set[str] = set()
         self._wakeup = trio.Event()
         self._alerts: Alerts | None = None
         self.set_command(command)
@@ -134,13 +134,13 @@ class ReloadQueue:
         """Switch to another reload command. `catch_up` then runs it once for each zone."""
         self.command = command
         self._reload_semaphore = trio.Semaphore(
-            1 if command is None or command.reloads_all_zones else AT_ONCE_MAX
+            1 if command is None or command.reloads_all_zones else PARALLEL_RELOADS_MAX
         )
         self._open_batches.clear()
-        self._caught_up.clear()
+        self._caught_up_zones.clear()
         if command is None:
-            self._due.clear()
-            self._failed.clear()
+            self._due_batches.clear()
+            self._failures.clear()
             self._wakeup.set()
 
     async def reload(self, zone: str) -> str | None:
@@ -149,12 +149,12 @@ class ReloadQueue:
         If the caller is cancelled, `run` performs the reload later.
         """
         if self.command is None:
-            self._failed.pop(zone, None)
+            self._failures.pop(zone, None)
             return None
         key = "" if self.command.reloads_all_zones else zone
         batch = self._open_batches.setdefault(key, _Batch(self.command))
         batch.zones.append(zone)
-        self._due[zone] = batch
+        self._due_batches[zone] = batch
         try:
             async with self._reload_semaphore:
                 # The first task in the batch runs the reload command for all of them. If that task
@@ -165,28 +165,28 @@ class ReloadQueue:
                     await self._run(batch)
         finally:
             if not batch.has_ended:
-                self._left[zone] = None
+                self._cancelled_zones[zone] = None
                 self._wakeup.set()
         return batch.failure
 
     async def _run(self, batch: _Batch) -> None:
         batch.has_begun = True
         zones = list(dict.fromkeys(batch.zones))
-        loaded = {zone: self._reload_digest(batch.command, zone) for zone in zones}
-        batch.failure = await batch.command.run(_listed(zones), self._file_of(zones[0]))
+        reload_digests = {zone: self._reload_digest(batch.command, zone) for zone in zones}
+        batch.failure = await batch.command.run(_summarize_zones(zones), self._file_of(zones[0]))
         batch.has_ended = True
         for zone in zones:
-            self._failed.pop(zone, None)
+            self._failures.pop(zone, None)
             if batch.failure is not None:
-                self._failed[zone] = batch.failure
+                self._failures[zone] = batch.failure
                 continue
-            if self._due.get(zone) is batch:
-                del self._due[zone]
-            if reload_digest := loaded[zone]:
+            if self._due_batches.get(zone) is batch:
+                del self._due_batches[zone]
+            if reload_digest := reload_digests[zone]:
                 self._versions.record_reload(zone, reload_digest)
         if batch.failure is not None and self._alerts is not None:
             # Raise the alert before the write ends, so that a waiting `dnslbctl sync` sees it.
-            self._raise_alert(self._alerts, self._failed)
+            self._raise_alert(self._alerts, self._failures)
         self._wakeup.set()
 
     def _reload_digest(self, command: ReloadCommand, zone: str) -> str | None:
@@ -202,50 +202,50 @@ class ReloadQueue:
         That happens if a dnslb process stopped between the write and the reload, or used another
         command.
         """
-        self._caught_up.intersection_update(zones)
+        self._caught_up_zones.intersection_update(zones)
         if self.command is None:
             return
-        due = []
-        for zone in [zone for zone in zones if zone not in self._caught_up]:
+        due_zones = []
+        for zone in [zone for zone in zones if zone not in self._caught_up_zones]:
             if (reload_digest := self._reload_digest(self.command, zone)) is not None:
-                self._caught_up.add(zone)
+                self._caught_up_zones.add(zone)
                 if not self._versions.is_loaded(zone, reload_digest):
-                    due.append(zone)
+                    due_zones.append(zone)
         if self.command.reloads_all_zones:
             async with trio.open_nursery() as nursery:
-                for zone in due:
+                for zone in due_zones:
                     nursery.start_soon(self.reload, zone)
         else:
             # Reload one at a time, so that a failover never queues behind thousands of reloads.
-            for zone in due:
+            for zone in due_zones:
                 await self.reload(zone)
 
     def is_pending(self, zone: str) -> bool:
         """Return whether the latest file of ``zone`` still has to be reloaded."""
-        return zone in self._due
+        return zone in self._due_batches
 
     async def run(self, alerts: Alerts) -> None:
         """Finish cancelled reloads, retry failed ones and maintain the alert, until cancelled."""
         self._alerts, attempt = alerts, 0
         while True:
             await self._finish_cancelled()
-            attempt = attempt + 1 if self._failed else 0
-            if failed := await self._failed_with_file():
-                self._raise_alert(alerts, failed)
+            attempt = attempt + 1 if self._failures else 0
+            if failures := await self._failed_with_file():
+                self._raise_alert(alerts, failures)
             else:
                 alerts.clear(KIND)
             wait_s = _RETRY_BACKOFF.delay_s(attempt, random.random()) if attempt else math.inf
-            with trio.move_on_after(wait_s) as waiting:
-                while bool(self._failed) == bool(attempt) and not self._left:
+            with trio.move_on_after(wait_s) as timeout_scope:
+                while bool(self._failures) == bool(attempt) and not self._cancelled_zones:
                     self._wakeup = trio.Event()
                     await self._wakeup.wait()
-            if waiting.cancelled_caught:
-                await self._try_again()
+            if timeout_scope.cancelled_caught:
+                await self._retry_failed()
 
     async def _finish_cancelled(self) -> None:
-        left, self._left = self._left, {}
+        cancelled_zones, self._cancelled_zones = self._cancelled_zones, {}
         async with trio.open_nursery() as nursery:
-            for zone in left:
+            for zone in cancelled_zones:
                 nursery.start_soon(self.reload, zone)
 
     async def _failed_with_file(self) -> dict[str, str]:
@@ -253,23 +253,23 @@ class ReloadQueue:
 
         A zone whose file was deleted cannot be reloaded, but is tried again if the file reappears.
         """
-        failed = dict(self._failed)
+        errors = dict(self._failures)
 
         def find() -> dict[str, str]:
-            return {zone: why for zone, why in failed.items() if not _is_gone(self._file_of(zone))}
+            return {zone: msg for zone, msg in errors.items() if not _is_gone(self._file_of(zone))}
 
-        return await trio.to_thread.run_sync(find, abandon_on_cancel=True) if failed else {}
+        return await trio.to_thread.run_sync(find, abandon_on_cancel=True) if errors else {}
 
-    async def _try_again(self) -> None:
+    async def _retry_failed(self) -> None:
         failures = 0
         for zone in await self._failed_with_file():
-            if zone in self._failed and failures < FAILURES_MAX:
+            if zone in self._failures and failures < FAILURES_MAX:
                 failures += await self.reload(zone) is not None
 
-    def _raise_alert(self, alerts: Alerts, failed: Mapping[str, str]) -> None:
-        zone, sentence = next(iter(failed.items()))
-        if len(failed) > 1:
-            sentence = f"{sentence} (in total, {len(failed)} zones are waiting for a reload)"
+    def _raise_alert(self, alerts: Alerts, failures: Mapping[str, str]) -> None:
+        zone, sentence = next(iter(failures.items()))
+        if len(failures) > 1:
+            sentence = f"{sentence} (in total, {len(failures)} zones are waiting for a reload)"
         step = (
             f"run the reload command for {zone} manually as the dnslb user, and fix the error "
             "it reports; dnslb keeps retrying"
@@ -278,7 +278,7 @@ class ReloadQueue:
 
     async def aclose(self) -> None:
         """Run any reloads that have not started yet, before the process exits."""
-        for zone, batch in list(self._due.items()):
+        for zone, batch in list(self._due_batches.items()):
             if not batch.has_begun:
                 await self.reload(zone)
 
@@ -293,6 +293,6 @@ def _is_gone(file: Path) -> bool:
     return False
 
 
-def _listed(zones: list[str]) -> str:
-    more = len(zones) - 1
-    return zones[0] if not more else f"{zones[0]} and {plural(more, 'more zone')}"
+def _summarize_zones(zones: list[str]) -> str:
+    extra_count = len(zones) - 1
+    return zones[0] if not extra_count else f"{zones[0]} and {plural(extra_count, 'more zone')}"

@@ -28,7 +28,7 @@ class ReloadMarker(NamedTuple):
     written_wall: float
 
     @classmethod
-    def at(cls, wall: float) -> ReloadMarker:
+    def for_time(cls, wall: float) -> ReloadMarker:
         """Return the reload test's TXT record for a write at the Unix time ``wall``."""
         return cls(f"{_PREFIX}{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}", wall // 1)
 
@@ -49,18 +49,18 @@ def can_hold_marker(text: ZoneText) -> bool:
 def marker_in(text: ZoneText) -> ReloadMarker | None:
     """Return the reload test's TXT record in a zone file, or None if the file has no valid one."""
     lines = (_LINE.search(entry.text) for entry in text.entries if _PREFIX in entry.text)
-    found = next(filter(None, lines), None)
+    match = next(filter(None, lines), None)
     try:
-        return found and ReloadMarker(found[1], datetime.fromisoformat(found[2]).timestamp())
+        return match and ReloadMarker(match[1], datetime.fromisoformat(match[2]).timestamp())
     except ValueError:
         return None  # Ignore a marker with a garbled date; the next reload test replaces it.
 
 
 def with_marker(text: ZoneText, marker: ReloadMarker, ttl: int) -> str:
     """Return the file with ``marker`` in place of the previous one, or else on a new last line."""
-    whole = text.text
-    if found := _LINE.search(whole):
-        return f"{whole[: found.start(1)]}{marker.text}{whole[found.end(1) :]}"
-    if not whole.endswith(("\n", "\r")):
-        whole += text.newline
-    return f'{whole}{marker_owner(text.zone)}.\t{ttl}\tIN\tTXT\t"{marker.text}"{text.newline}'
+    content = text.text
+    if match := _LINE.search(content):
+        return f"{content[: match.start(1)]}{marker.text}{content[match.end(1) :]}"
+    if not content.endswith(("\n", "\r")):
+        content += text.newline
+    return f'{content}{marker_owner(text.zone)}.\t{ttl}\tIN\tTXT\t"{marker.text}"{text.newline}'

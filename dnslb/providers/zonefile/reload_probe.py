@@ -36,8 +36,8 @@ STARTS_PER_TICK = 10
 
 Each test costs a reload and a zone transfer, and there may be thousands of zones.
 """
-QUERIES_AT_ONCE = 8
-FAILED_AGAIN_S = 10.0
+PARALLEL_QUERIES_MAX = 8
+FAILED_RECHECK_S = 10.0
 RESTART_S = 60.0
 """The wait before a reload test is tried again, if it could not start or its TXT record was
 removed.
@@ -117,9 +117,9 @@ class ReloadProbe:
 
     def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to another reload command, and test all zones again."""
-        changed = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
+        zones = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
         self.command, self._tests = command, {}
-        self._reread(*changed)
+        self._reread(*zones)
 
     def wants_write(self, zone: str) -> bool:
         """Return whether the zone's reload test is waiting for its TXT record to be written.
@@ -164,7 +164,7 @@ class ReloadProbe:
 
     async def run(self, alerts: Alerts) -> None:
         """Test in the background that name servers reload each zone file, until cancelled."""
-        limiter = trio.CapacityLimiter(QUERIES_AT_ONCE)
+        limiter = trio.CapacityLimiter(PARALLEL_QUERIES_MAX)
         while self._query_servers is not None:
             await trio.sleep(TICK_S)
             async with trio.open_nursery() as nursery:
@@ -173,16 +173,16 @@ class ReloadProbe:
             self._report(alerts)
 
     def _due_zones(self) -> list[str]:
-        mono, before = self._clock.now().mono, self._tests
+        now_mono, previous_tests = self._clock.now().mono, self._tests
         zones = () if self._change_listener is None else self._change_listener.zones()
-        self._tests = {zone: before.get(zone) or _Test(mono) for zone in zones}
-        due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= mono]
+        self._tests = {zone: previous_tests.get(zone) or _Test(now_mono) for zone in zones}
+        due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= now_mono]
         # Put zones that were never tested first, so that retries for zones without a name server
         # cannot starve them.
         due.sort(key=lambda pair: pair[1].due_mono)
-        untested = [zone for zone, test in due if test.stage is _Stage.UNTESTED]
-        written = [zone for zone, test in due if test.stage is _Stage.WRITTEN]
-        return written + untested[:STARTS_PER_TICK]
+        untested_zones = [zone for zone, test in due if test.stage is _Stage.UNTESTED]
+        written_zones = [zone for zone, test in due if test.stage is _Stage.WRITTEN]
+        return written_zones + untested_zones[:STARTS_PER_TICK]
 
     async def _step(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
         assert self._query_servers is not None
@@ -191,42 +191,42 @@ class ReloadProbe:
             return
         async with limiter:
             servers = await self._query_servers(zone, marker_owner(zone))
-        before = self.wants_write(zone), test.blocker
+        previous_state = self.wants_write(zone), test.blocker
         if test.stage is _Stage.UNTESTED:
             self._start(zone, test, file, servers)
         else:
             self._evaluate_test(zone, test, file, servers)
-        if (self.wants_write(zone), test.blocker) != before:
+        if (self.wants_write(zone), test.blocker) != previous_state:
             self._reread(zone)
 
     def _start(
         self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
     ) -> None:
-        mono = self._clock.now().mono
+        now_mono = self._clock.now().mono
         test.lacks_server = not any(_serves_file(server, file) for server in servers)
         if test.lacks_server:
-            test.due_mono = mono + RESTART_S
+            test.due_mono = now_mono + RESTART_S
         elif file.marker is not None and self._is_overdue(file.marker, servers):
             # An earlier dnslb process wrote a test record that the name servers never loaded.
             # Resume that reload test, so that a restart does not hide its failure.
-            test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, mono
+            test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, now_mono
             self._evaluate_test(zone, test, file, servers)
         else:
-            test.stage, test.began_mono = _Stage.WANTED, mono
+            test.stage, test.began_mono = _Stage.WANTED, now_mono
 
     def _evaluate_test(
         self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
     ) -> None:
         assert test.marker is not None
-        mono = self._clock.now().mono
+        now_mono = self._clock.now().mono
         if _is_served(test.marker, servers) and test.is_late:
             test.stage = _Stage.WANTED
         elif _is_served(test.marker, servers):
             test.stage, test.blocker = _Stage.PASSED, None
         elif file.marker != test.marker:
-            test.stage, test.due_mono = _Stage.UNTESTED, mono + RESTART_S
-        elif mono >= test.deadline_mono:
-            test.is_late, test.due_mono = True, mono + FAILED_AGAIN_S
+            test.stage, test.due_mono = _Stage.UNTESTED, now_mono + RESTART_S
+        elif now_mono >= test.deadline_mono:
+            test.is_late, test.due_mono = True, now_mono + FAILED_RECHECK_S
             if servers:
                 test.blocker = self._not_loaded_blocker(zone, file)
 
@@ -258,11 +258,11 @@ class ReloadProbe:
 
     def _report(self, alerts: Alerts) -> None:
         """Raise an ``info`` alert for zones whose reload has not been verified yet."""
-        began_by = self._clock.now().mono - REPORT_AFTER_S
+        cutoff_mono = self._clock.now().mono - REPORT_AFTER_S
         unknown = {
             zone: test
             for zone, test in self._tests.items()
-            if test.began_mono <= began_by and test.blocker is None
+            if test.began_mono <= cutoff_mono and test.blocker is None
             if test.is_pending or (test.lacks_server and self.command is None)
         }
         if not unknown:
@@ -315,8 +315,8 @@ def _serves_file(server: ServedText, file: ProbedFile) -> bool:
         return True
     if file.serials is None:
         return False
-    first, newest = file.serials
-    return not (is_newer_serial(first, server.serial) or is_newer_serial(server.serial, newest))
+    first, max_serial = file.serials
+    return not (is_newer_serial(first, server.serial) or is_newer_serial(server.serial, max_serial))
 
 
 def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
@@ -327,7 +327,7 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
         text = "no file-reload-command is set, but most name servers need one to load a change"
         return Caveat(text, is_warning=True)
     if shutil.which(command.program) is None:
-        where = "" if os.sep in command.program else " in the PATH of this shell"
-        text = f"file-reload-command {command.program!r} is not an executable program{where}"
+        path_note = "" if os.sep in command.program else " in the PATH of this shell"
+        text = f"file-reload-command {command.program!r} is not an executable program{path_note}"
         return Caveat(text, is_warning=True)
     return Caveat(f"zone reloading was not tested; {test}")

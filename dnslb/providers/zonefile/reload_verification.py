@@ -60,11 +60,11 @@ class ZoneLoadCheck:
     async def up_to_date_local_servers(self, zone: str, serial: int) -> Serials:
         """Return the serial of each local server that has loaded the file with ``serial``."""
         return {
-            one.server: one.serial
-            for one in await self._query_servers(zone)
-            if one.serial is not None
-            and not is_newer_serial(serial, one.serial)
-            and is_local_address(one.address)
+            response.server: response.serial
+            for response in await self._query_servers(zone)
+            if response.serial is not None
+            and not is_newer_serial(serial, response.serial)
+            and is_local_address(response.address)
         }
 
     async def wait_until_loaded(
@@ -81,16 +81,16 @@ class ZoneLoadCheck:
         end_mono = self._clock.now().mono + LOAD_S_MAX + size / LOAD_BYTES_PER_S
         attempt = 0
         while True:
-            answers = await self._query_servers(zone)
-            if any(_has_loaded(one, serial, serials_before) for one in answers):
+            responses = await self._query_servers(zone)
+            if any(_has_loaded(response, serial, serials_before) for response in responses):
                 return None
             if self._clock.now().mono >= end_mono:
                 break
             attempt += 1
             await trio.sleep(_RETRY_BACKOFF.delay_s(attempt, random.random()))
-        outdated = (one for one in answers if one.server in serials_before and one.speaks)
-        one = next(outdated, None)
-        return None if one is None else f"{one.server} {one.sentence} instead of {serial}"
+        stale_responses = (r for r in responses if r.server in serials_before and r.has_responded)
+        reply = next(stale_responses, None)
+        return None if reply is None else f"{reply.server} {reply.sentence} instead of {serial}"
 
 
 class RollbackAlerts:
@@ -101,12 +101,12 @@ class RollbackAlerts:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._refused: dict[str, tuple[frozenset[RiskyChange], float]] = {}
+        self._refusals: dict[str, tuple[frozenset[RiskyChange], float]] = {}
         self._alerts: Alerts | None = None
 
     def put(self, zone: str, risky: frozenset[RiskyChange], sentence: str) -> None:
         if self._alerts is not None:
-            self._refused[zone] = risky, self._clock.now().mono + ALERT_S_MAX
+            self._refusals[zone] = risky, self._clock.now().mono + ALERT_S_MAX
             step = "search that server's log for the zone to see which record it rejects"
             self._alerts.put("critical", KIND, zone, sentence, step)
 
@@ -114,29 +114,29 @@ class RollbackAlerts:
         """Clear the zone's rollback alert if a name server has now loaded a change (in ``risky``)
         to an RRset that it rejected before.
         """
-        refused, _ = self._refused.get(zone, (frozenset(), 0.0))
-        if {key for key, _ in refused} & {key for key, _ in risky}:
-            self._end(zone)
+        refused_changes, _ = self._refusals.get(zone, (frozenset(), 0.0))
+        if {key for key, _ in refused_changes} & {key for key, _ in risky}:
+            self._resolve_alert(zone)
 
-    def _end(self, zone: str) -> None:
+    def _resolve_alert(self, zone: str) -> None:
         assert self._alerts is not None
-        del self._refused[zone]
+        del self._refusals[zone]
         self._alerts.clear(KIND, zone)
 
     async def run(self, alerts: Alerts) -> None:
         self._alerts = alerts
         while True:
             await trio.sleep(ALERT_S_MAX / 10)
-            mono = self._clock.now().mono
-            for zone in [zone for zone, (_, end) in self._refused.items() if end <= mono]:
-                self._end(zone)
+            now_mono = self._clock.now().mono
+            for zone in [zone for zone, (_, end) in self._refusals.items() if end <= now_mono]:
+                self._resolve_alert(zone)
 
 
-def _has_loaded(one: ServerSerial, serial: int, serials_before: Serials) -> bool:
-    if one.serial is None or is_newer_serial(serial, one.serial):
+def _has_loaded(response: ServerSerial, serial: int, serials_before: Serials) -> bool:
+    if response.serial is None or is_newer_serial(serial, response.serial):
         return False
-    before = serials_before.get(one.server)
-    return before is None or is_newer_serial(one.serial, before)
+    previous_serial = serials_before.get(response.server)
+    return previous_serial is None or is_newer_serial(response.serial, previous_serial)
 
 
 def risky_changes(plan: Plan) -> frozenset[RiskyChange]:
@@ -152,8 +152,8 @@ def _may_be_refused(change: Change) -> bool:
 
     Changing only the addresses is safe, since servers have already loaded others at that name.
     """
-    before, after = change.before, change.after
-    return before is None or after is None or before.ttl != after.ttl
+    old_rrset, new_rrset = change.before, change.after
+    return old_rrset is None or new_rrset is None or old_rrset.ttl != new_rrset.ttl
 
 
 def rollback_plan(plan: Plan, why: str) -> Rollback:
@@ -161,31 +161,31 @@ def rollback_plan(plan: Plan, why: str) -> Rollback:
 
     Changes that only replace addresses are not undone.
     """
-    undo = []
+    reverts = []
     for change in filter(_may_be_refused, plan.changes):
         before, after = change.before, change.after
         if before is not None and after is not None:
             before = replace(after, ttl=before.ttl)
-        undo.append(replace(change, before=after, after=before, reason=why, empties_because=why))
-    return Rollback(replace(plan, changes=tuple(undo), basis=None), why)
+        reverts.append(replace(change, before=after, after=before, reason=why, empties_because=why))
+    return Rollback(replace(plan, changes=tuple(reverts), basis=None), why)
 
 
-OURS_S = 15.0
+OWN_WRITE_LOAD_S = 15.0
 """The time that a server gets to load a file after dnslb has written and reloaded it."""
-OTHERS_S = 60.0
+EXTERNAL_EDIT_LOAD_S = 60.0
 """The time that a name server gets to load a zone file that someone else edited.
 
-It is longer than `OURS_S`, because the operator may reload the zone later.
+It is longer than `OWN_WRITE_LOAD_S`, because the operator may reload the zone later.
 """
 POLL_S = 5.0
 RECHECK_S = 15.0
-AT_ONCE_MAX = 8
+PARALLEL_QUERIES_MAX = 8
 NOT_LOADED = Kind.OLD_ZONE_SERVED
 
 
-class _Due(NamedTuple):
+class _PendingCheck(NamedTuple):
     serial: int
-    at_mono: float
+    due_mono: float
 
 
 class LoadedSerialMonitor:
@@ -210,7 +210,7 @@ class LoadedSerialMonitor:
         self._file_of = file_of
         self._has_other_alert = has_other_alert
         self._clock = clock
-        self._due: dict[str, _Due] = {}
+        self._pending_checks: dict[str, _PendingCheck] = {}
         self._expected_serials: dict[str, int] = {}
         self._alerted_zones: set[str] = set()
         # The expected serials that other threads have queued. The event loop assigns their due
@@ -225,41 +225,41 @@ class LoadedSerialMonitor:
 
     async def run(self, alerts: Alerts) -> None:
         """Check the expected serials until cancelled, rechecking zones that are not loaded."""
-        limiter = trio.CapacityLimiter(AT_ONCE_MAX)
+        limiter = trio.CapacityLimiter(PARALLEL_QUERIES_MAX)
         while True:
             await trio.sleep(POLL_S)
-            mono = self._clock.now().mono
+            now_mono = self._clock.now().mono
             while self._queued_serials:
                 zone, (serial, within_s) = self._queued_serials.popitem()
                 # If the zone has an alert, check immediately so that it clears without delay.
                 wait_s = 0.0 if zone in self._alerted_zones else within_s
-                self._due[zone] = _Due(serial, mono + wait_s)
-            ours = self._zones()
-            for zone in [zone for zone in self._alerted_zones if zone not in ours]:
+                self._pending_checks[zone] = _PendingCheck(serial, now_mono + wait_s)
+            managed_zones = self._zones()
+            for zone in [zone for zone in self._alerted_zones if zone not in managed_zones]:
                 self._clear(zone, alerts)
             async with trio.open_nursery() as nursery:
-                for zone, due in list(self._due.items()):
-                    if due.at_mono <= mono and zone in ours:
-                        nursery.start_soon(partial(self._check_zone, zone, due, alerts, limiter))
+                for zone, check in list(self._pending_checks.items()):
+                    if check.due_mono <= now_mono and zone in managed_zones:
+                        nursery.start_soon(partial(self._check_zone, zone, check, alerts, limiter))
 
     async def _check_zone(
-        self, zone: str, due: _Due, alerts: Alerts, limiter: trio.CapacityLimiter
+        self, zone: str, check: _PendingCheck, alerts: Alerts, limiter: trio.CapacityLimiter
     ) -> None:
         async with limiter:
-            answers = await self._query_servers(zone)
-        if self._due.get(zone) != due:
+            replies = await self._query_servers(zone)
+        if self._pending_checks.get(zone) != check:
             return  # The file changed during the query, so the result is outdated.
-        late = next((one for one in answers if one.speaks and is_local_address(one.address)), None)
+        late = next((r for r in replies if r.has_responded and is_local_address(r.address)), None)
         if any(
-            one.serial is not None and not is_newer_serial(due.serial, one.serial)
-            for one in answers
+            reply.serial is not None and not is_newer_serial(check.serial, reply.serial)
+            for reply in replies
         ):
             late = None
         if late is None:
-            del self._due[zone]
+            del self._pending_checks[zone]
             self._clear(zone, alerts)
             return
-        self._due[zone] = _Due(due.serial, self._clock.now().mono + RECHECK_S)
+        self._pending_checks[zone] = _PendingCheck(check.serial, self._clock.now().mono + RECHECK_S)
         if self._has_other_alert(zone):
             self._clear(zone, alerts)
         else:
@@ -269,7 +269,7 @@ class LoadedSerialMonitor:
                 "critical",
                 NOT_LOADED,
                 zone,
-                f"{late.server} {late.sentence}, but {file} has serial {due.serial}: the "
+                f"{late.server} {late.sentence}, but {file} has serial {check.serial}: the "
                 "server has not loaded the file, so it serves outdated records",
                 f"reload the zone. If that fails, run named-checkzone {zone} {file} or check "
                 "the server's log. If the file is invalid, fix it first: a restart of the "

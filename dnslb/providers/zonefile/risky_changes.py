@@ -40,53 +40,53 @@ class RiskyChangeReview:
         # loaded since the last external edit, and is thus known to accept.
         self._proven_changes: dict[str, frozenset[RiskyChange]] = {}
         # For each zone, the risky write that has just been reloaded and awaits `review`.
-        self.pending: dict[str, PreparedZoneFile] = {}
+        self.pending_writes: dict[str, PreparedZoneFile] = {}
 
     def forget_proven(self, zone: str) -> None:
         self._proven_changes.pop(zone, None)
 
-    async def validate(self, write: PreparedZoneFile, before: ZoneText, *, reloads: bool) -> None:
+    async def validate(self, write: PreparedZoneFile, old_text: ZoneText, *, reloads: bool) -> None:
         """Raise `ProviderRefusal` if the change would make name servers reject the whole zone.
 
         Failovers skip this check, because changing the addresses of an existing RRset cannot cause
-        that. ``before`` is the current text; ``reloads`` is whether a reload command will run.
+        that. ``old_text`` is the current text; ``reloads`` is whether a reload command will run.
         """
         zone = write.plan.zone
         write.risky = risky_changes(write.plan) - self._proven_changes.get(zone, frozenset())
         if not write.risky:
             return
         assert write.temp_file is not None
-        old, directory = write.cached.snapshot.target, write.cached.directory
-        lifted = unenforced_bind_limits(before.text, write.plan.changes)
-        lifted |= self._versions.disabled_limits(zone)
-        complaint = await self._check.find_new_error(
-            zone, write.temp_file, old, directory, any_name=CHECK_NAMES in lifted
+        old_file, directory = write.cached_file.snapshot.target, write.cached_file.directory
+        disabled_limits = unenforced_bind_limits(old_text.text, write.plan.changes)
+        disabled_limits |= self._versions.disabled_limits(zone)
+        error_text = await self._check.find_new_error(
+            zone, write.temp_file, old_file, directory, any_name=CHECK_NAMES in disabled_limits
         )
-        if complaint is not None:
+        if error_text is not None:
             raise ProviderRefusal(
                 f"named-checkzone rejects {self._files.path(zone)} with this change, so it was not "
-                f"written: {complaint}"
+                f"written: {error_text}"
             )
-        serial = serial_of(before)
+        serial = serial_of(old_text)
         if serial is not None and self._load_check is not None and reloads:
             write.serials_before = await self._load_check.up_to_date_local_servers(zone, serial)
 
     async def review(self, plan: Plan) -> Rollback | None:
         """Verify that a name server loaded ``plan`` after its write; if not, return a rollback."""
         zone = plan.zone
-        write = self.pending.pop(zone, None)
+        write = self.pending_writes.pop(zone, None)
         if write is None:
             return None
-        serial = serial_of(write.cached.text)
+        serial = serial_of(write.cached_file.text)
         if write.serials_before and self._load_check is not None and serial is not None:
-            why = await self._load_check.wait_until_loaded(
+            reason = await self._load_check.wait_until_loaded(
                 zone, serial, len(write.data), write.serials_before
             )
-            if why is not None:
+            if reason is not None:
                 names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
                 sentence = (
                     f"the name server did not load {self._files.path(zone)} after the change to "
-                    f"{names}, so dnslb is rolling back that change: {why}"
+                    f"{names}, so dnslb is rolling back that change: {reason}"
                 )
                 self.alerts.put(zone, write.risky, sentence)
                 return rollback_plan(plan, sentence)

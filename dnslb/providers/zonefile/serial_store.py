@@ -25,7 +25,7 @@ from dnslb.ports import Alerts
 Zones = Callable[[], Collection[str]]
 """Returns the zones that this instance currently manages."""
 BYTES_MAX = 64 * 1024 * 1024
-SAVE_S = 2.0
+SAVE_INTERVAL_S = 2.0
 
 log = logging.getLogger("dnslb.providers.zonefile.versions")  # JSON logs show this name
 
@@ -37,7 +37,7 @@ class _Version(NamedTuple):
     """The newest serial seen in the file."""
     digest: str
     """The hash of the content that first had ``serial``."""
-    loaded: str = ""
+    reload_digest: str = ""
     """Identifies the last successful reload; see `ZoneVersionStore.record_reload`."""
     first: int | None = None
     """The serial that the file had when dnslb first read it."""
@@ -67,8 +67,8 @@ class ZoneVersionStore:
             if self._is_loaded or self._path is None:
                 return
             try:
-                found = json.loads(read_file(self._path, BYTES_MAX))
-                self._by_zone = {zone: _Version(*known) for zone, known in found.items()}
+                document = json.loads(read_file(self._path, BYTES_MAX))
+                self._by_zone = {zone: _Version(*fields) for zone, fields in document.items()}
             except FileNotFoundError:
                 pass
             except (OSError, ValueError, TypeError, AttributeError) as e:
@@ -76,15 +76,15 @@ class ZoneVersionStore:
             self._is_loaded = True
 
     def newest_serial(self, zone: str) -> int | None:
-        known = self._by_zone.get(zone)
-        return None if known is None else known.serial
+        version = self._by_zone.get(zone)
+        return None if version is None else version.serial
 
     def serials(self, zone: str) -> tuple[int, int] | None:
         """Return the first and the newest serial seen in the zone's file, or None if unknown."""
-        known = self._by_zone.get(zone)
-        if known is None:
+        version = self._by_zone.get(zone)
+        if version is None:
             return None
-        return known.serial if known.first is None else known.first, known.serial
+        return version.serial if version.first is None else version.first, version.serial
 
     def unproven_serial(self, zone: str, serial: int, digest: str) -> int:
         """Return a serial that a name server could be serving without having loaded this version of
@@ -94,34 +94,34 @@ class ZoneVersionStore:
         the same serial. If dnslb saw the serial increase together with exactly this content, it is
         the first serial seen in the file instead.
         """
-        known = self._by_zone.get(zone)
-        is_recorded = known is not None and (known.serial, known.digest) == (serial, digest)
-        return known.first if known and is_recorded and known.first is not None else serial
+        version = self._by_zone.get(zone)
+        is_recorded = version is not None and (version.serial, version.digest) == (serial, digest)
+        return version.first if version and is_recorded and version.first is not None else serial
 
     def record_version(self, zone: str, serial: int, digest: str) -> None:
         """Record the file's current version, if its serial is the newest seen so far."""
-        known = self._by_zone.get(zone)
-        if known is None:
+        version = self._by_zone.get(zone)
+        if version is None:
             self._put(zone, _Version(serial, digest, first=serial))
-        elif is_newer_serial(serial, known.serial):
-            self._put(zone, known._replace(serial=serial, digest=digest))
+        elif is_newer_serial(serial, version.serial):
+            self._put(zone, version._replace(serial=serial, digest=digest))
 
     def is_ignored_by_secondaries(self, zone: str, serial: int, digest: str) -> bool:
         """Return whether secondaries would ignore this version because its serial is not newer."""
-        known = self._by_zone.get(zone)
-        if known is None or is_newer_serial(serial, known.serial):
+        version = self._by_zone.get(zone)
+        if version is None or is_newer_serial(serial, version.serial):
             return False
-        return serial != known.serial or digest != known.digest
+        return serial != version.serial or digest != version.digest
 
-    def record_reload(self, zone: str, loaded: str) -> None:
-        """Record a successful reload; ``loaded`` is a hash of the content and the command."""
-        known = self._by_zone.get(zone)
-        if known is not None and known.loaded != loaded:
-            self._put(zone, known._replace(loaded=loaded))
+    def record_reload(self, zone: str, reload_digest: str) -> None:
+        """Record a successful reload; ``reload_digest`` hashes the content and the command."""
+        version = self._by_zone.get(zone)
+        if version is not None and version.reload_digest != reload_digest:
+            self._put(zone, version._replace(reload_digest=reload_digest))
 
-    def is_loaded(self, zone: str, loaded: str) -> bool:
-        known = self._by_zone.get(zone)
-        return known is not None and known.loaded == loaded
+    def is_loaded(self, zone: str, reload_digest: str) -> bool:
+        version = self._by_zone.get(zone)
+        return version is not None and version.reload_digest == reload_digest
 
     def record_disabled_limits(self, zone: str, limits: Collection[str]) -> None:
         """Remember that the zone's name server does not enforce these BIND ``limits``, because its
@@ -130,13 +130,13 @@ class ZoneVersionStore:
         That evidence would otherwise be lost if the file is regenerated without the records in
         question.
         """
-        known = self._by_zone.get(zone)
-        if known is not None and not set(limits) <= set(known.lifted):
-            self._put(zone, known._replace(lifted=sorted({*known.lifted, *limits})))
+        version = self._by_zone.get(zone)
+        if version is not None and not set(limits) <= set(version.lifted):
+            self._put(zone, version._replace(lifted=sorted({*version.lifted, *limits})))
 
     def disabled_limits(self, zone: str) -> frozenset[str]:
-        known = self._by_zone.get(zone)
-        return frozenset() if known is None else frozenset(known.lifted)
+        version = self._by_zone.get(zone)
+        return frozenset() if version is None else frozenset(version.lifted)
 
     def _put(self, zone: str, version: _Version) -> None:
         self._by_zone[zone] = version
@@ -145,7 +145,7 @@ class ZoneVersionStore:
     async def run(self) -> None:
         """Save changes periodically until cancelled."""
         while True:
-            await trio.sleep(SAVE_S)
+            await trio.sleep(SAVE_INTERVAL_S)
             await self.save()
 
     async def save(self) -> None:
@@ -192,14 +192,14 @@ class StaleSerialMonitor:
     async def run(self, alerts: Alerts) -> None:
         while True:
             await trio.sleep(POLL_S)
-            mono = self._clock.now().mono
-            looks = {zone: self._blocking_serial(zone) for zone in self._zones()}
-            found = {zone: serial for zone, serial in looks.items() if serial is not None}
-            for zone in self._since_mono.keys() - found.keys():
+            now_mono = self._clock.now().mono
+            serials = {zone: self._blocking_serial(zone) for zone in self._zones()}
+            blockers = {zone: serial for zone, serial in serials.items() if serial is not None}
+            for zone in self._since_mono.keys() - blockers.keys():
                 del self._since_mono[zone]
                 alerts.clear(KIND, zone)
-            for zone, serial in found.items():
-                if mono - self._since_mono.setdefault(zone, mono) >= GRACE_S:
+            for zone, serial in blockers.items():
+                if now_mono - self._since_mono.setdefault(zone, now_mono) >= GRACE_S:
                     file = self._file_of(zone)
                     alerts.put(
                         "warning",

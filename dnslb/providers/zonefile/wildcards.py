@@ -16,17 +16,17 @@ def wildcards_of(text: ZoneText, names: Collection[str], path: Path) -> dict[str
 
     The file at ``path`` is scanned a second time only if a name has no record in ``text``.
     """
-    present = {entry.owner for entry in text.records} | {record.owner for record in text.indirect}
-    absent = [name for name in names if name not in present]
-    if not absent:
+    owners = {entry.owner for entry in text.records} | {record.owner for record in text.indirect}
+    absent_names = [name for name in names if name not in owners]
+    if not absent_names:
         return {}
-    whole = text.text
-    if "*" not in whole and "$INCLUDE" not in whole.upper():
+    content = text.text
+    if "*" not in content and "$INCLUDE" not in content.upper():
         return {}
 
-    def include(name: str) -> str:
+    def read_include(name: str) -> str:
         return disk.read_included_file(path, name)[2].decode("latin-1")
 
-    above = {one for name in absent for one in ancestors(name, text.zone)}
-    records = owners_and_types(whole, text.zone, str(path), above, include)
-    return find_wildcards(text.zone, absent, records)
+    ancestor_names = {ancestor for name in absent_names for ancestor in ancestors(name, text.zone)}
+    records = owners_and_types(content, text.zone, str(path), ancestor_names, read_include)
+    return find_wildcards(text.zone, absent_names, records)

@@ -49,7 +49,7 @@ class PreparedZoneFile:
 
     install: Install
     plan: Plan
-    cached: CachedFile
+    cached_file: CachedFile
     """The edited zone text, with the snapshot of the file that it will replace."""
     data: bytes
     temp_file: Path | None
@@ -91,68 +91,68 @@ class ZoneFileWriter:
         # Editing is CPU-bound, so only two threads do it at once. Writing gets more, because the
         # disk syncs many files as fast as one. Hundreds of threads would starve the event loop.
         self._edit_semaphore = threading.Semaphore(2)
-        self._writers = trio.CapacityLimiter(32)
-        self._syncs = DirectorySync()
+        self._write_limiter = trio.CapacityLimiter(32)
+        self._directory_sync = DirectorySync()
 
-    async def prepare(self, plan: Plan, wall: float) -> PreparedZoneFile:
+    async def prepare(self, plan: Plan, now_wall: float) -> PreparedZoneFile:
         # Edit the text and write the temporary file in one thread call, since handing work to a
         # thread costs as much as either step.
         return await trio.to_thread.run_sync(
-            self._write_temp_file, plan, wall, limiter=self._writers
+            self._write_temp_file, plan, now_wall, limiter=self._write_limiter
         )
 
-    def _write_temp_file(self, plan: Plan, wall: float) -> PreparedZoneFile:
+    def _write_temp_file(self, plan: Plan, now_wall: float) -> PreparedZoneFile:
         with self._edit_semaphore:
             marker = None
             if self._probe.wants_write(plan.zone) and all(c.renews for c in plan.changes):
-                marker = ReloadMarker.at(wall)
-                new = self._with_reload_marker(plan, marker, wall)
+                marker = ReloadMarker.for_time(now_wall)
+                new_file = self._with_reload_marker(plan, marker, now_wall)
             else:
-                new = self._apply_plan(plan, wall)
-            data = new.text.text.encode("latin-1")
-        temp_file = disk.write_temp_file(new.snapshot, data)
-        return PreparedZoneFile(self._install, plan, new, data, temp_file, marker)
+                new_file = self._apply_plan(plan, now_wall)
+            data = new_file.text.text.encode("latin-1")
+        temp_file = disk.write_temp_file(new_file.snapshot, data)
+        return PreparedZoneFile(self._install, plan, new_file, data, temp_file, marker)
 
-    def _with_reload_marker(self, plan: Plan, marker: ReloadMarker, wall: float) -> CachedFile:
+    def _with_reload_marker(self, plan: Plan, marker: ReloadMarker, now_wall: float) -> CachedFile:
         """Return a new version of the zone file for the reload test.
 
         Only the test's TXT record and the serial change.
         """
         zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
-        cached, path = self._cache.load(zone, names, wall), str(self._files.path(zone))
-        present = rrsets_of(cached.text, locate_entries(cached.text, names))
-        if any(present.get(change.key) != change.before for change in plan.changes):
+        old_file, path = self._cache.load(zone, names, now_wall), str(self._files.path(zone))
+        rrsets = rrsets_of(old_file.text, locate_entries(old_file.text, names))
+        if any(rrsets.get(change.key) != change.before for change in plan.changes):
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
-        newest = self._versions.newest_serial(zone)
-        raised = apply_plan(cached.text, replace(plan, changes=()), path, newest)
+        newest_serial = self._versions.newest_serial(zone)
+        raised = apply_plan(old_file.text, replace(plan, changes=()), path, newest_serial)
         # Give the reload test's marker a TTL that the file already uses, because the name servers
         # are known to accept that TTL.
-        ttl = min(rrset.ttl for rrset in present.values())
-        return parse_file(cached.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
+        ttl = min(rrset.ttl for rrset in rrsets.values())
+        return parse_file(old_file.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
 
-    def _apply_plan(self, plan: Plan, wall: float) -> CachedFile:
+    def _apply_plan(self, plan: Plan, now_wall: float) -> CachedFile:
         """Apply ``plan`` to the zone's text in memory.
 
         The result has the new text, but the snapshot of the old file on disk, which it is to
         replace.
         """
         path = str(self._files.path(plan.zone))
-        cached = self._cache.load(plan.zone, frozenset(c.key.name for c in plan.changes), wall)
-        revised = apply_plan(cached.text, plan, path, self._versions.newest_serial(plan.zone))
-        revised = with_limit_comments(revised, plan)
+        cached = self._cache.load(plan.zone, frozenset(c.key.name for c in plan.changes), now_wall)
+        new_zone = apply_plan(cached.text, plan, path, self._versions.newest_serial(plan.zone))
+        new_zone = with_limit_comments(new_zone, plan)
         self._versions.record_disabled_limits(plan.zone, limits_no_longer_exceeded(plan))
-        lifted = self._versions.disabled_limits(plan.zone)
-        text, before = revised.text, cached.text.text
+        disabled_limits = self._versions.disabled_limits(plan.zone)
+        text, old_text = new_zone.text, cached.text.text
         for change in plan.changes:
             if change.after is not None:
                 reject_unloadable_rrset(
-                    change.after, change.before, before, path, plan.changes, lifted
+                    change.after, change.before, old_text, path, plan.changes, disabled_limits
                 )
-        reject_too_many_types(cached.text, revised, {c.key.name for c in plan.changes}, path)
-        new = replace(cached, text=revised, derived=True)
+        reject_too_many_types(cached.text, new_zone, {c.key.name for c in plan.changes}, path)
+        new_file = replace(cached, text=new_zone, is_derived=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:
-            new = parse_file(cached.snapshot, text, plan.zone, revised.names)
-            if new.text.records != revised.records:
+            new_file = parse_file(cached.snapshot, text, plan.zone, new_zone.names)
+            if new_file.text.records != new_zone.records:
                 raise ProviderRefusal(
                     f"dnslb cannot safely edit {path}: the result would not parse as intended, "
                     "so the file was left unchanged; put each record of the load "
@@ -161,35 +161,35 @@ class ZoneFileWriter:
         if (directory := cached.snapshot.target.parent) not in self._cleaned_directories:
             self._cleaned_directories.add(directory)
             disk.remove_stale_temp_files(directory)
-        return new
+        return new_file
 
     async def replace_file(self, write: PreparedZoneFile) -> CachedFile:
         """Rename the prepared file into place, and cache it once that is durable."""
         zone = write.plan.zone
-        self._cache.replacing.add(zone)
+        self._cache.zones_being_replaced.add(zone)
         try:
             snapshot = await trio.to_thread.run_sync(
-                self._rename_into_place, write, limiter=self._writers
+                self._rename_into_place, write, limiter=self._write_limiter
             )
             write.temp_file = None
             await self._make_durable(snapshot)
-            cached = self._cache.by_zone[zone] = replace(write.cached, snapshot=snapshot)
+            cached_file = self._cache.by_zone[zone] = replace(write.cached_file, snapshot=snapshot)
         except OutcomeUnknown:
             self._cache.by_zone.pop(zone, None)
             raise
         finally:
-            self._cache.replacing.discard(zone)
-        return cached
+            self._cache.zones_being_replaced.discard(zone)
+        return cached_file
 
     def _rename_into_place(self, write: PreparedZoneFile) -> disk.FileSnapshot:
         assert write.temp_file is not None
-        self._cache.reject_dynamic_zone(write.cached.snapshot, write.cached.text)
-        return disk.replace_if_unchanged(write.temp_file, write.cached.snapshot, write.data)
+        self._cache.reject_dynamic_zone(write.cached_file.snapshot, write.cached_file.text)
+        return disk.replace_if_unchanged(write.temp_file, write.cached_file.snapshot, write.data)
 
     async def _make_durable(self, snapshot: disk.FileSnapshot) -> None:
         """Sync the directory of a replaced zone file; raise `OutcomeUnknown` if that fails."""
         try:
-            await self._syncs.sync(snapshot.target.parent)
+            await self._directory_sync.sync(snapshot.target.parent)
         except OSError as e:
             raise OutcomeUnknown(
                 f"the zone file {snapshot.path} was replaced, but the change may not survive a "

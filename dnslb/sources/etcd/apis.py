@@ -94,9 +94,9 @@ class EtcdV2:
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
         query = "prevExist=false" if current.value is None else f"prevIndex={current.index}"
-        form = {"Content-Type": "application/x-www-form-urlencoded", **self._headers()}
+        headers = {"Content-Type": "application/x-www-form-urlencoded", **self._headers()}
         content, path = urlencode({"value": value}).encode(), f"{_path(current.key)}?{query}"
-        response = await self._http.call(url, "PUT", path, content=content, headers=form)
+        response = await self._http.call(url, "PUT", path, content=content, headers=headers)
         return v2_reading(response, current.key).version.index
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
@@ -125,8 +125,8 @@ class EtcdV2:
     def _headers(self) -> dict[str, str]:
         if self._login.user is None:
             return {}
-        pair = f"{self._login.user}:{self._login.password()}".encode()
-        return {"Authorization": f"Basic {b64encode(pair).decode('ascii')}"}
+        credentials = f"{self._login.user}:{self._login.password()}".encode()
+        return {"Authorization": f"Basic {b64encode(credentials).decode('ascii')}"}
 
 
 def _path(key: str) -> str:
@@ -171,12 +171,12 @@ class EtcdV3:
         try:
             return await self._read(url, key)
         except EtcdResponseTooLarge:
-            without_value = await self._read(url, key, keys_only=True)
+            key_only_reading = await self._read(url, key, keys_only=True)
         try:
             # Retry, in case the oversized value has just been replaced by a valid one.
             return await self._read(url, key)
         except EtcdResponseTooLarge:
-            return without_value
+            return key_only_reading
 
     async def _read(self, url: str, key: str, *, keys_only: bool = False) -> KeyReading:
         content = v3_range(key, keys_only=keys_only)
@@ -200,7 +200,7 @@ class EtcdV3:
 
     async def _watch(self, url: str, keys: Sequence[str]) -> None:
         headers = {**_REQUIRE_LEADER_HEADER, **await self._authorization(url)}
-        created = 0
+        created_count = 0
         async with self._http.open(
             url, "POST", "/v3/watch", content=v3_watch(keys), headers=headers
         ) as stream:
@@ -208,8 +208,8 @@ class EtcdV3:
                 raise v3_refusal(await stream.read_all())
             while (line := await stream.read_line()) is not None:
                 watch_message = self._parse_message(line)
-                created += watch_message.created
-                if watch_message.created and created == len(keys):
+                created_count += watch_message.created
+                if watch_message.created and created_count == len(keys):
                     # Any key may have changed before the watch began.
                     for key in keys:
                         self._record_event(key, _WatchedValue(watch_message.header.revision))
@@ -217,9 +217,9 @@ class EtcdV3:
                     self._record_event(version.key, _WatchedValue(version.index, version))
         raise SourceError(f"{url}: the etcd watch ended unexpectedly")
 
-    def _record_event(self, key: str, watched: _WatchedValue) -> None:
-        if watched.index > self._watched_values[key].value.index:
-            self._watched_values[key].set(watched)
+    def _record_event(self, key: str, new_value: _WatchedValue) -> None:
+        if new_value.index > self._watched_values[key].value.index:
+            self._watched_values[key].set(new_value)
 
     def _parse_message(self, line: bytes) -> WatchMessage:
         try:
@@ -230,11 +230,11 @@ class EtcdV3:
             raise
 
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
-        watched = self._watched_values[key]
-        if watched.value.index > index:
+        watchable = self._watched_values[key]
+        if watchable.value.index > index:
             await trio.lowlevel.checkpoint()
             return None
-        return (await watched.wait_value(lambda watched: watched.index > index)).version
+        return (await watchable.wait_value(lambda value: value.index > index)).version
 
     async def _post(self, url: str, path: str, content: bytes) -> ClientResponse:
         had_token = self._token is not None

@@ -27,7 +27,7 @@ from dnslb.sources.prober.checks import exec as exec_check, tcp
 from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.registry import CheckContext, check_type_of
 from dnslb.sources.prober.checks.service_base import ServerStates
-from dnslb.sources.prober.checks.spoken_protocols import SpokenProtocols
+from dnslb.sources.prober.checks.spoken_protocols import SeenProtocols
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckExchange
 from dnslb.sources.prober.checks.web.http import RequestTarget, TrustStore
@@ -36,13 +36,13 @@ from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import HostPort, IdleConnections, TrackedRequest
 from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import (
-    AGAIN,
     ALWAYS_HEALTHY,
+    RETRY_RESULT,
     CheckFailed,
     CheckResult,
     Progress,
     RunningCheck,
-    failed_at_once,
+    immediate_error_result,
 )
 
 _WRITE_EVENTS = select.EPOLLOUT | select.EPOLLONESHOT
@@ -64,34 +64,34 @@ class CheckRunner(Generic[K]):
     def __init__(
         self,
         nursery: trio.Nursery,
-        trust: TrustStore,
+        trust_store: TrustStore,
         wake: Callable[[], None],
         resolver: SystemResolver | None = None,
-        spoken: SpokenProtocols | None = None,
+        seen_protocols: SeenProtocols | None = None,
     ) -> None:
         self._nursery = nursery
-        self._trust = trust
+        self._trust_store = trust_store
         self.wake = wake
         try:
             self.epoll = select.epoll()
         except OSError as error:
             raise LocalError(f"health checks cannot start: {error.strerror}") from error
-        self.connecting: dict[int, _TcpCheck[K] | _HttpCheck[K]] = {}
+        self.checks_by_fd: dict[int, _TcpCheck[K] | _HttpCheck[K]] = {}
         self.ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
         self.idle_connections = IdleConnections[K](self.epoll)
         self.handshake_limiter = HandshakeLimiter()
         self.pacer = RequestPacer()
-        self._servers = ServerStates(spoken)
+        self._servers = ServerStates(seen_protocols)
         self.searcher = RegexSearcher(nursery)
         self.targets = TargetResolver(nursery, resolver)
-        self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
+        self._commands = trio.CapacityLimiter(exec_check.CONCURRENCY_MAX)
 
     def __enter__(self) -> CheckRunner[K]:
         return self
 
     def __exit__(self, *_: object) -> None:
-        for running in tuple(self.connecting.values()):
-            running.cancel()
+        for check in tuple(self.checks_by_fd.values()):
+            check.cancel()
         self.idle_connections.close()
         self._servers.close()
         self.searcher.close()
@@ -137,7 +137,7 @@ class CheckRunner(Generic[K]):
                 return self._start_task(key, monitor, names)
             case "command":
                 task = _TaskCheck(key, monitor, self)
-                self._nursery.start_soon(task.run_command, self._trust, names, self._commands)
+                self._nursery.start_soon(task.run_command, self._trust_store, names, self._commands)
                 return task
             case "constant":
                 return ALWAYS_HEALTHY
@@ -151,20 +151,20 @@ class CheckRunner(Generic[K]):
 
         Returns the check's result instead if it fails immediately.
         """
-        tracked = self.idle_connections.begin(key, monitor, monitor.port) if monitor.hold else None
+        request = self.idle_connections.begin(key, monitor, monitor.port) if monitor.hold else None
         try:
             sock = tcp.begin(monitor.host, monitor.port)
         except CheckFailed as failure:
-            return self._not_begun(tracked, failure.result)
+            return self._end_unstarted(request, failure.result)
         try:
             self.epoll.register(sock.fileno(), _WRITE_EVENTS)
         # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
         except OSError as error:
             sock.close()
-            return self._not_begun(tracked, failed_at_once(error.errno or 0))
+            return self._end_unstarted(request, immediate_error_result(error.errno or 0))
         fd = sock.fileno()
         kind = _HttpCheck if sends_request else _TcpCheck
-        check = self.connecting[fd] = kind(key, monitor, names, sock, fd, tracked, self)
+        check = self.checks_by_fd[fd] = kind(key, monitor, names, sock, fd, request, self)
         return check
 
     async def explain(
@@ -173,11 +173,11 @@ class CheckRunner(Generic[K]):
         """Diagnose a failed check; return text to append to ``why``, or a reason to replace it."""
         if (diagnose := check_type_of(monitor).diagnose) is None:
             return ""
-        return await diagnose(monitor, names, self._trust, why, has_passed=has_passed)
+        return await diagnose(monitor, names, self._trust_store, why, has_passed=has_passed)
 
-    def _not_begun(self, tracked: TrackedRequest[K] | None, result: CheckResult) -> CheckResult:
-        if tracked is not None:
-            self.idle_connections.end(tracked, result.healthy, is_connected=False)
+    def _end_unstarted(self, request: TrackedRequest[K] | None, result: CheckResult) -> CheckResult:
+        if request is not None:
+            self.idle_connections.end(request, result.healthy, is_connected=False)
         return result
 
     def _start_task(
@@ -188,7 +188,7 @@ class CheckRunner(Generic[K]):
         redirected_to: RequestTarget | None = None,
     ) -> _TaskCheck[K]:
         task = _TaskCheck(key, monitor, self)
-        self._nursery.start_soon(task.run, self._trust, names, redirected_to, self._servers)
+        self._nursery.start_soon(task.run, self._trust_store, names, redirected_to, self._servers)
         return task
 
     async def wait(self) -> None:
@@ -205,36 +205,34 @@ class CheckRunner(Generic[K]):
         connection was closed. One call handles at most `BATCH_MAX` epoll events.
         """
         results: list[tuple[K, CheckResult | None]] = []
-        idle = self.idle_connections
+        idle_pool = self.idle_connections
         for fd, _ in self.epoll.poll(0, BATCH_MAX):
-            if (running := self.connecting.get(fd)) is None:
-                if (key := idle.handle_readable(fd)) is not None:
+            if (check := self.checks_by_fd.get(fd)) is None:
+                if (key := idle_pool.handle_readable(fd)) is not None:
                     results.append((key, None))
-            elif isinstance(running, _HttpCheck):
-                self._advance_http(running, results)
+            elif isinstance(check, _HttpCheck):
+                self._advance_http(check, results)
             else:
-                results.append((running.key, running.finish(idle)))
-        idle.close_blocking_connections()
+                results.append((check.key, check.finish(idle_pool)))
+        idle_pool.close_blocking_connections()
         results += [(key, result) for key, task, result in self.ended if not task.cancelled]
         self.ended.clear()
         return results
 
     def _advance_http(
-        self, running: _HttpCheck[K], results: list[tuple[K, CheckResult | None]]
+        self, check: _HttpCheck[K], results: list[tuple[K, CheckResult | None]]
     ) -> None:
-        outcome = running.handle_event()
+        outcome = check.handle_event()
         if outcome is None:
             return
         if isinstance(outcome, CheckResult):
             if not outcome.healthy:
-                self.pacer.note_failure(running.monitor, outcome.reason, mono_s())
-            finished = running.finish(self.idle_connections, outcome)
-            results += [(running.key, result) for result in finished]
+                self.pacer.note_failure(check.monitor, outcome.reason, mono_s())
+            final_result = check.finish(self.idle_connections, outcome)
+            results += [(check.key, result) for result in final_result]
         else:
-            running.finish(self.idle_connections, _REDIRECTED)
-            running.redirect = self._start_task(
-                running.key, running.monitor, running.names, outcome
-            )
+            check.finish(self.idle_connections, _REDIRECTED)
+            check.redirect = self._start_task(check.key, check.monitor, check.names, outcome)
 
 
 @dataclass(slots=True, eq=False)
@@ -246,20 +244,20 @@ class _EpollCheck(Generic[K]):
     names: Collection[str]
     sock: socket.socket
     fd: int
-    tracked: TrackedRequest[K] | None
+    tracked_request: TrackedRequest[K] | None
     runner: CheckRunner[K]
 
     failure_so_far = None
 
     def cancel(self) -> None:
-        if self.runner.connecting.get(self.fd) is self:
-            del self.runner.connecting[self.fd]
+        if self.runner.checks_by_fd.get(self.fd) is self:
+            del self.runner.checks_by_fd[self.fd]
             # Unregister explicitly. Closing is not enough while a starting child process holds a
             # copy of the descriptor (epoll(7)), and events would then arrive for a finished check.
             self.runner.epoll.unregister(self.fd)
             self.sock.close()
-            if self.tracked is not None:
-                self.tracked.has_ended = True
+            if self.tracked_request is not None:
+                self.tracked_request.has_ended = True
 
 
 class _TcpCheck(_EpollCheck[K]):
@@ -271,19 +269,19 @@ class _TcpCheck(_EpollCheck[K]):
     is_connected = False
     """Always False, because a tcp check ends as soon as it is connected."""
 
-    def finish(self, idle: IdleConnections[K]) -> CheckResult:
+    def finish(self, idle_pool: IdleConnections[K]) -> CheckResult:
         """Return the result once the socket is writable, and close or keep the connection."""
-        result, tracked = tcp.finish(self.sock, self.monitor.port), self.tracked
+        result, request = tcp.finish(self.sock, self.monitor.port), self.tracked_request
         # The socket's one-shot event has fired, so it need not be unregistered.
-        del self.runner.connecting[self.fd]
+        del self.runner.checks_by_fd[self.fd]
         if not result.healthy:
             self.sock.close()
-        elif tracked is not None and tracked.keeps:
-            idle.keep(tracked, self.key, self.sock)
+        elif request is not None and request.keep_open:
+            idle_pool.keep(request, self.key, self.sock)
         else:
-            idle.close_gracefully(self.sock)
-        if tracked is not None:
-            idle.end(tracked, result.healthy, is_connected=False)
+            idle_pool.close_gracefully(self.sock)
+        if request is not None:
+            idle_pool.end(request, result.healthy, is_connected=False)
         return result
 
 
@@ -295,8 +293,8 @@ class _HttpCheck(_EpollCheck[K]):
     """After a redirect, the task that continues the check."""
     _target: RequestTarget = field(init=False)
     _exchange: CheckExchange | None = None
-    _unsent: bytes = b""
-    _keeps: bool = False
+    _send_buffer: bytes = b""
+    _keep_alive: bool = False
     _stays_open: bool = False
     _is_last: bool = False
 
@@ -316,13 +314,13 @@ class _HttpCheck(_EpollCheck[K]):
                 if not result.healthy:
                     return result
                 exchange = self._begin()
-            if self._unsent:
-                self._unsent = self._unsent[self.sock.send(self._unsent) :]
+            if self._send_buffer:
+                self._send_buffer = self._send_buffer[self.sock.send(self._send_buffer) :]
             elif (response := exchange.receive(self._receive(exchange))) is not None:
-                self._is_last = not self._keeps or exchange.server_closes(response)
+                self._is_last = not self._keep_alive or exchange.server_closes(response)
                 outcome = http.evaluate_response(self.monitor, self._target, response, self.names)
-                is_good = isinstance(outcome, CheckResult) and bool(outcome.healthy)
-                self._stays_open = is_good and self._keeps and exchange.stays_open(response)
+                is_healthy = isinstance(outcome, CheckResult) and bool(outcome.healthy)
+                self._stays_open = is_healthy and self._keep_alive and exchange.stays_open(response)
                 return outcome
         except BlockingIOError:
             pass
@@ -330,19 +328,19 @@ class _HttpCheck(_EpollCheck[K]):
             return failure.result
         except OSError as error:
             return http.result_of_connection_error(error)
-        self.runner.epoll.modify(self.fd, _WRITE_EVENTS if self._unsent else _READ_EVENTS)
+        self.runner.epoll.modify(self.fd, _WRITE_EVENTS if self._send_buffer else _READ_EVENTS)
         return None
 
     def _begin(self) -> CheckExchange:
-        self._keeps = self.tracked is not None and self.tracked.keeps
-        first = self._target = http.first_target(self.monitor)
-        exchange = CheckExchange(first.target, first.authority, self.monitor, self._keeps)
-        self._exchange, self._unsent = exchange, exchange.request
+        self._keep_alive = self.tracked_request is not None and self.tracked_request.keep_open
+        target = self._target = http.first_target(self.monitor)
+        exchange = CheckExchange(target.target, target.authority, self.monitor, self._keep_alive)
+        self._exchange, self._send_buffer = exchange, exchange.request
         return exchange
 
     def _receive(self, exchange: CheckExchange) -> bytes:
         try:
-            return self.sock.recv(http.CHUNK)
+            return self.sock.recv(http.CHUNK_BYTES)
         except BlockingIOError:
             raise
         except OSError:
@@ -353,24 +351,24 @@ class _HttpCheck(_EpollCheck[K]):
             return b""
 
     def finish(
-        self, idle: IdleConnections[K], result: CheckResult
+        self, idle_pool: IdleConnections[K], result: CheckResult
     ) -> tuple[CheckResult | None, ...]:
         """End the request, and close its connection or keep it as an idle connection.
 
         Returns ``(result,)``, or ``(result, None)`` if the check should be repeated immediately.
         """
-        tracked, should_repeat = self.tracked, False
+        request, should_repeat = self.tracked_request, False
         # The socket's one-shot event has fired, so it need not be unregistered before it is closed.
-        del self.runner.connecting[self.fd]
-        if tracked is not None and self._stays_open:
-            should_repeat = idle.keep(tracked, self.key, self.sock)
+        del self.runner.checks_by_fd[self.fd]
+        if request is not None and self._stays_open:
+            should_repeat = idle_pool.keep(request, self.key, self.sock)
         elif self._is_last:
             self.runner.epoll.unregister(self.fd)
-            idle.dismiss(self.sock)
+            idle_pool.dismiss(self.sock)
         else:
             self.sock.close()
-        if tracked and idle.end(tracked, result.healthy, is_connected=self.is_connected):
-            result = AGAIN
+        if request and idle_pool.end(request, result.healthy, is_connected=self.is_connected):
+            result = RETRY_RESULT
         return (result, None) if should_repeat else (result,)
 
     def cancel(self) -> None:
@@ -409,8 +407,8 @@ class _TaskCheck(Generic[K]):
         servers: ServerStates,
     ) -> None:
         with self._scope:
-            if redirected_to is not None and (redirected_to.secure or not trust.is_prepared):
-                with self._being_delayed():
+            if redirected_to is not None and (redirected_to.is_https or not trust.is_prepared):
+                with self._track_delay():
                     await trust.ensure_loaded()
             result = await self._check(
                 CheckContext(trust, names, self, redirected_to, servers, progress=self._progress)
@@ -418,7 +416,7 @@ class _TaskCheck(Generic[K]):
             if not result.healthy:
                 self._runner.pacer.note_failure(self._monitor, result.reason, mono_s())
             if self._end_request(result.healthy):
-                result = AGAIN
+                result = RETRY_RESULT
             self._runner.ended.append((self._key, self, result))
             if self._should_repeat:
                 self._runner.ended.append((self._key, self, None))
@@ -427,13 +425,13 @@ class _TaskCheck(Generic[K]):
         self._end_request(None)
 
     async def run_command(
-        self, trust: TrustStore, names: Collection[str], limiter: trio.CapacityLimiter
+        self, trust_store: TrustStore, names: Collection[str], limiter: trio.CapacityLimiter
     ) -> None:
         with self._scope:
-            with self._being_delayed():
+            with self._track_delay():
                 await limiter.acquire_on_behalf_of(self)
             try:
-                result = await self._check(CheckContext(trust, names))
+                result = await self._check(CheckContext(trust_store, names))
             finally:
                 limiter.release_on_behalf_of(self)
             self._runner.ended.append((self._key, self, result))
@@ -441,44 +439,44 @@ class _TaskCheck(Generic[K]):
 
     async def _check(self, context: CheckContext) -> CheckResult:
         if self._monitor.cname is not None:
-            found = await self._runner.targets.find(self._monitor, self._being_delayed)
-            if isinstance(found, CheckResult):
-                return found
-            context = context._replace(host=found)
+            resolution = await self._runner.targets.find(self._monitor, self._track_delay)
+            if isinstance(resolution, CheckResult):
+                return resolution
+            context = context._replace(host=resolution)
         return await check_type_of(self._monitor).run(self._monitor, context)
 
     @property
     def delayed_s(self) -> float:
-        waits_s = 0.0 if self._waits_since is None else mono_s() - self._waits_since
-        return self._delayed_s + waits_s
+        waited_s = 0.0 if self._waits_since is None else mono_s() - self._waits_since
+        return self._delayed_s + waited_s
 
     @property
     def failure_so_far(self) -> CheckResult | None:
         return self._progress.failure
 
     async def pace(self) -> None:
-        if wait_s := self._runner.pacer.take_turn(self._monitor, mono_s()):
-            with self._being_delayed():
+        if wait_s := self._runner.pacer.reserve_slot(self._monitor, mono_s()):
+            with self._track_delay():
                 await trio.sleep(wait_s)
 
     async def wait_for_server(self, port: int) -> None:
         host_port = (self._monitor.host, port)
-        with self._being_delayed():
+        with self._track_delay():
             request = await self._runner.handshake_limiter.enter(
                 self, host_port, self._monitor.timeout_s
             )
         self._request = request, self._delayed_s
 
     async def wait_turn(self) -> None:
-        with self._being_delayed():
+        with self._track_delay():
             await self._runner.handshake_limiter.take_turn()
 
     async def search(self, expression: str, body: bytes) -> bool | None:
-        with self._being_delayed():
+        with self._track_delay():
             return await self._runner.searcher.search(expression, body)
 
     @contextlib.contextmanager
-    def _being_delayed(self) -> Iterator[None]:
+    def _track_delay(self) -> Iterator[None]:
         self._waits_since = began_at = mono_s()
         if self._tracked is not None:
             self._tracked.is_delayed = True
@@ -495,7 +493,7 @@ class _TaskCheck(Generic[K]):
         self._end_request(None)
         self.is_connected = False
         self._tracked = self._runner.idle_connections.begin(self._key, self._monitor, port)
-        return self._tracked.keeps
+        return self._tracked.keep_open
 
     def connected(self) -> None:
         self.is_connected = True

@@ -36,7 +36,7 @@ class _DrainingConnection:
     ends_at: float
     bytes_left: int = BYTES_MAX
 
-    def is_over(self) -> bool:
+    def is_drained(self) -> bool:
         """Discard the available data; return whether the connection can be closed now."""
         try:
             while data := self.sock.recv(self.bytes_left):
@@ -59,19 +59,19 @@ class GracefulCloser:
     def __init__(self, epoll: select.epoll) -> None:
         self._epoll = epoll
         self._by_fd: dict[int, _DrainingConnection] = {}
-        self._port_at = -math.inf
+        self._next_port_at = -math.inf
 
     def close_now(self, sock: socket.socket) -> None:
         """Close a connection with FIN immediately, when the server will send no more data."""
         now = mono_s()
-        if leaves_port := self._port_at <= now:
-            self._port_at = max(self._port_at, now - 1.0) + 1 / PORTS_RATE
+        if leaves_port := self._next_port_at <= now:
+            self._next_port_at = max(self._next_port_at, now - 1.0) + 1 / PORTS_RATE
         close_gracefully(sock, leaves_port=leaves_port)
 
     def drain_and_close(self, sock: socket.socket) -> None:
         """Drain a connection, and close it when the server does or after `DRAIN_S_MAX`."""
-        draining = _DrainingConnection(sock, mono_s() + DRAIN_S_MAX)
-        if len(self._by_fd) >= COUNT_MAX or self._epoll.closed or draining.is_over():
+        connection = _DrainingConnection(sock, mono_s() + DRAIN_S_MAX)
+        if len(self._by_fd) >= COUNT_MAX or self._epoll.closed or connection.is_drained():
             sock.close()
             return
         try:
@@ -80,32 +80,32 @@ class GracefulCloser:
         except OSError:
             sock.close()
             return
-        self._by_fd[sock.fileno()] = draining
+        self._by_fd[sock.fileno()] = connection
 
     def handle_readable(self, fd: int) -> bool:
         """Handle a readable socket; return whether it is one of those being drained."""
-        if (draining := self._by_fd.get(fd)) is None:
+        if (connection := self._by_fd.get(fd)) is None:
             return False
-        if draining.is_over():
-            self._end(fd, draining)
+        if connection.is_drained():
+            self._close_connection(fd, connection)
         return True
 
     @property
     def due_at(self) -> float:
         """The monotonic time at which `expire` must next be called."""
-        return next((draining.ends_at for draining in self._by_fd.values()), math.inf)
+        return next((connection.ends_at for connection in self._by_fd.values()), math.inf)
 
     def expire(self) -> None:
         """Close the connections whose drain time has run out."""
         while self._by_fd and self.due_at <= mono_s():
-            self._end(*next(iter(self._by_fd.items())))
+            self._close_connection(*next(iter(self._by_fd.items())))
 
     def close(self) -> None:
         """Close all connections that are being drained."""
-        for fd, draining in tuple(self._by_fd.items()):
-            self._end(fd, draining)
+        for fd, connection in tuple(self._by_fd.items()):
+            self._close_connection(fd, connection)
 
-    def _end(self, fd: int, draining: _DrainingConnection) -> None:
+    def _close_connection(self, fd: int, connection: _DrainingConnection) -> None:
         del self._by_fd[fd]
         self._epoll.unregister(fd)
-        draining.sock.close()
+        connection.sock.close()

@@ -14,9 +14,9 @@ import trio
 
 from dnslb.net.clock import mono_s
 
-AT_ONCE_MIN = 32
-AT_ONCE_MAX = 10_000
-GROWTH = 0.5
+CONCURRENCY_MIN = 32
+CONCURRENCY_MAX = 10_000
+LIMIT_GROWTH = 0.5
 """How much the concurrency limit grows with each timely response.
 
 Faster growth would overshoot before the first late response arrives.
@@ -26,11 +26,11 @@ CAREFUL_GROWTH = 8.0
 
 That is the case when the limit is above half of its value at the last overload.
 """
-LATE_MAX = 3.0
+LATE_SCORE_MAX = 3.0
 LATE_SHARE = 0.125
 """The amount by which each timely response reduces the count of late responses.
 
-The concurrency limit is halved when that count reaches `LATE_MAX`. The reduction keeps a few
+The concurrency limit is halved when that count reaches `LATE_SCORE_MAX`. The reduction keeps a few
 hanging servers from throttling the checks of all others.
 """
 BASELINE_DRIFT = 1.0001
@@ -65,9 +65,9 @@ class HandshakeLimiter:
 
     def __init__(self) -> None:
         self._lock = trio.Lock()
-        self._slots = trio.CapacityLimiter(AT_ONCE_MIN)
-        self._concurrency = float(AT_ONCE_MIN)
-        self._known_good = math.inf
+        self._slots = trio.CapacityLimiter(CONCURRENCY_MIN)
+        self._concurrency = float(CONCURRENCY_MIN)
+        self._known_good_limit = math.inf
         self._halved_at = -math.inf
         self._late_score = 0.0
         self._baseline_s: dict[HostPort, float] = {}
@@ -80,10 +80,10 @@ class HandshakeLimiter:
     @property
     def backlog(self) -> int:
         """The number of checks that are waiting in `take_turn` or `enter`."""
-        waiting = self._lock.statistics().tasks_waiting if self._lock.locked() else 0
+        waiter_count = self._lock.statistics().tasks_waiting if self._lock.locked() else 0
         if self._slots.available_tokens <= 0:
-            waiting += self._slots.statistics().tasks_waiting
-        return waiting
+            waiter_count += self._slots.statistics().tasks_waiting
+        return waiter_count
 
     async def take_turn(self) -> None:
         """Wait for a turn to do CPU-intensive work; one task runs per event loop iteration."""
@@ -108,23 +108,23 @@ class HandshakeLimiter:
         from the latency.
         """
         self._slots.release_on_behalf_of(borrower)
-        took_s = mono_s() - request.began_at - delayed_s
+        latency_s = mono_s() - request.began_at - delayed_s
         usual_s = self._baseline_s.get(request.server, 0.0)
-        has_answered = took_s < 0.9 * request.timeout_s
-        if has_answered:
-            self._baseline_s[request.server] = min(took_s, usual_s * BASELINE_DRIFT or took_s)
-        if has_answered and took_s < max(request.timeout_s / 2, 2 * usual_s):
+        has_responded = latency_s < 0.9 * request.timeout_s
+        if has_responded:
+            self._baseline_s[request.server] = min(latency_s, usual_s * BASELINE_DRIFT or latency_s)
+        if has_responded and latency_s < max(request.timeout_s / 2, 2 * usual_s):
             self._late_score = max(0.0, self._late_score - LATE_SHARE)
-            is_known = self._concurrency < self._known_good
-            self._concurrency += GROWTH if is_known else CAREFUL_GROWTH / self._concurrency
+            is_known = self._concurrency < self._known_good_limit
+            self._concurrency += LIMIT_GROWTH if is_known else CAREFUL_GROWTH / self._concurrency
         # Count a late response only if its request began after the concurrency limit was last
         # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:
             self._late_score += 1
-        if self._late_score >= LATE_MAX:
+        if self._late_score >= LATE_SCORE_MAX:
             self._halved_at, self._late_score = mono_s(), 0.0
             self._concurrency /= 2
-            self._known_good = self._concurrency
-        self._concurrency = min(max(self._concurrency, AT_ONCE_MIN), AT_ONCE_MAX)
+            self._known_good_limit = self._concurrency
+        self._concurrency = min(max(self._concurrency, CONCURRENCY_MIN), CONCURRENCY_MAX)
         if self._slots.total_tokens != int(self._concurrency):
             self._slots.total_tokens = int(self._concurrency)

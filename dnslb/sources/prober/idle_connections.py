@@ -47,7 +47,7 @@ With fewer to spare, clients would be refused long before a check is. To test th
 opens this many extra connections during one check. It sends no data on them, so Apache does not
 count them (TCP_DEFER_ACCEPT).
 """
-DROPPED_MAX = 64 * 1024
+DROPPED_BYTES_MAX = 64 * 1024
 """The most data that is discarded from an idle connection, such as the rest of a response body."""
 SLOW_CHECK_S = 0.25
 """If a check takes longer than this, and twice as long as the previous check, the idle connection
@@ -89,8 +89,8 @@ _EPOLL_EVENTS = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET
 
 def default_idle_max() -> int:
     """Return the default limit on idle connections: a quarter of the file descriptor limit."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return IDLE_MAX if soft == resource.RLIM_INFINITY else min(soft // 4, IDLE_MAX)
+    soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return IDLE_MAX if soft_limit == resource.RLIM_INFINITY else min(soft_limit // 4, IDLE_MAX)
 
 
 @dataclass(slots=True, eq=False)
@@ -100,24 +100,24 @@ class _ServerState(Generic[K]):
     sock: socket.socket | None = None
     evicted_sock: socket.socket | None = None
     """The last idle connection that was closed because a check was slow or failed."""
-    retrying: Monitor | None = None
+    retry_monitor: Monitor | None = None
     """The monitor whose check is being retried without an idle connection.
 
     No idle connection is kept until that retry ends.
     """
-    failing: set[Monitor] = field(default_factory=set)
+    failing_monitors: set[Monitor] = field(default_factory=set)
     """The monitors whose latest check failed."""
     key: K | None = None
     """The check that opened the idle connection."""
     idle_since: float = 0.0
     """When that check finished."""
-    took_s: float = 0.0
+    latency_s: float = 0.0
     """How long that check took."""
-    dropped: int = 0
+    dropped_bytes: int = 0
     """How many bytes have been discarded from the idle connection."""
     has_capacity: bool = False
     """Whether the server has answered another check while an idle connection was open."""
-    closings: float = 0.0
+    close_count: float = 0.0
     """How often the server, while healthy, recently closed an idle connection or delayed a check.
     """
     backoff_until: float = 0.0
@@ -133,7 +133,7 @@ class TrackedRequest(Generic[K]):
     monitor: Monitor
     server: HostPort
     state: _ServerState[K]
-    keeps: bool
+    keep_open: bool
     """Whether this request's connection should become the idle connection."""
     began_at: float
     grace_s: float
@@ -212,8 +212,8 @@ class IdleConnections(Generic[K]):
         for server in [server for server in self._states if server not in servers]:
             self._release(self._states.pop(server))
         for state in self._states.values():
-            state.failing.clear()
-            state.retrying = None
+            state.failing_monitors.clear()
+            state.retry_monitor = None
             if state.key is not None and not is_current(state.key):
                 self._release(state)
 
@@ -231,10 +231,10 @@ class IdleConnections(Generic[K]):
                 self._states[server] = state
         grace_s = min(SLOW_CHECK_S, monitor.timeout_s / 4)
         keeps = self._is_wanted(state, key, monitor, now)
-        is_retry = state.retrying is not None and state.retrying == monitor
+        is_retry = state.retry_monitor is not None and state.retry_monitor == monitor
         request = TrackedRequest(monitor, server, state, keeps, now, grace_s, state.sock, is_retry)
         if state.sock is not None:
-            slow_s = max(SLOW_CHECK_S if state.has_capacity else TRIAL_S, 2 * state.took_s)
+            slow_s = max(SLOW_CHECK_S if state.has_capacity else TRIAL_S, 2 * state.latency_s)
             slow_s = min(slow_s, monitor.timeout_s / 2)
             heapq.heappush(self._pending_requests, (now + slow_s, next(self._sequence), request))
             request.is_trial = state.key is key
@@ -255,7 +255,7 @@ class IdleConnections(Generic[K]):
             self._graceful_closer.close_now(request.trial_socks.pop())
 
     def _is_wanted(self, state: _ServerState[K], key: K, monitor: Monitor, now: float) -> bool:
-        if not monitor.hold or now < state.backoff_until or state.retrying is not None:
+        if not monitor.hold or now < state.backoff_until or state.retry_monitor is not None:
             return False
         if state.sock is None:
             if is_full := len(self._by_fd) >= self._count_max:
@@ -283,11 +283,11 @@ class IdleConnections(Generic[K]):
         """
         state, now = request.state, mono_s()
         is_wanted = self._states.get(request.server) is state and not self._epoll.closed
-        if request.has_made_room or state.retrying is not None or not is_wanted:
+        if request.has_made_room or state.retry_monitor is not None or not is_wanted:
             sock.close()
             return False
         if state.sock is not None:
-            state.closings *= CLOSINGS_DECAY
+            state.close_count *= CLOSINGS_DECAY
             self._release(state)
         try:
             try:
@@ -299,8 +299,8 @@ class IdleConnections(Generic[K]):
             sock.close()
             return False
         self._by_fd[sock.fileno()] = state
-        state.sock, state.key, state.dropped = sock, key, 0
-        state.idle_since, state.took_s = now, now - request.began_at
+        state.sock, state.key, state.dropped_bytes = sock, key, 0
+        state.idle_since, state.latency_s = now, now - request.began_at
         return not state.has_capacity and request.idle_sock is None
 
     def end(
@@ -315,11 +315,11 @@ class IdleConnections(Generic[K]):
         state, monitor, request.has_ended = request.state, request.monitor, True
         self._close_trial_connections(request)
         if request.is_retry and healthy is not None:
-            state.retrying = None
+            state.retry_monitor = None
         if healthy:
             # Skip the set lookup if no monitor is failing, because hashing a monitor is slow.
-            if state.failing:
-                state.failing.discard(monitor)
+            if state.failing_monitors:
+                state.failing_monitors.discard(monitor)
             if request.is_retry:
                 self._back_off(state, REFUSAL_CLOSINGS)
             elif request.has_made_room:
@@ -328,8 +328,8 @@ class IdleConnections(Generic[K]):
             elif request.is_trial:
                 state.has_capacity = True
         elif healthy is False:
-            is_new = monitor not in state.failing
-            state.failing.add(monitor)
+            is_new = monitor not in state.failing_monitors
+            state.failing_monitors.add(monitor)
             if is_new and request.idle_sock is not None:
                 self._close_to_make_room(state)
                 if is_connected and not state.has_capacity:
@@ -337,11 +337,11 @@ class IdleConnections(Generic[K]):
                     # idle connection would then fail, so back off.
                     self._back_off(state, REFUSAL_CLOSINGS)
                 if is_connected:
-                    state.retrying = monitor
+                    state.retry_monitor = monitor
                     return True
             # The server is down, so the outage, not an idle timeout, closed its idle connections.
             # Reset the count of closed connections.
-            state.closings = 0.0
+            state.close_count = 0.0
         return False
 
     # ---------------------------------------------------------------------- while they are held
@@ -357,9 +357,9 @@ class IdleConnections(Generic[K]):
         if (state := self._by_fd.get(fd)) is None or state.sock is None:
             return None
         try:
-            while data := state.sock.recv(DROPPED_MAX):
-                state.dropped += len(data)
-                if state.dropped > DROPPED_MAX:
+            while data := state.sock.recv(DROPPED_BYTES_MAX):
+                state.dropped_bytes += len(data)
+                if state.dropped_bytes > DROPPED_BYTES_MAX:
                     self._back_off(state)
                     self._release(state)
                     return None
@@ -402,17 +402,17 @@ class IdleConnections(Generic[K]):
         state.evicted_sock = state.sock or state.evicted_sock
         self._release(state)
 
-    def _back_off(self, state: _ServerState[K], closings: float = CLOSINGS_MAX - 1) -> None:
+    def _back_off(self, state: _ServerState[K], close_count: float = CLOSINGS_MAX - 1) -> None:
         if mono_s() < state.backoff_until:
             return
         state.has_capacity = False
-        state.closings = max(state.closings, closings)
+        state.close_count = max(state.close_count, close_count)
         self._count_closing(state)
 
     def _count_closing(self, state: _ServerState[K]) -> None:
-        state.closings = min(state.closings + 1, CLOSINGS_COUNTED_MAX)
-        if state.closings >= CLOSINGS_MAX:
-            backoff_s: float = BACKOFF_S * 2 ** (state.closings - CLOSINGS_MAX)
+        state.close_count = min(state.close_count + 1, CLOSINGS_COUNTED_MAX)
+        if state.close_count >= CLOSINGS_MAX:
+            backoff_s: float = BACKOFF_S * 2 ** (state.close_count - CLOSINGS_MAX)
             state.backoff_until = mono_s() + min(backoff_s, BACKOFF_S_MAX)
 
     def _release(self, state: _ServerState[K]) -> None:

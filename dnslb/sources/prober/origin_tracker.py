@@ -27,7 +27,7 @@ Examining each response would add about 4% to the cost of an http check.
 
 @dataclass(slots=True)
 class _History:
-    last: OriginSign
+    last_sign: OriginSign
     """What seemed to have produced the latest response, such as a cache or a static file."""
     was_dynamic: bool = False
     """Whether the application answered the check before any responses that look like a static file.
@@ -51,7 +51,7 @@ class OriginTracker:
 
     def __init__(self) -> None:
         self._histories: dict[Monitor, _History] = {}
-        self._indexed: tuple[MonitorList, Mapping[int, OriginNote]] | None = None
+        self._notes_cache: tuple[MonitorList, Mapping[int, OriginNote]] | None = None
 
     def is_due(self, monitor: Monitor, now: float) -> bool:
         """Return whether the monitor's next response should be examined and recorded."""
@@ -66,18 +66,18 @@ class OriginTracker:
         if sign is None:
             return False
         history = self._histories.get(monitor)
-        is_repeated = history is not None and history.last == sign
+        is_repeated = history is not None and history.last_sign == sign
         if history is None:
             history = self._histories[monitor] = _History(sign)
-        history.last, note = sign, history.note
+        history.last_sign, note = sign, history.note
         if is_repeated:
-            note = _settle(history, sign, now)
+            note = _classify_origin(history, sign, now)
             history.due_at = now + SAMPLE_S * min(monitor.interval_s, 1.0)
         elif note is None and sign != "none" and not (sign == "file" and history.was_dynamic):
             note = "cache" if sign == "stale" else sign
         if note == history.note:
             return False
-        history.note, self._indexed = note, None
+        history.note, self._notes_cache = note, None
         return True
 
     def notes(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
@@ -86,15 +86,15 @@ class OriginTracker:
 
         The same object is returned until one of its entries or the monitor list changes.
         """
-        if self._indexed is None or self._indexed[0] is not monitors:
-            index_of, known = monitors.index_of, self._histories.items()
-            self._histories = {one: history for one, history in known if one in index_of}
-            notes = {index_of[one]: h.note for one, h in self._histories.items() if h.note}
-            self._indexed = monitors, notes
-        return self._indexed[1]
+        if self._notes_cache is None or self._notes_cache[0] is not monitors:
+            index_of, histories = monitors.index_of, self._histories.items()
+            self._histories = {m: history for m, history in histories if m in index_of}
+            notes = {index_of[monitor]: h.note for monitor, h in self._histories.items() if h.note}
+            self._notes_cache = monitors, notes
+        return self._notes_cache[1]
 
 
-def _settle(history: _History, sign: OriginSign, now: float) -> OriginNote | None:
+def _classify_origin(history: _History, sign: OriginSign, now: float) -> OriginNote | None:
     """Return what answers a monitor's checks, such as a cache; None if it is the application.
 
     ``sign`` is a hint that at least two consecutive responses have given.

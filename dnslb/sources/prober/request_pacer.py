@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 
-GAP_S = 0.25
+REQUEST_GAP_S = 0.25
 """The time between requests to a paced server, unless the check's interval is too short for it."""
 WAIT_S_MAX = 1.0
 """A request that would have to wait longer is sent at once, so that failures are still noticed."""
-PACED_S = 600.0
+PACING_DURATION_S = 600.0
 """How long a server stays paced after it last rejected a request, or one had to wait."""
 
 
@@ -32,13 +32,13 @@ class RequestPacer:
     def __init__(self) -> None:
         self.servers: dict[str, _Server] = {}
 
-    def note_failure(self, monitor: Monitor, why: Reason, now: float) -> None:
-        """Start pacing a server if ``why`` may be its rate limit."""
+    def note_failure(self, monitor: Monitor, reason: Reason, now: float) -> None:
+        """Start pacing a server if ``reason`` may be its rate limit."""
         server = self.servers.get(monitor.host)
-        if why.may_be_rate_limit:
+        if reason.may_be_rate_limit:
             next_at = max(now + _gap_s(monitor), server.next_at if server else now)
-            self.servers[monitor.host] = _Server(next_at, now + PACED_S)
-        elif server is not None and why.kind == "refused":
+            self.servers[monitor.host] = _Server(next_at, now + PACING_DURATION_S)
+        elif server is not None and reason.kind == "refused":
             server.next_at = now  # The request did not arrive, so the next one need not wait.
 
     def is_paced(self, monitor: Monitor, now: float) -> bool:
@@ -46,20 +46,20 @@ class RequestPacer:
         server = self.servers.get(monitor.host)
         return server is not None and server.next_at - WAIT_S_MAX <= now < server.until
 
-    def take_turn(self, monitor: Monitor, now: float) -> float:
+    def reserve_slot(self, monitor: Monitor, now: float) -> float:
         """Reserve the next turn at the monitor's server, and return how long to wait for it."""
         if not self.is_paced(monitor, now):
             return 0.0
         server = self.servers[monitor.host]
         if server.next_at > now:
-            server.until = now + PACED_S
-        at = max(now, server.next_at)
-        server.next_at = at + _gap_s(monitor)
-        return at - now
+            server.until = now + PACING_DURATION_S
+        slot_at = max(now, server.next_at)
+        server.next_at = slot_at + _gap_s(monitor)
+        return slot_at - now
 
     def forget_expired(self, now: float) -> None:
-        self.servers = {host: one for host, one in self.servers.items() if now < one.until}
+        self.servers = {host: server for host, server in self.servers.items() if now < server.until}
 
 
 def _gap_s(monitor: Monitor) -> float:
-    return min(GAP_S, monitor.interval_s / 4)
+    return min(REQUEST_GAP_S, monitor.interval_s / 4)

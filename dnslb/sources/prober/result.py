@@ -69,7 +69,7 @@ class CheckFailed(Exception):
 
 
 SUCCESS = CheckResult(True, Reason("other", "success"))
-AGAIN = CheckResult(None, Reason("other", "the check will be retried"))
+RETRY_RESULT = CheckResult(None, Reason("other", "the check will be retried"))
 """The result of a failed check that must be retried, because dnslb's own idle connection to the
 server may have caused the failure.
 """
@@ -119,14 +119,14 @@ _DELAYED_LOCAL_ERRNOS = frozenset(
 )
 
 
-def failed_at_once(code: int) -> CheckResult:
+def immediate_error_result(code: int) -> CheckResult:
     """Return the check result for an errno raised directly by ``socket`` or ``connect``."""
-    return _remote(code) if code in _IMMEDIATE_REMOTE_ERRNOS else _local(code)
+    return _remote_error_result(code) if code in _IMMEDIATE_REMOTE_ERRNOS else _local(code)
 
 
-def failed_later(code: int) -> CheckResult:
+def delayed_error_result(code: int) -> CheckResult:
     """Return the check result for an errno on a pending or established connection."""
-    return _local(code) if code in _DELAYED_LOCAL_ERRNOS else _remote(code)
+    return _local(code) if code in _DELAYED_LOCAL_ERRNOS else _remote_error_result(code)
 
 
 def failed(text: str) -> CheckResult:
@@ -139,12 +139,12 @@ def timed_out(timeout_s: float) -> CheckResult:
     return CheckResult(False, Reason("timeout", f" after {timeout_s:g} s"))
 
 
-def not_checked(why: str) -> CheckResult:
+def not_checked(reason: str) -> CheckResult:
     """Return an inconclusive result, for a check that a local problem prevented."""
-    return CheckResult(None, Reason("not-checked", bounded_message(why)))
+    return CheckResult(None, Reason("not-checked", bounded_message(reason)))
 
 
-def _remote(code: int) -> CheckResult:
+def _remote_error_result(code: int) -> CheckResult:
     return _REMOTE_ERROR_RESULTS.get(code) or failed(os.strerror(code).lower())
 
 

@@ -66,12 +66,12 @@ with the longest message that dnslb keeps.
 YEAR_10000 = 253_402_300_800
 """The Unix time that no certificate's expiry can exceed (RFC 5280 4.1.2.5)."""
 
-CONTRADICTION = Reason(
+CONTRADICTION_REASON = Reason(
     "other", "this agent reported the endpoint as both up and down, so its vote is ignored"
 )
-UNPRINTABLE = Reason("other", "(message omitted)")
+UNPRINTABLE_REASON = Reason("other", "(message omitted)")
 # The most check messages that are kept per report, because sanitizing them is slow.
-CLEANED_MAX = 200
+SANITIZED_MESSAGES_MAX = 200
 
 _FIELDS = {
     "ip": "IP",
@@ -197,11 +197,11 @@ class MatchedVotes:
 
     votes: bytes
     reasons: Mapping[int, Reason]
-    complete: bool
+    is_complete: bool
     """Whether the agent has checked each of its monitors at least once."""
     matched_by: MatchedBy
     """How the statuses were matched to monitors."""
-    unmatched: int = 0
+    unmatched_count: int = 0
     """The number of statuses that match no monitor."""
     expiring: Mapping[int, float] = field(default_factory=dict)
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
@@ -221,10 +221,10 @@ class WireMonitors:
         self.monitors = monitors
         # The legacy list omits monitors that Go agents cannot parse or would check differently.
         slots = [i for i in monitors.slots if monitors.monitors[i].is_go_compatible]
-        plain = [monitors.monitors[i] for i in slots]
+        legacy_monitors = [monitors.monitors[i] for i in slots]
         self._slots = slots
-        self._ips = [monitor.host for monitor in plain]
-        self._ports = [monitor.port for monitor in plain]
+        self._ips = [monitor.host for monitor in legacy_monitors]
+        self._ports = [monitor.port for monitor in legacy_monitors]
         # If every monitor appears once and in order, votes need no reindexing.
         self._is_direct = slots == list(range(len(monitors)))
         self._by_address: dict[tuple[str, int], list[int]] = {}
@@ -235,50 +235,50 @@ class WireMonitors:
         """Whether each ip:port has only one monitor, so that the address identifies it."""
         self._ids = list(monitors.ids)
         self._index_by_id = monitors.index_by_id
-        self.legacy_body = _encode([monitor.plain_url for monitor in plain])
+        self.legacy_body = _encode([monitor.plain_url for monitor in legacy_monitors])
         # exec checks are never sent: remote agents do not run commands.
-        reported = [(i, one) for i, one in enumerate(monitors.monitors) if one.protocol != EXEC]
+        rich_entries = [(i, m) for i, m in enumerate(monitors.monitors) if m.protocol != EXEC]
         ca_entries: dict[str, int] = {}
         self.rich_body = _encode(
             [
                 _to_rich(
-                    one,
+                    monitor,
                     self._ids[i],
                     monitors.names_of(i),
-                    _to_wire_http(one.http, entry, ca_entries),
+                    _to_wire_http(monitor.http, entry, ca_entries),
                 )
-                for entry, (i, one) in enumerate(reported)
+                for entry, (i, monitor) in enumerate(rich_entries)
             ]
         )
-        self.left_out = tuple(m.url for m in monitors.monitors if not m.is_go_compatible)
+        self.omitted_urls = tuple(m.url for m in monitors.monitors if not m.is_go_compatible)
         """The URLs of the monitors that the legacy list omits."""
 
-    def match(self, body: bytes, *, rich: bool, trust_position: bool = True) -> MatchedVotes:
+    def match(self, body: bytes, *, is_rich: bool, trust_position: bool = True) -> MatchedVotes:
         """Parse the body of a POST into votes; raise `SourceError` if it is malformed.
 
         ``trust_position`` means that the agent is known to have fetched this exact list. Without
         it, legacy statuses are matched by ip:port only.
         """
-        if rich:
-            reported = _decoded(_decode_rich_statuses, body, "status")
-            found = self._match_ids(reported)
-            expiring = {
-                i: float(one.expires)
-                for one in reported
-                if 0 < one.expires < YEAR_10000 and (i := self._index_by_id.get(one.id)) is not None
+        if is_rich:
+            rich_statuses = _decode_or_raise(_decode_rich_statuses, body, "status")
+            result = self._match_ids(rich_statuses)
+            expiries = {
+                i: float(s.expires)
+                for s in rich_statuses
+                if 0 < s.expires < YEAR_10000 and (i := self._index_by_id.get(s.id)) is not None
             }
             origins = {
-                i: _ORIGINS[one.origin]
-                for one in reported
-                if one.origin in _ORIGINS and (i := self._index_by_id.get(one.id)) is not None
+                i: _ORIGINS[status.origin]
+                for status in rich_statuses
+                if status.origin in _ORIGINS and (i := self._index_by_id.get(status.id)) is not None
             }
-            return replace(found, expiring=expiring, origins=origins)
-        statuses = _decoded(_decode_statuses, body, "status")
+            return replace(result, expiring=expiries, origins=origins)
+        statuses = _decode_or_raise(_decode_statuses, body, "status")
         if len(statuses) == len(self._slots) and (trust_position or self._has_unique_addresses):
             matched_by: MatchedBy = "position" if trust_position else "address"
             if self._is_direct and self._are_in_order(statuses):
                 return _match_in_order(statuses, matched_by)
-            if trust_position and self._fits(statuses):
+            if trust_position and self._fit_positions(statuses):
                 pairs = zip(self._slots, statuses, strict=True)
                 return _tally(pairs, len(self.monitors), matched_by)
         return self._match_addresses(statuses)
@@ -291,7 +291,7 @@ class WireMonitors:
             status.port for status in statuses
         ] == self._ports
 
-    def _fits(self, statuses: list[LegacyStatus]) -> bool:
+    def _fit_positions(self, statuses: list[LegacyStatus]) -> bool:
         """Return whether every status is blank or has the ip:port expected at its position."""
         return all(
             (status.ip == ip and status.port == port) or _is_blank(status)
@@ -304,21 +304,21 @@ class WireMonitors:
         A status applies to every monitor with that address and port. If several statuses for them
         disagree, the vote is unknown.
         """
-        found = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
-        pairs = ((i, status) for targets, status in found for i in targets)
-        unmatched = sum(not targets and not _is_blank(status) for targets, status in found)
-        matched = _tally(pairs, len(self.monitors), "address", unmatched)
+        lookups = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
+        pairs = ((i, status) for targets, status in lookups for i in targets)
+        unmatched_count = sum(not targets and not _is_blank(status) for targets, status in lookups)
+        result = _tally(pairs, len(self.monitors), "address", unmatched_count)
         # A blank status cannot be attributed to a monitor.
-        return replace(matched, complete=not any(map(_is_blank, statuses)))
+        return replace(result, is_complete=not any(map(_is_blank, statuses)))
 
     def _match_ids(self, statuses: list[RichStatus]) -> MatchedVotes:
         ids = [status.id for status in statuses]
         if ids == self._ids and "" not in [status.ip for status in statuses]:
             return _match_in_order(statuses, "id")
         index_by_id = self._index_by_id
-        found = [(index_by_id.get(status.id), status) for status in statuses]
-        pairs = [(i, status) for i, status in found if i is not None]
-        return _tally(pairs, len(self.monitors), "id", len(found) - len(pairs))
+        lookups = [(index_by_id.get(status.id), status) for status in statuses]
+        pairs = [(i, status) for i, status in lookups if i is not None]
+        return _tally(pairs, len(self.monitors), "id", len(lookups) - len(pairs))
 
 
 class Matcher:
@@ -334,45 +334,45 @@ class Matcher:
 
     def match(
         self,
-        reported: bytes,
-        wire: WireMonitors,
+        payload: bytes,
+        wire_monitors: WireMonitors,
         *,
-        rich: bool,
+        is_rich: bool,
         trust_position: bool,
         read: Callable[[], bytes] | None = None,
     ) -> MatchedVotes:
-        """Return the votes in the body ``reported``, like `WireMonitors.match`, reusing the last
+        """Return the votes in ``payload``, like `WireMonitors.match`, reusing the last
         result if nothing changed.
 
         If the body contains more than the list of statuses, pass ``read``, a function that extracts
         that list.
         """
         # Keep only a hash, because the bodies of all agents together can take many megabytes.
-        cache_key = (hash(reported), wire, rich, trust_position)
-        last = self._last_match
-        if last is not None and cache_key == self._cache_key:
+        cache_key = (hash(payload), wire_monitors, is_rich, trust_position)
+        last_match = self._last_match
+        if last_match is not None and cache_key == self._cache_key:
             self._counts["unchanged"] += 1
-            return last
-        statuses = reported if read is None else read()
-        found = wire.match(statuses, rich=rich, trust_position=trust_position)
-        if last is not None:
+            return last_match
+        statuses = payload if read is None else read()
+        result = wire_monitors.match(statuses, is_rich=is_rich, trust_position=trust_position)
+        if last_match is not None:
             # If the votes or reasons are unchanged, keep the previous objects, so that later code
             # can detect that with a cheap identity test.
-            votes = last.votes if found.votes == last.votes else found.votes
-            reasons = last.reasons if found.reasons == last.reasons else found.reasons
-            found = replace(found, votes=votes, reasons=reasons)
-        self._cache_key, self._last_match = cache_key, found
-        return found
+            votes = last_match.votes if result.votes == last_match.votes else result.votes
+            reasons = last_match.reasons if result.reasons == last_match.reasons else result.reasons
+            result = replace(result, votes=votes, reasons=reasons)
+        self._cache_key, self._last_match = cache_key, result
+        return result
 
 
 def _match_in_order(statuses: Sequence[AnyStatus], matched_by: MatchedBy) -> MatchedVotes:
     """Convert statuses to votes in the common case: one per monitor, in order, none blank."""
     votes = bytes([DOWN - status.healthy for status in statuses])
     if matched_by == "id":
-        reported = [i for i, status in enumerate(statuses) if status.message]
+        with_message = [i for i, status in enumerate(statuses) if status.message]
     else:
-        reported = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
-    return MatchedVotes(votes, _reasons((i, statuses[i]) for i in reported), True, matched_by)
+        with_message = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
+    return MatchedVotes(votes, _reasons((i, statuses[i]) for i in with_message), True, matched_by)
 
 
 def _tally(
@@ -380,23 +380,23 @@ def _tally(
 ) -> MatchedVotes:
     """Combine (monitor index, status) pairs into votes; conflicting statuses give unknown."""
     votes = bytearray(count)
-    spoken: dict[int, AnyStatus] = {}
-    contradicted: dict[int, Reason] = {}
-    complete = True
+    status_by_index: dict[int, AnyStatus] = {}
+    conflicts: dict[int, Reason] = {}
+    is_complete = True
     for i, status in pairs:
         if _is_blank(status):
             if matched_by == "id" and status.message:
-                spoken.setdefault(i, status)
+                status_by_index.setdefault(i, status)
             else:
-                complete = False
-        elif i not in spoken:
+                is_complete = False
+        elif i not in status_by_index:
             votes[i] = DOWN - status.healthy
-            spoken[i] = status
+            status_by_index[i] = status
         elif votes[i] != DOWN - status.healthy:
             votes[i] = UNKNOWN
-            contradicted[i] = CONTRADICTION
-    reasons = _reasons(spoken.items())
-    return MatchedVotes(bytes(votes), {**reasons, **contradicted}, complete, matched_by, unmatched)
+            conflicts[i] = CONTRADICTION_REASON
+    reasons = _reasons(status_by_index.items())
+    return MatchedVotes(bytes(votes), {**reasons, **conflicts}, is_complete, matched_by, unmatched)
 
 
 def _is_blank(status: LegacyStatus | RichStatus) -> bool:
@@ -409,15 +409,15 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
     The "success" messages of the legacy format are skipped.
     """
     reasons: dict[int, Reason] = {}
-    cleaned = 0
+    sanitized_count = 0
     for i, status in statuses:
         text = status.message
         if not text or (status.healthy and isinstance(status, LegacyStatus)):
             continue
         if len(text) > MESSAGE_LENGTH_MAX or not text.isprintable() or "  " in text:
-            cleaned += 1
-            if cleaned > CLEANED_MAX:
-                reasons[i] = UNPRINTABLE
+            sanitized_count += 1
+            if sanitized_count > SANITIZED_MESSAGES_MAX:
+                reasons[i] = UNPRINTABLE_REASON
                 continue
             text = bounded_message(text)
         if text:
@@ -436,26 +436,26 @@ def _to_wire_http(
         return None
     ca: str | int | None = None
     if options.ca is not None:
-        first = ca_entries.setdefault(options.ca.value, entry)
-        ca = options.ca.value if first == entry else first
+        first_entry = ca_entries.setdefault(options.ca.value, entry)
+        ca = options.ca.value if first_entry == entry else first_entry
     headers = {name: value.value for name, value in options.headers}
     return WireHttp(options.method, headers, options.body, ca, options.server_name)
 
 
-def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOptions:
+def _from_wire_http(wire: WireHttp, entry: int, ca_by_entry: dict[int, str]) -> HttpOptions:
     """Decode the HTTP options of one entry in the monitor list.
 
-    An entry may refer to the CA certificate of an earlier entry, so ``cas`` collects those by entry
-    index. The decoded values may be secret; they get an empty ``source``, so that they are never
-    displayed.
+    An entry may refer to the CA certificate of an earlier entry, so ``ca_by_entry`` collects those
+    by entry index. The decoded values may be secret; they get an empty ``source``, so that they are
+    never displayed.
     """
-    ca = cas.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
+    ca = ca_by_entry.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
     if wire.ca is not None and ca is None:
         raise InvalidValue(
             f"the CA certificate refers to entry {wire.ca}, but that entry has no CA certificate"
         )
     if ca is not None:
-        cas[entry] = ca
+        ca_by_entry[entry] = ca
     return HttpOptions(
         method=wire.method,
         headers=tuple((name, SourcedValue("", value)) for name, value in wire.headers.items()),
@@ -506,7 +506,7 @@ def _to_rich(
 class FetchedMonitorList:
     """A monitor list as an agent received it."""
 
-    rich: bool
+    is_rich: bool
     monitors: MonitorList = MonitorList()
     """The distinct monitors that the agent could parse."""
     entries: tuple[int | None, ...] = ()
@@ -516,7 +516,7 @@ class FetchedMonitorList:
     problems: tuple[str, ...] = ()
 
 
-def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> FetchedMonitorList:
+def read_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> FetchedMonitorList:
     """Parse a fetched monitor list. ``interval_s`` applies to the legacy format, which has none.
 
     An invalid entry affects only itself: it is never checked and gets no vote. Raises `SourceError`
@@ -527,37 +527,37 @@ def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Fetche
     entries: list[int | None] = []
     ids: list[str] = []
     problems: list[str] = []
-    cas: dict[int, str] = {}
-    decoded: Sequence[str | msgspec.Raw] = (
-        _decoded(_decode_objects, body, "monitor")
-        if rich
-        else _decoded(_decode_urls, body, "monitor")
+    ca_by_entry: dict[int, str] = {}
+    raw_entries: Sequence[str | msgspec.Raw] = (
+        _decode_or_raise(_decode_objects, body, "monitor")
+        if is_rich
+        else _decode_or_raise(_decode_urls, body, "monitor")
     )
-    for number, raw in enumerate(decoded, start=1):
+    for entry_number, raw_entry in enumerate(raw_entries, start=1):
         name = ""
-        published: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+        lb_names: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
         try:
-            if isinstance(raw, str):
-                monitor = Monitor.from_url(raw, interval_s=interval_s)
+            if isinstance(raw_entry, str):
+                monitor = Monitor.from_url(raw_entry, interval_s=interval_s)
             else:
-                item = _decoded(_decode_rich_monitor, raw, "monitor")
-                name, published = item.id, item.names
+                item = _decode_or_raise(_decode_rich_monitor, raw_entry, "monitor")
+                name, lb_names = item.id, item.names
                 http = None
                 if item.http is not msgspec.UNSET:
-                    http = _from_wire_http(item.http, number - 1, cas)
+                    http = _from_wire_http(item.http, entry_number - 1, ca_by_entry)
                 monitor = _from_rich(item, http)
         except (InvalidValue, SourceError) as error:
-            problems.append(bounded_message(f"monitor {number} is not checked: {error}"))
+            problems.append(bounded_message(f"monitor {entry_number} is not checked: {error}"))
             entries.append(None)
         else:
             entries.append(index.setdefault(monitor, len(index)))
             if len(names) < len(index):
-                names.append(published or ())
+                names.append(lb_names or ())
         ids.append(name)
     slots = tuple(i for i in entries if i is not None)
     monitors = MonitorList(tuple(index), slots, tuple(names) if any(names) else ())
     return FetchedMonitorList(
-        rich, monitors, tuple(entries), tuple(ids) if rich else (), tuple(problems)
+        is_rich, monitors, tuple(entries), tuple(ids) if is_rich else (), tuple(problems)
     )
 
 
@@ -599,46 +599,46 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
 
 
 def write_statuses(
-    announced: FetchedMonitorList,
+    monitor_list: FetchedMonitorList,
     votes: bytes,
     reasons: Mapping[int, Reason],
     *,
-    changed: Container[int] = (),
-    complete: bool = False,
-    expiring: Mapping[int, float] = MappingProxyType({}),
+    changed_indexes: Container[int] = (),
+    is_complete: bool = False,
+    expiries: Mapping[int, float] = MappingProxyType({}),
     origins: Mapping[int, OriginNote] = MappingProxyType({}),
     has_reasons: bool = False,
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
 
-    ``votes`` and ``reasons`` are indexed like ``announced.monitors``. ``changed`` holds the indexes
-    whose vote differs from the last POST.
+    ``votes`` and ``reasons`` are indexed like ``announced.monitors``. ``changed_indexes`` holds the
+    indexes whose vote differs from the last POST.
 
     An unknown vote is sent as a blank status, which means "not checked yet". Once all monitors have
-    been checked (``complete``), the rich format omits unknown votes instead, or gives their reason
-    if ``has_reasons``.
+    been checked (``is_complete``), the rich format omits unknown votes instead, or gives their
+    reason if ``has_reasons``.
     """
     messages = {i: encode_reason(reason) for i, reason in reasons.items()}
     body = b""
     for message_length_max in (MESSAGE_LENGTH_MAX, 60, 0):
-        unknown_messages = messages if complete and has_reasons and message_length_max else {}
+        unknown_messages = messages if is_complete and has_reasons and message_length_max else {}
         statuses = [
             _to_status(
-                announced,
+                monitor_list,
                 slot,
                 i,
                 votes,
                 messages,
-                changed,
+                changed_indexes,
                 message_length_max,
-                expiring,
+                expiries,
                 origins,
                 unknown_messages,
             )
-            for slot, i in enumerate(announced.entries)
+            for slot, i in enumerate(monitor_list.entries)
             # The legacy format is positional, so no entry can be omitted.
-            if not announced.rich
-            or (i is not None and (not complete or votes[i] != UNKNOWN or i in unknown_messages))
+            if not monitor_list.is_rich
+            or (i is not None and (not is_complete or votes[i] != UNKNOWN or i in unknown_messages))
         ]
         body = _encode(statuses)
         # In a mass failure, shorten the messages until the body fits the size limit.
@@ -648,14 +648,14 @@ def write_statuses(
 
 
 def _to_status(
-    announced: FetchedMonitorList,
+    monitor_list: FetchedMonitorList,
     slot: int,
     i: int | None,
     votes: bytes,
     messages: Mapping[int, str],
-    changed: Container[int],
+    changed_indexes: Container[int],
     message_length_max: int,
-    expiring: Mapping[int, float],
+    expiries: Mapping[int, float],
     origins: Mapping[int, OriginNote],
     unknown_messages: Mapping[int, str],
 ) -> LegacyStatus | RichStatus:
@@ -665,19 +665,19 @@ def _to_status(
     """
     ip, port, healthy, message = "", 0, False, ""
     if i is not None and votes[i] != UNKNOWN:
-        monitor = announced.monitors.monitors[i]
+        monitor = monitor_list.monitors.monitors[i]
         ip, port, healthy = monitor.host, monitor.port, votes[i] == UP
         message = messages.get(i, "")[:message_length_max]
-        if healthy and not announced.rich:
+        if healthy and not monitor_list.is_rich:
             message = "unknown" if monitor.protocol == "none" else "success"
     elif i is not None:
         message = unknown_messages.get(i, "")[:message_length_max]
-    did_change = i in changed
-    if announced.rich:
-        expires = 0 if i is None else int(expiring.get(i, 0))
+    did_change = i in changed_indexes
+    if monitor_list.is_rich:
+        expires = 0 if i is None else int(expiries.get(i, 0))
         origin = "" if i is None else origins.get(i, "")
         return RichStatus(
-            announced.ids[slot], ip, port, healthy, message, did_change, expires, origin
+            monitor_list.ids[slot], ip, port, healthy, message, did_change, expires, origin
         )
     return LegacyStatus(ip, port, healthy, message, did_change)
 
@@ -688,10 +688,10 @@ def encode_recheck_ids(ids: Iterable[str]) -> bytes:
 
 def decode_recheck_ids(body: bytes) -> list[str]:
     """Parse the monitor ids in a `RECHECK_TYPE` response. Raises `SourceError`."""
-    return _decoded(_decode_ids, body, "doubt")[:RECHECKS_MAX]
+    return _decode_or_raise(_decode_ids, body, "doubt")[:RECHECKS_MAX]
 
 
-def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Decoded:
+def _decode_or_raise(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Decoded:
     """Decode ``body``; on failure raise a `SourceError` that names the entry, counting from 1."""
     try:
         return decode(body)
@@ -702,13 +702,13 @@ def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Deco
     except msgspec.DecodeError as error:
         match = _MSGSPEC_ERROR.fullmatch(str(error))
         assert match is not None
-        what = match["what"].replace("`", "")
-        if what[1:2].islower():  # Lower-case the first letter, unless the first word is an acronym.
-            what = what[0].lower() + what[1:]
+        msg = match["what"].replace("`", "")
+        if msg[1:2].islower():  # Lower-case the first letter, unless the first word is an acronym.
+            msg = msg[0].lower() + msg[1:]
         if match["index"] is not None:
             location = f"{noun} {int(match['index']) + 1}"
             if match["key"]:
                 location += f", {match['key']}"
         else:
             location = match["key"] or f"the list of {noun} entries"
-        raise SourceError(bounded_message(f"{location}: {what}")) from error
+        raise SourceError(bounded_message(f"{location}: {msg}")) from error

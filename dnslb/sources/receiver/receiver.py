@@ -57,38 +57,38 @@ RECHECK_AGE_S_MAX = 2.0
 """A recheck request expires after this many seconds, because by then the agent's regular checks
 have found the failure too.
 """
-WAITING_MAX = 32
+WAITING_POSTS_MAX = 32
 """The limit on one agent's POSTs that wait for the rate limit; further ones get status 429."""
 
 
 class RequestRateLimiter:
     """A token bucket rate limiter. The current time is passed in."""
 
-    def __init__(self, per_s: float, burst: float) -> None:
-        self._per_s = per_s
+    def __init__(self, rate_per_s: float, burst: float) -> None:
+        self._rate_per_s = rate_per_s
         self._burst = burst
         self._tokens = burst
-        self._at_mono: float | None = None
+        self._refilled_mono: float | None = None
 
-    def take(self, at_mono: float) -> bool:
+    def take(self, now_mono: float) -> bool:
         """Take a token if one is available, and return whether it was."""
-        self._refill(at_mono)
+        self._refill(now_mono)
         if self._tokens < 1:
             return False
         self._tokens -= 1
         return True
 
-    def reserve(self, at_mono: float) -> float:
+    def reserve(self, now_mono: float) -> float:
         """Take a token in advance, and return the seconds to wait until it is available."""
-        self._refill(at_mono)
+        self._refill(now_mono)
         self._tokens -= 1
-        return max(0.0, -self._tokens / self._per_s)
+        return max(0.0, -self._tokens / self._rate_per_s)
 
-    def _refill(self, at_mono: float) -> None:
-        if self._at_mono is not None:
-            new_tokens = (at_mono - self._at_mono) * self._per_s
+    def _refill(self, now_mono: float) -> None:
+        if self._refilled_mono is not None:
+            new_tokens = (now_mono - self._refilled_mono) * self._rate_per_s
             self._tokens = min(self._burst, self._tokens + new_tokens)
-        self._at_mono = at_mono
+        self._refilled_mono = now_mono
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,8 +96,8 @@ class Post:
     """An agent's POST: its body, its format, and when its last byte arrived."""
 
     body: bytes
-    rich: bool
-    arrived: Now
+    is_rich: bool
+    arrival_time: Now
 
 
 class PostRateExceeded(SourceError):
@@ -112,8 +112,8 @@ class _PendingPost:
     """
 
     post: Post
-    waiting: int = 0
-    done: trio.Event = field(default_factory=trio.Event)
+    waiter_count: int = 0
+    done_event: trio.Event = field(default_factory=trio.Event)
     error: SourceError | None = None
 
 
@@ -121,19 +121,19 @@ class RecheckQueue:
     """The monitor ids that one agent should recheck, queued until its long poll fetches them."""
 
     def __init__(self) -> None:
-        self.polls = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
+        self.poll_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._requested_at: dict[str, float] = {}
         self._reader: trio.Event | None = None
 
-    def add(self, ids: Iterable[str], at_mono: float) -> None:
-        self._forget_old(at_mono)
+    def add(self, ids: Iterable[str], now_mono: float) -> None:
+        self._forget_old(now_mono)
         for id_ in ids:
             if len(self._requested_at) < RECHECKS_MAX:
-                self._requested_at[id_] = at_mono
+                self._requested_at[id_] = now_mono
         if self._reader is not None:
             self._reader.set()
 
-    async def wait(self, closing: trio.Event, clock: Clock) -> list[str]:
+    async def wait(self, close_event: trio.Event, clock: Clock) -> list[str]:
         """Wait up to `RECHECK_WAIT_S` for monitor ids to recheck, then remove and return them.
 
         If several long polls are waiting, only the newest receives the ids, because the connection
@@ -143,15 +143,15 @@ class RecheckQueue:
         self._forget_old(clock.now().mono)
         if not self._requested_at:
             with trio.move_on_after(RECHECK_WAIT_S):
-                await wait_first(reader, closing)
+                await wait_first(reader, close_event)
         if self._reader is not reader:
             return []
-        requested, self._requested_at, self._reader = list(self._requested_at), {}, None
-        return requested
+        monitor_ids, self._requested_at, self._reader = list(self._requested_at), {}, None
+        return monitor_ids
 
-    def _forget_old(self, at_mono: float) -> None:
-        since = at_mono - RECHECK_AGE_S_MAX
-        self._requested_at = {id_: at for id_, at in self._requested_at.items() if at >= since}
+    def _forget_old(self, now_mono: float) -> None:
+        cutoff = now_mono - RECHECK_AGE_S_MAX
+        self._requested_at = {id_: t for id_, t in self._requested_at.items() if t >= cutoff}
 
 
 class AgentPostHandler:
@@ -173,13 +173,13 @@ class AgentPostHandler:
         positions_trusted: Callable[[WireMonitors | None], bool],
     ) -> None:
         self.agent = agent
-        self.lists = RequestRateLimiter(LISTS_PER_S, LISTS_BURST)
-        self.fetched: WireMonitors | None = None
+        self.list_limiter = RequestRateLimiter(LISTS_PER_S, LISTS_BURST)
+        self.fetched_list: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
         self.rechecks = RecheckQueue()
         self.must_request_report = True
         """True until the agent has posted to this process, or has been asked to."""
-        self._posts = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
+        self._post_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._deliver = deliver
         self._clock = clock
         self._counts = counts
@@ -189,7 +189,7 @@ class AgentPostHandler:
         self._matcher = Matcher(counts)
 
     async def add(
-        self, post: Post, wire: Callable[[], WireMonitors], nursery: trio.Nursery
+        self, post: Post, get_monitors: Callable[[], WireMonitors], nursery: trio.Nursery
     ) -> None:
         """Process a POST, and return once it or a newer one has been delivered.
 
@@ -197,54 +197,54 @@ class AgentPostHandler:
         cancelled. Raises `SourceError` if it is malformed, and `PostRateExceeded` if too many are
         already waiting.
         """
-        pending = self._pending_post
-        if pending is None:
-            if self._posts.take(post.arrived.mono):
-                await self._report(post, wire)
+        pending_post = self._pending_post
+        if pending_post is None:
+            if self._post_limiter.take(post.arrival_time.mono):
+                await self._report(post, get_monitors)
                 return
-            pending = self._pending_post = _PendingPost(post)
-            nursery.start_soon(self._report_later, pending, wire)
+            pending_post = self._pending_post = _PendingPost(post)
+            nursery.start_soon(self._report_later, pending_post, get_monitors)
         else:
-            pending.post = post
+            pending_post.post = post
             self._counts["coalesced"] += 1
-        if pending.waiting >= WAITING_MAX:
+        if pending_post.waiter_count >= WAITING_POSTS_MAX:
             raise PostRateExceeded(
                 f"this agent sends more than {POSTS_PER_S:g} reports per second, so only its "
                 "newest report is kept; retry later"
             )
-        pending.waiting += 1
-        await pending.done.wait()
-        if pending.error is not None:
-            raise SourceError(str(pending.error)) from pending.error
+        pending_post.waiter_count += 1
+        await pending_post.done_event.wait()
+        if pending_post.error is not None:
+            raise SourceError(str(pending_post.error)) from pending_post.error
 
-    async def _report_later(self, pending: _PendingPost, wire: Callable[[], WireMonitors]) -> None:
-        await trio.sleep(self._posts.reserve(self._clock.now().mono))
+    async def _report_later(self, entry: _PendingPost, wire: Callable[[], WireMonitors]) -> None:
+        await trio.sleep(self._post_limiter.reserve(self._clock.now().mono))
         self._pending_post = None
         try:
-            await self._report(pending.post, wire)
+            await self._report(entry.post, wire)
         except SourceError as error:
-            pending.error = error
+            entry.error = error
         finally:
-            pending.done.set()
+            entry.done_event.set()
 
-    async def _report(self, post: Post, wire: Callable[[], WireMonitors]) -> None:
+    async def _report(self, post: Post, get_monitors: Callable[[], WireMonitors]) -> None:
         async with self._fifo_lock:
-            await self._deliver(self._to_report(post, wire()))
+            await self._deliver(self._to_report(post, get_monitors()))
 
     def _to_report(self, post: Post, wire: WireMonitors) -> Report:
-        trusted = post.rich or self._positions_trusted(self.fetched)
-        found = self._matcher.match(post.body, wire, rich=post.rich, trust_position=trusted)
+        trusted = post.is_rich or self._positions_trusted(self.fetched_list)
+        match = self._matcher.match(post.body, wire, is_rich=post.is_rich, trust_position=trusted)
         return Report(
             agent=self.agent,
             monitors=wire.monitors,
-            votes=found.votes,
-            arrived_mono=post.arrived.mono,
-            arrived_wall=post.arrived.wall,
-            reasons=found.reasons,
-            complete=found.complete,
+            votes=match.votes,
+            arrived_mono=post.arrival_time.mono,
+            arrived_wall=post.arrival_time.wall,
+            reasons=match.reasons,
+            complete=match.is_complete,
             via="receiver",
-            expiring=found.expiring,
-            origins=found.origins,
+            expiring=match.expiring,
+            origins=match.origins,
         )
 
 
@@ -288,13 +288,13 @@ class HealthdReceiver:
         self._files = files
         self._agents = agents
         self._clock = clock
-        self._notices = RepeatFilter()
-        self._refused = RefusedAgents(alerts, clock)
+        self._repeat_filter = RepeatFilter()
+        self._refused_agents = RefusedAgents(alerts, clock)
         self._listeners: Sequence[trio.SocketListener] = ()
         self._tls: ReloadingContext | None = None
         self._counts: Counter[str] = Counter()
         self._handlers_by_agent: dict[str, AgentPostHandler] = {}
-        self._wire = WireMonitors(MonitorList())
+        self._wire_monitors = WireMonitors(MonitorList())
         self._wire_at_mono: float | None = None
         self._deliver: Deliver | None = None
         self._nursery: trio.Nursery | None = None
@@ -326,15 +326,15 @@ class HealthdReceiver:
     def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
         ids, now = [monitor.id for monitor in monitors], self._clock.now()
-        for name, posts in self._handlers_by_agent.items():
+        for name, handler in self._handlers_by_agent.items():
             if name != seen_by:
-                posts.rechecks.add(ids, now.mono)
+                handler.rechecks.add(ids, now.mono)
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
         ids, now = [FORCE_RECHECK + monitor.id for monitor in monitors], self._clock.now()
-        for posts in self._handlers_by_agent.values():
-            posts.rechecks.add(ids, now.mono)
+        for handler in self._handlers_by_agent.values():
+            handler.rechecks.add(ids, now.mono)
 
     async def open(self) -> None:
         """Load the certificates and open the listening sockets, unless that is done already.
@@ -360,8 +360,8 @@ class HealthdReceiver:
                 self._deliver, self._nursery = deliver, nursery
                 revision = monitors.revision
                 await self._encode_monitor_list(monitors.value)
-                nursery.start_soon(self._follow, monitors, revision)
-                nursery.start_soon(self._refused.run)
+                nursery.start_soon(self._follow_monitors, monitors, revision)
+                nursery.start_soon(self._refused_agents.run)
                 await self._server.serve(
                     [TlsListener(listener, self._context) for listener in self._listeners]
                 )
@@ -376,61 +376,61 @@ class HealthdReceiver:
 
     # --------------------------------------------------------------------------- the monitor list
 
-    async def _follow(self, monitors: Watched[MonitorList], revision: int) -> None:
+    async def _follow_monitors(self, monitors: Watched[MonitorList], revision: int) -> None:
         while True:
             value = await monitors.wait_changed(revision)
             revision = monitors.revision
             await self._encode_monitor_list(value)
 
     async def _encode_monitor_list(self, monitors: MonitorList) -> None:
-        if self._wire_at_mono is not None and monitors == self._wire.monitors:
+        if self._wire_at_mono is not None and monitors == self._wire_monitors.monitors:
             return
         # Encode in a thread, because ten thousand monitors would stall the event loop.
-        wire = await trio.to_thread.run_sync(WireMonitors, monitors)
-        self._wire, self._wire_at_mono = wire, self._clock.now().mono
+        wire_monitors = await trio.to_thread.run_sync(WireMonitors, monitors)
+        self._wire_monitors, self._wire_at_mono = wire_monitors, self._clock.now().mono
 
-    def _positions_trusted(self, fetched: WireMonitors | None) -> bool:
+    def _positions_trusted(self, fetched_list: WireMonitors | None) -> bool:
         """Return whether an agent's legacy statuses may be matched to monitors by position.
 
         The agent must have the current list: either it fetched it here, or the list is old enough
         to have been fetched elsewhere.
         """
         assert self._wire_at_mono is not None
-        settled_s = self._clock.now().mono - self._wire_at_mono
-        return fetched is self._wire or settled_s >= POSITION_SETTLES_S
+        list_age_s = self._clock.now().mono - self._wire_at_mono
+        return fetched_list is self._wire_monitors or list_age_s >= POSITION_SETTLES_S
 
     # ------------------------------------------------------------------------------- the requests
 
     async def _handle(self, request: ServerRequest) -> Response:
-        arrived = self._clock.now()
+        arrival_time = self._clock.now()
         if request.method not in ("GET", "POST"):
             raise self._refusal("method", 400, "Expected GET or POST.")
-        name = self._authenticated(request)
-        posts = self._handlers_by_agent.get(name)
-        if posts is None:
+        name = self._authenticate(request)
+        handler = self._handlers_by_agent.get(name)
+        if handler is None:
             assert self._deliver is not None
-            posts = AgentPostHandler(
+            handler = AgentPostHandler(
                 name, self._deliver, self._clock, self._counts, self._positions_trusted
             )
-            self._handlers_by_agent[name] = posts
+            self._handlers_by_agent[name] = handler
         if request.method == "GET":
             if _accepts(request, RECHECK_TYPE):
-                return await self._handle_recheck_poll(request, posts)
-            return self._serve_monitor_list(request, posts)
+                return await self._handle_recheck_poll(request, handler)
+            return self._serve_monitor_list(request, handler)
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             message = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
             raise self._refusal("length", 400, message)
-        rich = _media_type(request.headers.get("content-type", "")) == MONITORS_TYPE
-        posts.must_request_report = False
-        await self._add_post(posts, Post(request.body, rich, arrived))
+        is_rich = _media_type(request.headers.get("content-type", "")) == MONITORS_TYPE
+        handler.must_request_report = False
+        await self._add_post(handler, Post(request.body, is_rich, arrival_time))
         return Response()
 
-    def _authenticated(self, request: ServerRequest) -> str:
+    def _authenticate(self, request: ServerRequest) -> str:
         """Authenticate the request and return the configured agent's name, or raise `HttpError`."""
         name = request.headers.get("x-agent-name", "")
         if not name:
             raise self._refusal("no_name", 400, "Expected the header X-Agent-Name.")
-        shown = bounded_message(name)
+        display_name = bounded_message(name)
         certificate = request.peer.certificate
         names = certificate.names if certificate else frozenset()
         if name not in names:
@@ -438,20 +438,20 @@ class HealthdReceiver:
             self._alert_refused(
                 name,
                 request.peer,
-                f"identifies as agent {shown}, but its certificate is for "
+                f"identifies as agent {display_name}, but its certificate is for "
                 f"{bounded_message(names_text)}",
                 "set the agent's --name to a name in its certificate, or issue a new "
-                f"certificate (dnslb pki issue {shown} --role agent)",
+                f"certificate (dnslb pki issue {display_name} --role agent)",
             )
             raise self._refusal(
-                "wrong_name", 403, f"The certificate is not for agent {_ascii(shown)}."
+                "wrong_name", 403, f"The certificate is not for agent {_ascii(display_name)}."
             )
-        if certificate is not None and (why := certificate.why_not_agent()) is not None:
+        if certificate is not None and (reason := certificate.why_not_agent()) is not None:
             self._alert_refused(
                 name,
                 request.peer,
-                f"identifies as agent {shown}: {bounded_message(why)}",
-                f"issue an agent certificate (dnslb pki issue {shown} --role agent)",
+                f"identifies as agent {display_name}: {bounded_message(reason)}",
+                f"issue an agent certificate (dnslb pki issue {display_name} --role agent)",
             )
             raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
         if name not in self._agents():
@@ -459,70 +459,70 @@ class HealthdReceiver:
             self._alert_refused(
                 name,
                 request.peer,
-                f"identifies as agent {shown}, a name that is not listed in `agents`",
+                f"identifies as agent {display_name}, a name that is not listed in `agents`",
                 "add the agent to `agents` in the configuration file, or stop that process",
             )
             raise self._refusal(
                 "not_configured",
                 403,
-                f"Agent {_ascii(shown)} is not listed in `agents` in dnslb's configuration.",
+                f"Agent {_ascii(display_name)} is not listed in `agents` in dnslb's configuration.",
             )
-        self._refused.accepted(name, request.peer.limit_key)
+        self._refused_agents.record_accepted(name, request.peer.limit_key)
         return name
 
     async def _handle_recheck_poll(
-        self, request: ServerRequest, posts: AgentPostHandler
+        self, request: ServerRequest, handler: AgentPostHandler
     ) -> Response:
-        if not posts.rechecks.polls.take(self._clock.now().mono):
-            retry = (("retry-after", "1"),)
+        if not handler.rechecks.poll_limiter.take(self._clock.now().mono):
+            retry_headers = (("retry-after", "1"),)
             raise self._refusal(
                 "too_fast",
                 429,
                 "This agent polls the list of endpoints to recheck too often; retry later.",
-                retry,
+                retry_headers,
             )
-        if posts.must_request_report:
+        if handler.must_request_report:
             # After a restart, an agent whose votes do not change would stay unheard until its next
             # keep-alive, and nothing could fail over meanwhile.
-            posts.must_request_report = False
-            posts.rechecks.add([SEND_REPORT], self._clock.now().mono)
-        ids = await posts.rechecks.wait(request.closing, self._clock)
+            handler.must_request_report = False
+            handler.rechecks.add([SEND_REPORT], self._clock.now().mono)
+        ids = await handler.rechecks.wait(request.closing, self._clock)
         return Response(body=encode_recheck_ids(ids), content_type=RECHECK_TYPE)
 
-    def _serve_monitor_list(self, request: ServerRequest, posts: AgentPostHandler) -> Response:
-        if not posts.lists.take(self._clock.now().mono):
-            retry = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.", retry)
+    def _serve_monitor_list(self, request: ServerRequest, handler: AgentPostHandler) -> Response:
+        if not handler.list_limiter.take(self._clock.now().mono):
+            headers = (("retry-after", "1"),)
+            raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.", headers)
         self._counts["lists"] += 1
-        wire = self._wire
+        wire = self._wire_monitors
         if _accepts(request, MONITORS_TYPE):
             features = ((RECHECK_HEADER, "yes"), (REASONS_HEADER, "yes"))
             return Response(body=wire.rich_body, content_type=MONITORS_TYPE, headers=features)
-        posts.fetched = wire
-        if wire.left_out:
+        handler.fetched_list = wire
+        if wire.omitted_urls:
             self._warn(
-                ("left out", posts.agent, wire),
+                ("left out", handler.agent, wire),
                 "agent %s supports only the legacy monitor list, so it does not run or vote "
                 "on %d health checks: %s",
-                posts.agent,
-                len(wire.left_out),
-                join_limited(wire.left_out, 5, keep_dots=True),
+                handler.agent,
+                len(wire.omitted_urls),
+                join_limited(wire.omitted_urls, 5, keep_dots=True),
             )
         return Response(body=wire.legacy_body)
 
-    async def _add_post(self, posts: AgentPostHandler, post: Post) -> None:
+    async def _add_post(self, handler: AgentPostHandler, post: Post) -> None:
         assert self._nursery is not None
         self._counts["posts"] += 1
         try:
-            await posts.add(post, lambda: self._wire, self._nursery)
+            await handler.add(post, lambda: self._wire_monitors, self._nursery)
         except PostRateExceeded as error:
-            retry = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, str(error), retry) from error
+            retry_headers = (("retry-after", "1"),)
+            raise self._refusal("too_fast", 429, str(error), retry_headers) from error
         except SourceError as error:
             self._warn(
-                ("malformed", posts.agent),
+                ("malformed", handler.agent),
                 "agent %s sent a malformed report: %s",
-                posts.agent,
+                handler.agent,
                 error,
             )
             raise self._refusal("malformed", 400, _ascii(str(error))) from error
@@ -536,15 +536,15 @@ class HealthdReceiver:
         return HttpError(status, message, headers)
 
     def _warn(self, key: tuple[object, ...], message: str, *values: object) -> None:
-        if self._notices.should_log(key, self._clock.now().mono):
+        if self._repeat_filter.should_log(key, self._clock.now().mono):
             log.warning(message, *values)
 
-    def _alert_refused(self, name: str, peer: PeerIdentity, what: str, step: str) -> None:
-        """Raise an alert about a refused agent. ``what`` describes what the peer did."""
+    def _alert_refused(self, name: str, peer: PeerIdentity, problem: str, step: str) -> None:
+        """Raise an alert about a refused agent. ``problem`` describes what the peer did."""
         severity: Severity = "warning" if name in self._agents() else "info"
         host = peer.address[0] if peer.address else "an unknown address"
-        message = f"refused reports from {host}, which {what}"
-        self._refused.add(severity, bounded_message(name), peer.limit_key, message, step)
+        message = f"refused reports from {host}, which {problem}"
+        self._refused_agents.add(severity, bounded_message(name), peer.limit_key, message, step)
 
     def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, message: str) -> None:
         """Log a connection that the HTTP server rejected before reading a request."""
@@ -567,8 +567,8 @@ def _media_type(header: str) -> str:
 
 
 def _accepts(request: ServerRequest, media_type: str) -> bool:
-    accepted = request.headers.get("accept", "").split(",")
-    return any(_media_type(part) == media_type for part in accepted)
+    accepted_types = request.headers.get("accept", "").split(",")
+    return any(_media_type(part) == media_type for part in accepted_types)
 
 
 def _ascii(text: str) -> str:

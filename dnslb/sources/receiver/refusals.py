@@ -18,12 +18,12 @@ from dnslb.ports import Alerts
 AGENT_REFUSED = Kind.AGENT_REFUSED
 ALERT_S = 75.0
 """How long an alert lasts after the last rejection. Agents of all releases retry within 30 s."""
-LOOK_S = 5.0
+POLL_S = 5.0
 NAMES_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
-class _Refused:
+class _Refusal:
     account: Hashable
     at_mono: float
 
@@ -39,28 +39,28 @@ class RefusedAgents:
     def __init__(self, alerts: Alerts, clock: Clock) -> None:
         self._alerts = alerts
         self._clock = clock
-        self._refused: dict[str, _Refused] = {}
+        self._refusals: dict[str, _Refusal] = {}
 
     def add(
         self, severity: Severity, name: str, account: Hashable, message: str, step: str
     ) -> None:
-        if len(self._refused) < NAMES_MAX or name in self._refused:
-            self._refused[name] = _Refused(account, self._clock.now().mono)
+        if len(self._refusals) < NAMES_MAX or name in self._refusals:
+            self._refusals[name] = _Refusal(account, self._clock.now().mono)
             self._alerts.put(severity, AGENT_REFUSED, name, message, step)
 
-    def accepted(self, name: str, account: Hashable) -> None:
-        refused = self._refused.get(name)
-        if refused is not None and refused.account == account:
+    def record_accepted(self, name: str, account: Hashable) -> None:
+        refusal = self._refusals.get(name)
+        if refusal is not None and refusal.account == account:
             self._clear(name)
 
     async def run(self) -> None:
         """Clear the alerts of agents that have stopped retrying; runs until cancelled."""
         while True:
-            await trio.sleep(LOOK_S)
-            since = self._clock.now().mono - ALERT_S
-            for name in [one for one, known in self._refused.items() if known.at_mono < since]:
+            await trio.sleep(POLL_S)
+            cutoff = self._clock.now().mono - ALERT_S
+            for name in [one for one, entry in self._refusals.items() if entry.at_mono < cutoff]:
                 self._clear(name)
 
     def _clear(self, name: str) -> None:
-        del self._refused[name]
+        del self._refusals[name]
         self._alerts.clear(AGENT_REFUSED, name)

@@ -72,41 +72,41 @@ class ActiveDrainForm(Form):
 
     subject: str = ""
     lb: str | None = None
-    ending: Form | None = None
+    clearing_form: Form | None = None
     """The form to delegate to when the user chooses to clear the drain."""
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         """Return the commands to preview: none for an extension, which does not change DNS."""
-        if self.ending is None or values["act"] != "clear":
+        if self.clearing_form is None or values["act"] != "clear":
             return ()
-        return self.ending.preview_commands({})
+        return self.clearing_form.preview_commands({})
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        if self.ending is not None and values["act"] == "clear":
-            return replace(self.ending.evaluate({}, model), unused=EXTENSION_FIELDS)
+        if self.clearing_form is not None and values["act"] == "clear":
+            return replace(self.clearing_form.evaluate({}, model), unused=EXTENSION_FIELDS)
         subject, lb = self.subject, self.lb
-        reason, length = values["reason"], parse_duration(values["for"])
+        reason, duration = values["reason"], parse_duration(values["for"])
         cli_line = format_command_line(
-            "drain", subject, lb=lb, reason=reason, **{"for": length.text}
+            "drain", subject, lb=lb, reason=reason, **{"for": duration.text}
         )
         request = command_request(
-            "drain", [subject], lb=lb, reason=reason, for_seconds=length.seconds
+            "drain", [subject], lb=lb, reason=reason, for_seconds=duration.seconds
         )
-        known = find_drain(model, subject, lb)
-        if known is None:
+        drain = find_drain(model, subject, lb)
+        if drain is None:
             blocker = "the drain is no longer active; close this form and press d to drain again"
             return FormEvaluation(cli_line, request, blocker=blocker)
-        effects = describe_expiry(length, model, "the drain expires")
-        if (end := known["expires_at"]) is None:
+        effects = describe_expiry(duration, model, "the drain expires")
+        if (end := drain["expires_at"]) is None:
             effects.append(text_line("the current drain has no expiry"))
         else:
             effects.append(text_line(f"the current drain expires at {clock(end, model.at)}"))
-            if length.seconds is not None and model.now_s() + length.seconds < from_time(end):
+            if duration.seconds is not None and model.now_s() + duration.seconds < from_time(end):
                 effects.append(
                     warning_line("this shortens the drain, because the new duration starts now")
                 )
         return FormEvaluation(
-            cli_line, request, tuple(effects), length.error or ("" if reason else REASON_REQUIRED)
+            cli_line, request, tuple(effects), duration.error or ("" if reason else REASON_REQUIRED)
         )
 
 
@@ -138,5 +138,5 @@ def active_drain_form(key: Key, override: messages.EndpointOverride, model: View
         Field("reason", "reason", override["reason"]),
     )
     return ActiveDrainForm(
-        "Drained", ending.target, fields, subject=subject, lb=drain["lb"], ending=ending
+        "Drained", ending.target, fields, subject=subject, lb=drain["lb"], clearing_form=ending
     )

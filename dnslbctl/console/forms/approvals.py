@@ -24,7 +24,7 @@ from dnslbctl.pages.changes import difference_lines, record_heading
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, count, sanitize
 
-RETURN = Kind.HELD_RETURN
+HELD_RETURN = Kind.HELD_RETURN
 """The kind of alert for recovered addresses that need approval to be published again."""
 APPROVED_MAX = 100
 """The maximum number of change ids in one command."""
@@ -55,22 +55,22 @@ class ApprovalForm(PreviewedForm):
 _CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
 
 
-def bulk_approval_form(summary: str, held: Sequence[messages.Change]) -> ApprovalForm:
+def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) -> ApprovalForm:
     """Build the form for exactly these held changes. `summary` is the alert's text, if any."""
     return ApprovalForm(
-        f"Review {count(len(held), 'held change')}",
+        f"Review {count(len(held_changes), 'held change')}",
         ([(sanitize(summary), "")],) if summary else (),
         (Field("act", "action", "drop", choices=_CHOICES),),
         "Submit",
         is_risky=True,
-        ids=tuple(change["id"] for change in held),
+        ids=tuple(change["id"] for change in held_changes),
     )
 
 
 def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     """Build the form for one held change, with an option to include all others."""
-    others = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
-    ids = (change["id"], *others[: APPROVED_MAX - 1])
+    other_ids = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
+    ids = (change["id"], *other_ids[: APPROVED_MAX - 1])
     reason: Line = [(sanitize(change["reason"]), "")]
     target = [record_heading(change), *difference_lines(change), reason]
     fields = [Field("act", "action", "drop", choices=_CHOICES)]
@@ -82,15 +82,15 @@ def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     )
 
 
-def republish_form(row: messages.Attention) -> ApprovalForm:
+def republish_form(alert: messages.Attention) -> ApprovalForm:
     """Build the form for the recovered addresses of an alert's sites or load balancers."""
     choices = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
     return ApprovalForm(
         "Review recovered addresses",
-        ([(sanitize(row["sentence"]), "")],),
+        ([(sanitize(alert["sentence"]), "")],),
         (Field("act", "action", "approve", choices=choices),),
         "Submit",
-        ids=tuple(row["about"].get("held") or [row["subject"]]),
+        ids=tuple(alert["about"].get("held") or [alert["subject"]]),
     )
 
 

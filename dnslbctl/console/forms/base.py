@@ -34,7 +34,7 @@ class Field:
     hint: str = ""
     choices: tuple[tuple[str, str], ...] = ()
     """The (value, label) options; empty for a free-text field."""
-    settled: bool = False
+    skips_focus: bool = False
     """Whether the default is nearly always right, so that the initial focus skips this field."""
 
 
@@ -132,28 +132,26 @@ def parse_duration(text: str) -> OverrideDuration:
         )
 
 
-def command_request(kind: str, subjects: list[str], **more: object) -> FormRequest:
+def command_request(kind: str, subjects: list[str], **args: object) -> FormRequest:
     """Build a request to `/commands`, omitting options that are None or False."""
-    kept = {key: value for key, value in more.items() if value is not None and value is not False}
-    body = {"kind": kind, "subjects": subjects, "timeout": COMMAND_S, **kept}
+    fields = {key: value for key, value in args.items() if value is not None and value is not False}
+    body = {"kind": kind, "subjects": subjects, "timeout": COMMAND_S, **fields}
     return FormRequest("/commands", body)
 
 
-def format_command_line(*words: str, **options: str | None) -> str:
+def format_command_line(*args: str, **options: str | None) -> str:
     """Format a shell-quoted `dnslbctl` command line, with `--lb` and `--yes` before the command."""
     prefix = ["dnslbctl"]
-    if words[0] == "raft":
-        words = ("raft", words[1].replace("_", "-"), *words[2:])
+    if args[0] == "raft":
+        args = ("raft", args[1].replace("_", "-"), *args[2:])
     if (lb := options.pop("lb", None)) is not None:
         prefix += ["--lb", lb]
     if options.pop("yes", None) is not None:
         prefix.append("--yes")
     suffix = [
-        word
+        arg
         for name, value in options.items()
         if value is not None
-        for word in (f"--{name}", value or "...")
+        for arg in (f"--{name}", value or "...")
     ]
-    return " ".join(
-        shlex.quote(word) if word != "..." else word for word in (*prefix, *words, *suffix)
-    )
+    return " ".join(shlex.quote(arg) if arg != "..." else arg for arg in (*prefix, *args, *suffix))

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from dnslbctl.console.forms.base import Command, Field, FormEvaluation
-from dnslbctl.console.forms.overrides import KINDS, LENGTH, REASON
+from dnslbctl.console.forms.overrides import DURATION, KINDS, REASON
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
 from dnslbctl.state.viewmodel import Key, ViewModel
 from dnslbctl.text.output import Line, count
@@ -35,13 +35,13 @@ class BulkOverrideForm(PreviewedForm):
         return [{"kind": kind, "subjects": [id_], "lb": lb} for lb, id_ in keys]
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        existing = [lb for lb, id_ in self.keys if model.find((lb, id_)) is not None]
-        names = f" of {count(len({*existing}), 'name')}"
-        return ([(count(len(existing), "endpoint"), "bold"), (names, "")],)
+        lb_names = [lb for lb, id_ in self.keys if model.find((lb, id_)) is not None]
+        names = f" of {count(len({*lb_names}), 'name')}"
+        return ([(count(len(lb_names), "endpoint"), "bold"), (names, "")],)
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        found = super().evaluate(values, model)
-        return replace(found, cli_line="") if found.blocker else found
+        evaluation = super().evaluate(values, model)
+        return replace(evaluation, cli_line="") if evaluation.blocker else evaluation
 
     def build_request(
         self, values: Mapping[str, str], commands: Sequence[Command], forced: Sequence[Command]
@@ -50,13 +50,13 @@ class BulkOverrideForm(PreviewedForm):
         requests = [
             build_row_request(values, command, insist=command in forced) for command in commands
         ]
-        more = f"\n# and the same for {len(requests) - 1} more" if len(requests) > 1 else ""
+        suffix = f"\n# and the same for {len(requests) - 1} more" if len(requests) > 1 else ""
         parts = tuple(part for part, _ in requests)
-        return FormEvaluation(requests[0][1] + more, parts[0].request, parts=parts)
+        return FormEvaluation(requests[0][1] + suffix, parts[0].request, parts=parts)
 
 
 def drain_form(keys: Sequence[Key]) -> BulkOverrideForm:
-    fields = (REASON, LENGTH)
+    fields = (REASON, DURATION)
     return BulkOverrideForm(
         *("Drain endpoints", (), fields, "Drain"),
         is_risky=True,

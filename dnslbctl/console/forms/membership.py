@@ -21,16 +21,16 @@ from dnslbctl.console.forms.base import (
     format_command_line,
 )
 from dnslbctl.console.forms.preview import text_line, warning_line
-from dnslbctl.console.rows import BEHIND_ENTRIES
+from dnslbctl.console.rows import LAG_WARNING_ENTRIES
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable, quorum
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, sanitize
 
 TARGET = "/raft"
-PREVIOUS = "previous_index"
+PREVIOUS_INDEX = "previous_index"
 INDEX_DIGITS_MAX = 18
-_INDEX = Field(PREVIOUS, "prev. index", "0", "0 skips the index check", settled=True)
-NOT_RAFT = "membership commands need Raft; this instance uses election = {election}"
+_INDEX = Field(PREVIOUS_INDEX, "prev. index", "0", "0 skips the index check", skips_focus=True)
+NOT_RAFT_MESSAGE = "membership commands need Raft; this instance uses election = {election}"
 
 
 def raft_request(command: str, *arguments: str) -> FormRequest:
@@ -66,10 +66,10 @@ def explain_no_leader(model: ViewModel) -> str:
             f"{sanitize(status['instance_id'])} is not in a cluster; open the console on a member"
         )
     down = [sanitize(m["id"]) for m in voters if is_unreachable(m) or is_reachability_unknown(m)]
-    missing = quorum(len(voters)) - (len(voters) - len(down))
-    if missing <= 0:
+    deficit = quorum(len(voters)) - (len(voters) - len(down))
+    if deficit <= 0:
         return "there is no leader; an election usually completes within seconds"
-    to_start = "them" if missing == len(down) else f"{'one' if missing == 1 else missing} of them"
+    to_start = "them" if deficit == len(down) else f"{'one' if deficit == 1 else deficit} of them"
     return (
         f"there is no leader: {' and '.join(down)} {'is' if len(down) == 1 else 'are'} "
         f"unreachable from here. Start {to_start}. If dnslb is already running there, open the "
@@ -78,20 +78,20 @@ def explain_no_leader(model: ViewModel) -> str:
 
 
 def _describe_quorum_change(
-    before: Sequence[messages.Member], down_after: int, count_after: int
+    old_voters: Sequence[messages.Member], down_after: int, count_after: int
 ) -> list[Line]:
     """Describe the quorum and the failure tolerance before and after a membership change."""
-    n, down = len(before), sum(map(is_unreachable, before))
-    q, q_after = quorum(n), quorum(count_after) if count_after else 0
-    up = count_after - down_after
+    n, down = len(old_voters), sum(map(is_unreachable, old_voters))
+    q, quorum_after = quorum(n), quorum(count_after) if count_after else 0
+    up_after = count_after - down_after
     condition = " once it has joined" if count_after > n else ""
-    tolerance = up - q_after
+    tolerance = up_after - quorum_after
     effect = (
         f"failure tolerance {max(n - down - q, 0)} → {tolerance}" if tolerance >= 0 else "no quorum"
     )
     lines = [
-        text_line(f"voters {n} → {count_after}, quorum {q} → {q_after}"),
-        text_line(f"{effect} ({up} of {count_after} voters up{condition})"),
+        text_line(f"voters {n} → {count_after}, quorum {q} → {quorum_after}"),
+        text_line(f"{effect} ({up_after} of {count_after} voters up{condition})"),
     ]
     if count_after and count_after % 2 == 0:
         lines.append(
@@ -108,7 +108,7 @@ def _parse_previous_index(values: Mapping[str, str]) -> tuple[str, str, Line]:
 
     Returns the field's text, an error message or "", and a line that explains the value.
     """
-    text = values[PREVIOUS]
+    text = values[PREVIOUS_INDEX]
     if not (text.isascii() and text.isdecimal() and len(text) <= INDEX_DIGITS_MAX):
         return text, "the previous index must be a whole number (0 skips the check)", text_line("")
     if int(text) == 0:
@@ -124,7 +124,7 @@ class AddMemberForm(Form):
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         id_, address = values["id"], values["address"]
-        index, index_error, meaning = _parse_previous_index(values)
+        index, index_error, index_note = _parse_previous_index(values)
         cli_line = format_command_line(
             "raft", self.command, id_ or "ID", address or "HOST:PORT", index
         )
@@ -132,27 +132,27 @@ class AddMemberForm(Form):
         input_error = index_error
         if not id_ or not _is_address(address):
             input_error = "enter the member's id and its Raft address (HOST:PORT)"
-        known = model.member(id_)
+        member = model.member(id_)
         owner = next((m for m in model.members if m["address"] == address), None)
         if owner is not None and owner["id"] != id_:
             blocker = f"{sanitize(address)} is already used by {sanitize(owner['id'])}"
             return FormEvaluation(cli_line, request, (), input_error, blocker)
-        effects = self._consequences(id_, address, known, model)
-        return FormEvaluation(cli_line, request, (*effects, meaning), input_error)
+        effects = self._consequences(id_, address, member, model)
+        return FormEvaluation(cli_line, request, (*effects, index_note), input_error)
 
     def _consequences(
-        self, id_: str, address: str, known: messages.Member | None, model: ViewModel
+        self, id_: str, address: str, member: messages.Member | None, model: ViewModel
     ) -> list[Line]:
         voters = model.voters()
-        votes = known is not None and known["suffrage"] == "voter"
-        if known is not None and known["address"] != address:
+        votes = member is not None and member["suffrage"] == "voter"
+        if member is not None and member["address"] != address:
             return [
                 warning_line(
-                    f"{sanitize(id_)} is already a member at {sanitize(known['address'])}; "
+                    f"{sanitize(id_)} is already a member at {sanitize(member['address'])}; "
                     "this command changes its address"
                 )
             ]
-        if known is not None and (votes == (self.command == "add_voter")):
+        if member is not None and (votes == (self.command == "add_voter")):
             return [text_line("it already has this role; nothing changes")]
         if self.command == "add_nonvoter":
             if votes:
@@ -160,9 +160,9 @@ class AddMemberForm(Form):
                     warning_line("it is already a voter; use demote-voter to make it a non-voter")
                 ]
             return [text_line("it replicates the log but does not vote; add-voter promotes it")]
-        down = sum(map(is_unreachable, voters))
-        effects = _describe_quorum_change(voters, down, len(voters) + 1)
-        if down:
+        down_count = sum(map(is_unreachable, voters))
+        effects = _describe_quorum_change(voters, down_count, len(voters) + 1)
+        if down_count:
             effects.append(warning_line("a voter is unreachable; consider removing it first"))
         effects.append(text_line("it joins once it is reachable under this id and has caught up"))
         return effects
@@ -178,11 +178,11 @@ def _is_address(text: str) -> bool:
 
 def add_member_form(model: ViewModel, command: str) -> AddMemberForm:
     """Build the form that adds a member; for a voter, prefill it with an existing non-voter."""
-    known = [m for m in model.members if m["suffrage"] != "voter"]
-    first = known[0] if known and command == "add_voter" else None
+    nonvoters = [m for m in model.members if m["suffrage"] != "voter"]
+    suggestion = nonvoters[0] if nonvoters and command == "add_voter" else None
     fields = (
-        Field("id", "id", first["id"] if first else "", "fra-4"),
-        Field("address", "address", first["address"] if first else "", "10.20.4.5:3648"),
+        Field("id", "id", suggestion["id"] if suggestion else "", "fra-4"),
+        Field("address", "address", suggestion["address"] if suggestion else "", "10.20.4.5:3648"),
         _INDEX,
     )
     target: tuple[Line, ...] = (
@@ -201,7 +201,7 @@ class DemoteOrRemoveForm(Form):
     id: str = ""
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        index, index_error, meaning = _parse_previous_index(values)
+        index, index_error, index_note = _parse_previous_index(values)
         cli_line = format_command_line("raft", self.command, self.id, index)
         request = raft_request(self.command, self.id, index)
         member = model.member(self.id)
@@ -229,7 +229,7 @@ class DemoteOrRemoveForm(Form):
                 text_line("stop the member afterwards; add-voter can re-add it with its data")
             )
         return FormEvaluation(
-            cli_line, request, (*effects, meaning), index_error, blocker, needs_confirmation=True
+            cli_line, request, (*effects, index_note), index_error, blocker, needs_confirmation=True
         )
 
 
@@ -250,24 +250,24 @@ def demote_or_remove_form(member: messages.Member, command: str) -> DemoteOrRemo
 
 class LeadershipTransferForm(Form):
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        to = values["to"]
-        member = next((m for m in leader_candidates(model) if m["id"] == to), None)
-        words = ["leadership_transfer_to_server", to, member["address"] if member else "ADDRESS"]
-        cli_line, request = format_command_line("raft", *words), raft_request(*words)
+        target = values["to"]
+        member = next((m for m in leader_candidates(model) if m["id"] == target), None)
+        args = ["leadership_transfer_to_server", target, member["address"] if member else "ADDRESS"]
+        cli_line, request = format_command_line("raft", *args), raft_request(*args)
         leader = model.status["leader"]
         current = sanitize(leader["id"]) if leader else "the leader"
-        if leader and leader["id"] == to:
+        if leader and leader["id"] == target:
             return FormEvaluation(
                 cli_line, request, blocker=f"{current} is already the leader; choose another voter"
             )
         if member is None:
-            blocker = f"{sanitize(to)} cannot become leader: it is not a reachable voter"
+            blocker = f"{sanitize(target)} cannot become leader: it is not a reachable voter"
             return FormEvaluation(cli_line, request, blocker=blocker)
         effects = [
-            text_line(f"{current} steps down, and {sanitize(to)} becomes the leader"),
+            text_line(f"{current} steps down, and {sanitize(target)} becomes the leader"),
             text_line("DNS updates pause for a second or two; records are unchanged"),
         ]
-        if (member["lag"] or 0) >= BEHIND_ENTRIES:
+        if (member["lag"] or 0) >= LAG_WARNING_ENTRIES:
             effects.append(
                 warning_line(f"it is {member['lag']:,} entries behind and must catch up first")
             )
@@ -278,7 +278,7 @@ class LeadershipTransferForm(Form):
                     f"{sanitize(model.status['version'])}"
                 )
             )
-        digests = {m["config_digest"] for m in model.members if m["id"] in (to, current)}
+        digests = {m["config_digest"] for m in model.members if m["id"] in (target, current)}
         if len(digests) > 1:
             effects.append(
                 warning_line("its configuration differs; resulting DNS changes will need approval")
@@ -293,15 +293,15 @@ def leader_candidates(model: ViewModel) -> list[messages.Member]:
     return sorted(candidates, key=lambda m: math.inf if m["lag"] is None else m["lag"])
 
 
-def transfer_form(candidates: Sequence[messages.Member], chosen: str) -> LeadershipTransferForm:
-    """Build the leadership transfer form for `candidates`, preselecting `chosen`.
+def transfer_form(candidates: Sequence[messages.Member], chosen_id: str) -> LeadershipTransferForm:
+    """Build the leadership transfer form for `candidates`, preselecting `chosen_id`.
 
     `candidates` must not be empty. The request always names its target, so the new leader is the
     one that the form showed.
     """
     choices = [(m["id"], f"{sanitize(m['id'])}{_lag_suffix(m)}") for m in candidates]
-    first = chosen if any(m["id"] == chosen for m in candidates) else candidates[0]["id"]
-    fields = (Field("to", "to", first, choices=tuple(choices)),)
+    default_id = chosen_id if any(m["id"] == chosen_id for m in candidates) else candidates[0]["id"]
+    fields = (Field("to", "to", default_id, choices=tuple(choices)),)
     return LeadershipTransferForm("Transfer leadership", (), fields, "Transfer")
 
 

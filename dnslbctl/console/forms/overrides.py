@@ -28,9 +28,9 @@ from dnslbctl.text.display_terms import describe_override
 from dnslbctl.text.output import Line, count, format_expiry, sanitize
 
 REASON = Field("reason", "reason", hint="INC-1234 disk swap")
-LENGTH = Field("for", "duration", "2h", "30m, 2h, 1d, forever")
+DURATION = Field("for", "duration", "2h", "30m, 2h, 1d, forever")
 KINDS = (("force-down", "down: treat as failed"), ("force-up", "up: treat as healthy"))
-_SHOWN_MAX = 5
+_LIST_ITEMS_MAX = 5
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,7 @@ class DrainForm(EndpointForm):
 
 
 def drain_form(key: Key, row: EndpointRow) -> DrainForm:
-    fields: tuple[Field, ...] = (REASON, LENGTH)
+    fields: tuple[Field, ...] = (REASON, DURATION)
     if row.site:
         scopes = (("endpoint", "this endpoint"), ("site", f"all of site {sanitize(row.site)}"))
         fields = (*fields, Field("which", "scope", "endpoint", choices=scopes))
@@ -91,7 +91,7 @@ class DrainSiteForm(PreviewedForm):
 def drain_site_form(site: str) -> DrainSiteForm:
     """Build the form that drains a whole site, opened from an alert about that site."""
     target: tuple[Line, ...] = ([(f"site {sanitize(site)}", "bold")],)
-    return DrainSiteForm("Drain", target, (REASON, LENGTH), "Drain", is_risky=True, site=site)
+    return DrainSiteForm("Drain", target, (REASON, DURATION), "Drain", is_risky=True, site=site)
 
 
 @dataclass(frozen=True)
@@ -104,9 +104,9 @@ class ForceForm(EndpointForm):
 
 
 def force_form(key: Key, row: EndpointRow) -> ForceForm:
-    first = "force-down" if row.state == "up" else "force-up"
+    default_kind = "force-down" if row.state == "up" else "force-up"
     fields = (
-        Field("kind", "state", first, choices=KINDS),
+        Field("kind", "state", default_kind, choices=KINDS),
         REASON,
         Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
     )
@@ -116,13 +116,13 @@ def force_form(key: Key, row: EndpointRow) -> ForceForm:
 class PauseForm(Form):
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         scope, reason, duration = values["scope"], values["reason"], parse_duration(values["for"])
-        stops = f"DNS updates stop for {sanitize(scope)}" if scope else "all DNS updates stop"
+        effect_text = f"DNS updates stop for {sanitize(scope)}" if scope else "all DNS updates stop"
         effects = [
-            text_line(f"{stops}; health checks continue"),
+            text_line(f"{effect_text}; health checks continue"),
             warning_line("no failover while paused: failed endpoints STAY in DNS"),
         ]
-        if waiting := [c for c in model.changes if c["state"] in ("pending", "applying")]:
-            effects.append(text_line(f"{count(len(waiting), 'change')} currently in progress"))
+        if open_changes := [c for c in model.changes if c["state"] in ("pending", "applying")]:
+            effects.append(text_line(f"{count(len(open_changes), 'change')} currently in progress"))
         effects += describe_expiry(duration, model, "the pause expires")
         subjects = [scope] if scope else []
         cli_line = format_command_line("pause", *subjects, reason=reason, **{"for": duration.text})
@@ -136,7 +136,7 @@ class PauseForm(Form):
 
 def pause_form(scopes: tuple[tuple[str, str], ...]) -> PauseForm:
     fields = (
-        Field("scope", "scope", "", choices=scopes, settled=len(scopes) == 1),
+        Field("scope", "scope", "", choices=scopes, skips_focus=len(scopes) == 1),
         Field("reason", "reason", hint="INC-1234 data centre move"),
         Field("for", "duration", "30m", "30m, 2h, 1d, forever"),
     )
@@ -161,27 +161,27 @@ def _describe_pending_changes(model: ViewModel) -> list[Line]:
 
     Some of them may still wait for other reasons.
     """
-    waiting = [c for c in model.changes if c["state"] == "pending"]
-    if not waiting:
+    open_changes = [c for c in model.changes if c["state"] == "pending"]
+    if not open_changes:
         return [text_line("no changes are pending")]
-    lines = [text_line(f"{count(len(waiting), 'pending change')} may be applied immediately:")]
+    lines = [text_line(f"{count(len(open_changes), 'pending change')} may be applied immediately:")]
     lines += [
         text_line(f"  {sanitize(c['name'])} {c['type']} {sanitize(summarize_address_diff(c))}")
-        for c in waiting[:_SHOWN_MAX]
+        for c in open_changes[:_LIST_ITEMS_MAX]
     ]
-    if more := and_more(len(waiting) - _SHOWN_MAX, "  "):
-        lines.append(text_line(more))
+    if overflow_note := and_more(len(open_changes) - _LIST_ITEMS_MAX, "  "):
+        lines.append(text_line(overflow_note))
     return lines
 
 
 def resume_form(model: ViewModel) -> ResumeForm:
     pauses = model.status["pauses"]
     target: list[Line] = []
-    for p in pauses[:_SHOWN_MAX]:
-        ends = format_expiry(p["expires_at"], model.at)
+    for p in pauses[:_LIST_ITEMS_MAX]:
+        expiry = format_expiry(p["expires_at"], model.at)
         scope = sanitize(p["scope"]) or "everything"
         target.append(
-            [(scope, "held"), (f" by {sanitize(p['by'])}, {ends}: {sanitize(p['reason'])}", "")]
+            [(scope, "held"), (f" by {sanitize(p['by'])}, {expiry}: {sanitize(p['reason'])}", "")]
         )
     choices = tuple((p["scope"], p["scope"] or "everything") for p in pauses)
     fields = (Field("scope", "scope", "*", choices=(("*", "all pauses"), *choices)),)

@@ -29,7 +29,7 @@ from dnslbctl.text.output import Line, clock, sanitize
 
 REASON_REQUIRED = "enter a reason; other operators will see it"
 _LOADING_PREVIEW = "loading the preview"
-UNKNOWN: messages.Preview = {
+UNKNOWN_PREVIEW: messages.Preview = {
     "effects": [
         {"text": "no preview: this daemon cannot predict the command's effect", "warns": True}
     ],
@@ -55,8 +55,8 @@ def describe_expiry(duration: OverrideDuration, model: ViewModel, on_expiry: str
         return []
     if duration.seconds is None:
         return [warning_line("no expiry: an alert fires if it is still active after an hour")]
-    at = to_time(model.now_s() + duration.seconds)
-    return [text_line(f"{on_expiry} at {clock(at, model.at)}")]
+    expires_at = to_time(model.now_s() + duration.seconds)
+    return [text_line(f"{on_expiry} at {clock(expires_at, model.at)}")]
 
 
 def preview_cache_key(commands: Sequence[Command]) -> bytes:
@@ -147,9 +147,9 @@ def build_row_request(
         for_seconds=duration.seconds,
         insist=insist,
     )
-    words = [kind, subject, *(["--delete"] if delete else [])]
+    args = [kind, subject, *(["--delete"] if delete else [])]
     options = {"for": duration.text} if "for" in values else {}
     cli_line = format_command_line(
-        *words, lb=lb, yes="" if insist else None, reason=reason, **options
+        *args, lb=lb, yes="" if insist else None, reason=reason, **options
     )
     return RowRequest((lb, subject), sanitize(subject), request), cli_line

@@ -21,7 +21,7 @@ class Outcome(NamedTuple):
     """The result of one request, as text for the user."""
 
     text: str
-    is_good: bool = True
+    is_success: bool = True
     row_key: Hashable = None
     """The key of the affected row, if the form applies to several rows."""
 
@@ -46,11 +46,11 @@ async def send(client: DaemonConnection, evaluation: FormEvaluation) -> Sequence
         return Outcome("; ".join(message), row_key=part.row_key)
 
     results = await asyncio.gather(*map(send_part, evaluation.parts))
-    failed = [result for result in results if isinstance(result, Failed)]
-    if len(failed) == len(results) and not any(isinstance(one, Unreached) for one in failed):
-        raise Refused("\n".join(dict.fromkeys(map(str, failed))))
+    failures = [result for result in results if isinstance(result, Failed)]
+    if len(failures) == len(results) and not any(isinstance(err, Unreached) for err in failures):
+        raise Refused("\n".join(dict.fromkeys(map(str, failures))))
     return [
-        Outcome(f"{part.name}: {result}", is_good=False, row_key=part.row_key)
+        Outcome(f"{part.name}: {result}", is_success=False, row_key=part.row_key)
         if isinstance(result, Failed)
         else result
         for part, result in zip(evaluation.parts, results, strict=True)

@@ -26,52 +26,52 @@ NO_VOTES: Votes = MappingProxyType({})
 
 
 def alert_details(
-    rows: RowFormatter, key: tuple[str, str], *, with_message: bool = True
+    formatter: RowFormatter, key: tuple[str, str], *, with_message: bool = True
 ) -> list[Line]:
-    if (row := rows.find_alert(key)) is None:
+    if (alert := formatter.find_alert(key)) is None:
         return []
-    key_hint = ("enter", "to list the failed endpoints") if row["kind"] == OUTAGE else None
-    if step := rows.action_label(row):
+    key_hint = ("enter", "to list the failed endpoints") if alert["kind"] == OUTAGE else None
+    if step := formatter.action_label(alert):
         key_hint = ("x", f"to {step.lower()} it")
         if step == REPAIR:
             key_hint = ("x", "for troubleshooting commands")
-    message: list[Line] = [[(sanitize(row["sentence"]), "")]] if with_message else []
-    return alert_lines(row, rows.subject_of(row), rows, key_hint, message)
+    message: list[Line] = [[(sanitize(alert["sentence"]), "")]] if with_message else []
+    return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message)
 
 
-def endpoint_details(rows: RowFormatter, key: Key | str, votes: Votes) -> list[Line]:
+def endpoint_details(formatter: RowFormatter, key: Key | str, votes: Votes) -> list[Line]:
     """Return the details of an endpoint, or of a load balancer if `key` is a name.
 
     `votes` holds each agent's detailed vote, and is empty until those have been fetched.
     """
-    model = rows.model
+    model = formatter.model
     if isinstance(key, str):
         if (balancer := model.lbs.get(key)) is None:
             return []
-        return balancer_lines(balancer, model.recent_failover_times_s(key), rows)
+        return balancer_lines(balancer, model.recent_failover_times_s(key), formatter)
     row = model.find(key)
     if row is None:
         return []
-    name, where = model.display_name(key), model.dns_state(key[0], row)
-    return endpoint_lines(key[0], name, row, model.agents, votes, rows, where)
+    name, dns_state = model.display_name(key), model.dns_state(key[0], row)
+    return endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
 
 
-def change_details(rows: RowFormatter, key: str) -> list[Line]:
-    change = rows.model.newest_changes.get(key)
+def change_details(formatter: RowFormatter, key: str) -> list[Line]:
+    change = formatter.model.newest_changes.get(key)
     if change is None:
         return []
-    return change_lines(change, rows.state_of(change), *CHANGES[change["state"]], rows)
+    return change_lines(change, formatter.state_of(change), *CHANGES[change["state"]], formatter)
 
 
-def cluster_summary(rows: RowFormatter) -> list[Line]:
-    return [cluster_line(rows.model.members, rows.model.status)]
+def cluster_summary(formatter: RowFormatter) -> list[Line]:
+    return [cluster_line(formatter.model.members, formatter.model.status)]
 
 
-def member_details(rows: RowFormatter, key: str) -> list[Line]:
-    member = rows.model.member(key)
-    return [] if member is None else [*member_lines(member, rows.model.status["election"]), []]
+def member_details(formatter: RowFormatter, key: str) -> list[Line]:
+    member = formatter.model.member(key)
+    return [] if member is None else [*member_lines(member, formatter.model.status["election"]), []]
 
 
-def event_details(rows: RowFormatter, key: int) -> list[Line]:
-    event = rows.event_of(key)
+def event_details(formatter: RowFormatter, key: int) -> list[Line]:
+    event = formatter.event_of(key)
     return [] if event is None else event_lines(event)

@@ -26,27 +26,27 @@ _RECONNECTING_HINT = "Reconnecting; press x to troubleshoot."
 class Disconnection:
     """The reason why the console is disconnected, and the age of its data."""
 
-    why: str
+    reason: str
     age_s: float | None
     """Seconds since the last update, or None if the console has never been connected."""
 
 
-def status_label(rows: RowFormatter, disconnection: Disconnection | None) -> Span:
+def status_label(formatter: RowFormatter, disconnection: Disconnection | None) -> Span:
     """Return the overall status label, such as HEALTHY or STALE, and its tone."""
     if disconnection is not None:
-        return ("STALE" if rows.model.known else "CONNECTING"), "bad"
-    label, tone, _ = headline(rows.model.status, rows.model.members)
+        return ("STALE" if formatter.model.has_data else "CONNECTING"), "bad"
+    label, tone, _ = headline(formatter.model.status, formatter.model.members)
     return label, "bad" if label == DRY_RUN else tone
 
 
-def header_fields(rows: RowFormatter, width: int) -> list[Span]:
+def header_fields(formatter: RowFormatter, width: int) -> list[Span]:
     """Return the header fields after the status label: leader, voters, warnings and version.
 
     The least important fields are dropped until the rest fit into `width`.
     """
-    if not rows.model.known:
+    if not formatter.model.has_data:
         return []
-    status = rows.model.status
+    status = formatter.model.status
     leader = status["leader"]
     parts: list[tuple[int, list[Span]]] = []
     if status["election"] == "singleton":
@@ -57,8 +57,8 @@ def header_fields(rows: RowFormatter, width: int) -> list[Span]:
         parts.append((0, [("leader ", "dim"), (sanitize(leader["id"]), "bold")]))
         if leader["id"] == status["instance_id"]:
             parts.append((1, [(" (here)", "dim")]))
-    if status["election"] == "raft" and rows.model.voters():
-        parts += _voters(rows)
+    if status["election"] == "raft" and formatter.model.voters():
+        parts += _voters(formatter)
     if status["term"] is not None and status["election"] != "singleton":
         parts.append((3, [("term ", "dim"), (str(status["term"]), "")]))
     if status["dry_run"]:
@@ -70,104 +70,104 @@ def header_fields(rows: RowFormatter, width: int) -> list[Span]:
             parts.append((1, [("unfenced", "warn")]))
         parts.append((5, [(f"provider {sanitize(status['provider'])}", "dim")]))
     parts.append((5, [(f"version {sanitize(status['version'])}", "dim")]))
-    parts.append((6, [(f"uptime {short_duration(_uptime_s(rows))}", "dim")]))
+    parts.append((6, [(f"uptime {short_duration(_uptime_s(formatter))}", "dim")]))
     while parts and _width(parts) > width:
         parts.remove(max(parts, key=lambda part: part[0]))
     spans: list[Span] = []
     for _, part in parts:
-        spans += [*([] if _continues(part) else [("  ", "")]), *part]
+        spans += [*([] if _is_continuation(part) else [("  ", "")]), *part]
     return spans
 
 
-def _uptime_s(rows: RowFormatter) -> float:
+def _uptime_s(formatter: RowFormatter) -> float:
     """Return the daemon's uptime, extrapolated because no update is sent just for passing time."""
-    status = rows.model.status
-    return float(status["uptime_seconds"] + max(rows.now_s - from_time(status["at"]), 0.0))
+    status = formatter.model.status
+    return float(status["uptime_seconds"] + max(formatter.now_s - from_time(status["at"]), 0.0))
 
 
-def _continues(part: Sequence[Span]) -> bool:
+def _is_continuation(part: Sequence[Span]) -> bool:
     """Return whether a header field continues the previous one, and so needs no separator."""
     return part[0][0].startswith((",", " ("))
 
 
 def _width(parts: Sequence[tuple[int, list[Span]]]) -> int:
     return sum(
-        2 * (not _continues(part)) + sum(display_width(text) for text, _ in part)
+        2 * (not _is_continuation(part)) + sum(display_width(text) for text, _ in part)
         for _, part in parts
     )
 
 
-def _voters(rows: RowFormatter) -> list[tuple[int, list[Span]]]:
-    voters = rows.model.voters()
-    down = sum(map(is_unreachable, voters))
-    unseen = sum(map(is_reachability_unknown, voters))
-    tolerance = rows.model.failure_tolerance(len(voters) - down - unseen)
-    tone = "bad" if tolerance + unseen < 0 else "warn" if tolerance <= 0 else ""
-    reached = f"{len(voters) - down - unseen}/{len(voters)}"
+def _voters(formatter: RowFormatter) -> list[tuple[int, list[Span]]]:
+    voters = formatter.model.voters()
+    down_count = sum(map(is_unreachable, voters))
+    unknown_count = sum(map(is_reachability_unknown, voters))
+    tolerance = formatter.model.failure_tolerance(len(voters) - down_count - unknown_count)
+    tone = "bad" if tolerance + unknown_count < 0 else "warn" if tolerance <= 0 else ""
+    reachable_text = f"{len(voters) - down_count - unknown_count}/{len(voters)}"
     suffix = f", failure tolerance {tolerance}"
     if tolerance < 0:
-        suffix = ", no quorum" if tolerance + unseen < 0 else ", quorum unconfirmed"
-    seen = tone or ("warn" if down or unseen else "")
+        suffix = ", no quorum" if tolerance + unknown_count < 0 else ", quorum unconfirmed"
+    count_tone = tone or ("warn" if down_count or unknown_count else "")
     return [
-        (0 if seen else 1, [("voters ", "dim"), (reached, seen)]),
+        (0 if count_tone else 1, [("voters ", "dim"), (reachable_text, count_tone)]),
         (4, [(suffix, tone or "dim")]),
     ]
 
 
-def installation_name(rows: RowFormatter) -> str:
+def installation_name(formatter: RowFormatter) -> str:
     """Return the installation's name for the header: the owner id, or else the instance id."""
-    if not rows.model.known:
+    if not formatter.model.has_data:
         return ""
-    status = rows.model.status
+    status = formatter.model.status
     return sanitize(status["owner_id"] or status["instance_id"])
 
 
-def clock(rows: RowFormatter) -> str:
-    return f"{to_time(rows.now_s)[11:19]}Z" if rows.model.known else ""
+def clock(formatter: RowFormatter) -> str:
+    return f"{to_time(formatter.now_s)[11:19]}Z" if formatter.model.has_data else ""
 
 
-def tab_counts(rows: RowFormatter) -> dict[str, tuple[str, Span]]:
+def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     """Return, for each tab, its row count and a short problem indicator."""
-    if not rows.model.known:
+    if not formatter.model.has_data:
         return {}
-    model, status = rows.model, rows.model.status
-    urgent = sum(row["severity"] != "info" for row in root_cause_alerts(status))
-    worst = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
+    model, status = formatter.model, formatter.model.status
+    urgent_count = sum(alert["severity"] != "info" for alert in root_cause_alerts(status))
+    worst_tone = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
     endpoints = status["endpoints"]
-    healthy, total = endpoints["living"], endpoints["total"]
-    up = "unknown" if is_health_unknown(status) else f"{healthy:,}/{total:,}"
-    down = sum(map(is_unreachable, model.members))
+    up_count, total = endpoints["living"], endpoints["total"]
+    up_text = "unknown" if is_health_unknown(status) else f"{up_count:,}/{total:,}"
+    down_count = sum(map(is_unreachable, model.members))
     held, rejected = held_and_rejected_counts(status)
     failed = sum(change["state"] == "failed" for change in model.changes)
     counts = ((held, "held", "held"), (failed, "failed", "bad"), (rejected, "rejected", "dim"))
-    stuck = next(((f"{n} {state}", tone) for n, state, tone in counts if n), ("", "bad"))
+    changes_badge = next(((f"{n} {state}", tone) for n, state, tone in counts if n), ("", "bad"))
     return {
-        "now": ("", (str(urgent) if urgent else "", worst)),
-        "endpoints": (f"{total:,}", (up if healthy < total else "", "warn")),
-        "members": (str(len(model.members)), (f"{down} down" if down else "", "bad")),
-        "changes": (str(status["pending_changes"] or ""), stuck),
+        "now": ("", (str(urgent_count) if urgent_count else "", worst_tone)),
+        "endpoints": (f"{total:,}", (up_text if up_count < total else "", "warn")),
+        "members": (str(len(model.members)), (f"{down_count} down" if down_count else "", "bad")),
+        "changes": (str(status["pending_changes"] or ""), changes_badge),
         "events": ("", ("", "")),
     }
 
 
 def banner(rows: RowFormatter, disconnection: Disconnection | None) -> Span | None:
     """Return the banner for conditions that must not be missed, with client impact first."""
-    known = _condition_banner(rows, disconnection)
+    condition_banner = _condition_banner(rows, disconnection)
     if disconnection is not None or not (impact := client_impact_banner(rows.model.status, rows)):
-        return known
-    return f"{impact} {known[0]}" if known else impact, "bad"
+        return condition_banner
+    return f"{impact} {condition_banner[0]}" if condition_banner else impact, "bad"
 
 
-def _condition_banner(rows: RowFormatter, disconnection: Disconnection | None) -> Span | None:
+def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | None) -> Span | None:
     if disconnection is not None:
-        why = sanitize(disconnection.why)
-        why += "" if why.endswith(("?", ".")) else "."
+        reason = sanitize(disconnection.reason)
+        reason += "" if reason.endswith(("?", ".")) else "."
         if disconnection.age_s is None:
-            return f"NO CONNECTION: {why} {_RECONNECTING_HINT}", "bad"
+            return f"NO CONNECTION: {reason} {_RECONNECTING_HINT}", "bad"
         age = short_duration(disconnection.age_s)
-        text = f"NO CONNECTION: {why} Showing data from {age} ago;"
+        text = f"NO CONNECTION: {reason} Showing data from {age} ago;"
         return f"{text} commands are disabled. {_RECONNECTING_HINT}", "bad"
-    status = rows.model.status
+    status = formatter.model.status
     if status["role"] == "removed":
         return (
             "REMOVED: this instance was removed from its cluster and receives no updates.",
@@ -178,8 +178,8 @@ def _condition_banner(rows: RowFormatter, disconnection: Disconnection | None) -
     if status["dry_run"]:
         return "DRY RUN: this instance does not write to DNS.", "warn"
     if status["role"] == "waiting":
-        info = next((a for a in status["attention"] if a["kind"] == Kind.RAFT_WAITING), None)
-        step = f" {info['next'][:1].upper()}{info['next'][1:]}" if info is not None else ""
+        alert = next((a for a in status["attention"] if a["kind"] == Kind.RAFT_WAITING), None)
+        step = f" {alert['next'][:1].upper()}{alert['next'][1:]}" if alert is not None else ""
         return (
             (
                 f"{sanitize(status['instance_id'])} is waiting to be added to a "
@@ -195,11 +195,11 @@ def _condition_banner(rows: RowFormatter, disconnection: Disconnection | None) -
     if status["pauses"]:
         pause = status["pauses"][0]
         scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"
-        ends = format_expiry(pause["expires_at"], rows.model.at)
-        more = and_more(len(status["pauses"]) - 1, " (", ")")
+        expiry = format_expiry(pause["expires_at"], formatter.model.at)
+        overflow_note = and_more(len(status["pauses"]) - 1, " (", ")")
         text = (
-            f"PAUSED: {scope} by {sanitize(pause['by'])}, {ends}: "
-            f"{sanitize(pause['reason'])}{more}."
+            f"PAUSED: {scope} by {sanitize(pause['by'])}, {expiry}: "
+            f"{sanitize(pause['reason'])}{overflow_note}."
         )
         return f"{text} Failed endpoints stay in DNS. Press p to resume.", "held"
     if status["gate"] and status["role"] == "leader":

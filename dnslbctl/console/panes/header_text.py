@@ -11,7 +11,7 @@ from rich.text import Text
 from dnslbctl.console.panes import header_content
 from dnslbctl.console.panes.header_content import Disconnection
 from dnslbctl.console.panes.row_filter_sort import PANES
-from dnslbctl.console.rows import DECIDE, RowFormatter
+from dnslbctl.console.rows import REVIEW_LABEL, RowFormatter
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import CLICK_ACTION
 
@@ -42,7 +42,7 @@ _HINTS: dict[str, tuple[Hint, ...]] = {
         ("r", "Remove", "remove"),
     ),
     "changes": (
-        ("x", DECIDE, "decide"),
+        ("x", REVIEW_LABEL, "decide"),
         ("w", "Why", "why"),
         ("p", "Pause", "pause"),
         ("S", "Sync", "sync"),
@@ -57,48 +57,48 @@ class BarRenderer:
     """Renders the header, tab bar and key bar. With `read_only`, command keys are omitted."""
 
     def __init__(self, rows: RowFormatter, styler: TextStyler, *, read_only: bool = False) -> None:
-        self._rows = rows
+        self._formatter = rows
         self._styler = styler
         self._read_only = read_only
 
-    def _append_clickable(self, text: Text, words: str, tone: str, action: str) -> None:
+    def _append_clickable(self, text: Text, label: str, tone: str, action: str) -> None:
         style = Style.from_meta({CLICK_ACTION: f"run('{action}')"})
-        text.append(self._styler.displayable(words), self._styler.style(tone) + style)
+        text.append(self._styler.displayable(label), self._styler.style(tone) + style)
 
     def header(self, width: int, disconnection: Disconnection | None) -> Text:
-        styler, rows = self._styler, self._rows
+        styler, rows = self._styler, self._formatter
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", styler.style("bold"))
         text.append(
             styler.displayable(f"{header_content.installation_name(rows)} "), styler.style("bold")
         )
-        word, tone = header_content.status_label(rows, disconnection)
-        text.append(f" {word} " if styler.colour else f"[{word}]", styler.label(tone))
+        label, tone = header_content.status_label(rows, disconnection)
+        text.append(f" {label} " if styler.colour else f"[{label}]", styler.label(tone))
         if self._read_only:
             text.append(" ")
             text.append("READ-ONLY", styler.style("held"))
         clock = header_content.clock(rows)
-        left = width - text.cell_len - len(clock) - 3
-        for words, span_tone in header_content.header_fields(rows, left):
-            text.append(styler.displayable(words), styler.style(span_tone))
+        free_width = width - text.cell_len - len(clock) - 3
+        for span_text, span_tone in header_content.header_fields(rows, free_width):
+            text.append(styler.displayable(span_text), styler.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, styler.style("dim"))
         return self._fit(text, width)
 
-    def tabs(self, width: int, active: str) -> Text:
+    def tabs(self, width: int, active_pane: str) -> Text:
         """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
         fits.
         """
-        for numbers, problems, gap in (
+        for show_counts, problems, gap in (
             (True, True, 2),
             (True, True, 1),
             (False, True, 1),
             (False, True, 0),
         ):
-            text = self._tabs(active, gap, numbers=numbers, problems=problems)
+            text = self._tabs(active_pane, gap, show_counts=show_counts, problems=problems)
             if text.cell_len <= width:
                 return text
-        return self._fit(self._tabs(active, 0, numbers=False, problems=False), width)
+        return self._fit(self._tabs(active_pane, 0, show_counts=False, problems=False), width)
 
     def _fit(self, text: Text, width: int) -> Text:
         """Cut a bar that is too wide, and mark the cut."""
@@ -107,17 +107,17 @@ class BarRenderer:
             text.append(self._styler.ellipsis)
         return text
 
-    def _tabs(self, active: str, gap: int, *, numbers: bool, problems: bool) -> Text:
+    def _tabs(self, active_pane: str, gap: int, *, show_counts: bool, problems: bool) -> Text:
         styler = self._styler
-        counts = header_content.tab_counts(self._rows)
+        counts = header_content.tab_counts(self._formatter)
         text = Text(no_wrap=True, overflow="crop")
         for i, pane in enumerate(PANES, 1):
-            number, (problem, tone) = counts.get(pane, ("", ("", "")))
+            row_count, (problem, tone) = counts.get(pane, ("", ("", "")))
             style = Style.from_meta({CLICK_ACTION: f"run('pane', '{pane}')"})
-            is_active = pane == active
+            is_active = pane == active_pane
             # The parentheses keep a count from being read as the next tab's key.
             shows_problem = problem and (problems or pane == "now")
-            count = problem if shows_problem else number if numbers else ""
+            count = problem if shows_problem else row_count if show_counts else ""
             label = f" {i} {pane.capitalize()} "
             if is_active and not styler.colour:
                 label = f"[{label[1:-1]}]"
@@ -129,34 +129,34 @@ class BarRenderer:
         return text
 
     def key_bar(
-        self, width: int, pane: str, *, on: bool, raft: bool, step: str, marked: int = 0
+        self, width: int, pane: str, *, is_online: bool, uses_raft: bool, step: str, marked: int = 0
     ) -> Text:
         """Render the key bar for a pane.
 
-        `on` is whether commands can be sent, and `raft` whether membership commands apply. `step`
-        is the label of the `x` key, or "" if it does nothing. `marked` is the number of marked
-        rows.
+        `is_online` is whether commands can be sent, and `uses_raft` whether membership commands
+        apply. `step` is the label of the `x` key, or "" if it does nothing. `marked` is the number
+        of marked rows.
         """
-        hints = self._hints(pane, raft=raft, step=step, marked=marked)
+        hints = self._hints(pane, uses_raft=uses_raft, step=step, marked=marked)
         text = Text(no_wrap=True, overflow="crop")
-        last = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
-        for key, word, action in (*hints, *_MORE_HINTS, *last):
+        extras = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
+        for key, label, action in (*hints, *_MORE_HINTS, *extras):
             is_disabled = (
-                not on
-                and (key, word, action) not in _MORE_HINTS
+                not is_online
+                and (key, label, action) not in _MORE_HINTS
                 and action not in ("why", "decide")
             )
-            before = text.copy()
+            fitting_text = text.copy()
             text.append(" ")
             self._append_clickable(text, key, "off" if is_disabled else "key", action)
-            self._append_clickable(text, f" {word} ", "off" if is_disabled else "", action)
+            self._append_clickable(text, f" {label} ", "off" if is_disabled else "", action)
             if text.cell_len > width:
-                return before
+                return fitting_text
         return text
 
-    def _hints(self, pane: str, *, raft: bool, step: str, marked: int) -> tuple[Hint, ...]:
+    def _hints(self, pane: str, *, uses_raft: bool, step: str, marked: int) -> tuple[Hint, ...]:
         """Return the hints for a pane's own keys; the parameters are those of `key_bar`."""
-        hints = _HINTS[pane] if pane != "members" or raft else ()
+        hints = _HINTS[pane] if pane != "members" or uses_raft else ()
         if self._read_only:
             hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
         if marked:
@@ -165,6 +165,6 @@ class BarRenderer:
             )
         if step:
             hints = (("x", step, "decide"), *(hint for hint in hints if hint[0] != "x"))
-        if self._rows.model.known and self._rows.model.status["pauses"]:
+        if self._formatter.model.has_data and self._formatter.model.status["pauses"]:
             hints = tuple((k, "Resume" if a == "pause" else w, a) for k, w, a in hints)
         return hints

@@ -14,13 +14,13 @@ MARKED_MAX = 100
 class MarkedRows:
     """The marked row keys of one pane, in the order of marking.
 
-    `can` tests if a key is markable.
+    `can_mark` tests if a key is markable.
     """
 
-    def __init__(self, can: Callable[[Hashable], bool]) -> None:
+    def __init__(self, can_mark: Callable[[Hashable], bool]) -> None:
         self.keys: dict[Hashable, None] = {}
-        self.can = can
-        self._last: Hashable | None = None
+        self.can_mark = can_mark
+        self._anchor_key: Hashable | None = None
         """The most recently marked key, where a range selection starts."""
 
     def __len__(self) -> int:
@@ -33,18 +33,18 @@ class MarkedRows:
         else:
             self._add(keys)
 
-    def mark_range(self, listed: Sequence[Hashable], key: Hashable) -> None:
-        """Mark the rows of `listed` from the most recently marked one to `key`."""
-        first = last = listed.index(key)
-        if self._last in self.keys and self._last in listed:
-            first = listed.index(self._last)
-        low, high = sorted((first, last))
-        self._add([one for one in listed[low : high + 1] if self.can(one)])
+    def mark_range(self, listed_keys: Sequence[Hashable], key: Hashable) -> None:
+        """Mark the rows of `listed_keys` from the most recently marked one to `key`."""
+        anchor_index = cursor_index = listed_keys.index(key)
+        if self._anchor_key in self.keys and self._anchor_key in listed_keys:
+            anchor_index = listed_keys.index(self._anchor_key)
+        low, high = sorted((anchor_index, cursor_index))
+        self._add([row_key for row_key in listed_keys[low : high + 1] if self.can_mark(row_key)])
 
     def _add(self, keys: Sequence[Hashable]) -> None:
         if keys:
             self.keys |= dict.fromkeys(keys)
-            self._last = keys[-1]
+            self._anchor_key = keys[-1]
 
     def unmark(self, keys: Iterable[Hashable]) -> None:
         for key in keys:
@@ -52,4 +52,4 @@ class MarkedRows:
 
     def prune(self) -> None:
         """Unmark rows that are no longer markable, so a row that disappears comes back unmarked."""
-        self.unmark([key for key in self.keys if not self.can(key)])
+        self.unmark([key for key in self.keys if not self.can_mark(key)])

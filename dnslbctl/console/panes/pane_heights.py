@@ -23,6 +23,6 @@ def allocate(lines: int, demands: Sequence[HeightDemand]) -> list[int]:
     while sum(heights) > max(lines, 0):
         heights[heights.index(max(heights))] -= 1
     for _ in range(lines - sum(heights)):
-        short = [i for i, demand in enumerate(demands) if heights[i] < demand.full]
-        heights[min(short, key=lambda i: heights[i] - demands[i].minimum, default=-1)] += 1
+        short_panes = [i for i, demand in enumerate(demands) if heights[i] < demand.full]
+        heights[min(short_panes, key=lambda i: heights[i] - demands[i].minimum, default=-1)] += 1
     return heights

@@ -15,7 +15,7 @@ from dnslbctl.console.widgets.pane import Pane
 from dnslbctl.console.widgets.rowlist import RowList
 from dnslbctl.state.viewmodel import Key
 
-_DEPENDS = {
+_DEPENDENCIES = {
     "now": {"status"},
     "endpoints": {"rows", "names"},
     "members": {"members"},
@@ -42,7 +42,7 @@ class PaneLists:
             "changes": MarkedRows(self._is_held),
         }
         """The marked rows of each pane that supports multiple selection."""
-        self._outdated: set[str] = set()
+        self._stale_panes: set[str] = set()
         """The panes whose row lists must be rebuilt."""
         self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_filter_sort.SORTS.items()}
         self.filters: dict[str, str] = {}
@@ -50,7 +50,7 @@ class PaneLists:
         """For each pane, the row that the user jumped to from an alert, with that alert's key and
         start time.
         """
-        row_of: dict[str, Callable[[Any], Any]] = {
+        cell_builders: dict[str, Callable[[Any], Any]] = {
             "now": self._rows.alert_cells,
             "endpoints": self._rows.endpoint,
             "members": self._rows.member,
@@ -62,11 +62,11 @@ class PaneLists:
                 pane,
                 f"{i} {pane.capitalize()}",
                 RowList(
-                    row_of[pane],
+                    cell_builders[pane],
                     partial(columns, pane, self._rows),
                     styler,
                     is_worst=_is_endpoint if pane == "endpoints" else None,
-                    marked=self.marks[pane].keys if pane in self.marks else (),
+                    marked_keys=self.marks[pane].keys if pane in self.marks else (),
                     clock=clock,
                     name=pane,
                 ),
@@ -76,7 +76,7 @@ class PaneLists:
             for i, pane in enumerate(row_filter_sort.PANES, 1)
         }
         for name, pane in self.panes.items():
-            pane.rows.empty = "no alerts" if name == "now" else f"no {name}"
+            pane.rows.empty_text = "no alerts" if name == "now" else f"no {name}"
 
     @property
     def active_rows(self) -> RowList:
@@ -84,10 +84,10 @@ class PaneLists:
 
     def endpoints_of(self, name: str) -> Sequence[Key]:
         """Return the listed endpoints of a load balancer, or all of them if it is collapsed."""
-        listed = [key for key in self.panes["endpoints"].rows.keys if isinstance(key, tuple)]
-        found = [key for key in listed if key[0] == name]
+        listed_keys = [key for key in self.panes["endpoints"].rows.keys if isinstance(key, tuple)]
+        lb_keys = [key for key in listed_keys if key[0] == name]
         balancer = self._model.lbs.get(name)
-        return found or ([] if balancer is None else balancer.ordered)
+        return lb_keys or ([] if balancer is None else balancer.ordered_keys)
 
     def _endpoint_exists(self, key: Hashable) -> bool:
         return isinstance(key, tuple) and self._model.find(key) is not None
@@ -96,40 +96,40 @@ class PaneLists:
         change = self._model.newest_changes.get(str(key))
         return change is not None and change["state"] == "held"
 
-    def update(self, changed: set[str], *, all_visible: bool, is_covered: bool) -> None:
-        """Update the lists after the `changed` parts of the view model changed.
+    def update(self, changed_parts: set[str], *, all_visible: bool, is_covered: bool) -> None:
+        """Update the lists after the view model changed in `changed_parts`.
 
         The active pane keeps its row order while the user is selecting, or if `is_covered` by a
         form or page.
         """
         for marks in self.marks.values():
             marks.prune()
-        self._outdated |= {name for name in self.panes if changed & _DEPENDS[name]}
-        if is_covered and self.active in self._outdated:
+        self._stale_panes |= {name for name in self.panes if changed_parts & _DEPENDENCIES[name]}
+        if is_covered and self.active in self._stale_panes:
             self.active_rows.freeze_order()
         for name, pane in self.panes.items():
             is_active = name == self.active
-            if name in self._outdated and not (is_active and pane.rows.is_order_frozen):
-                self._outdated.discard(name)
+            if name in self._stale_panes and not (is_active and pane.rows.is_order_frozen):
+                self._stale_panes.discard(name)
                 pane.rows.show(self._keys_of(name))
             elif all_visible or is_active:
                 pane.rows.repaint_changed()
             self.paint_subtitle(name)
 
     def rebuild(self, pane: str) -> None:
-        if self._model.known:
-            self._outdated.discard(pane)
+        if self._model.has_data:
+            self._stale_panes.discard(pane)
             self.panes[pane].rows.show(self._keys_of(pane), by_user=True)
             self.paint_subtitle(pane)
 
     def _keys_of(self, pane: str) -> list[Hashable]:
         text = self.filters.get(pane, "")
-        words = row_filter_sort.parse_filter(text)
+        terms = row_filter_sort.parse_filter(text)
         frame, sort = self.panes[pane], self._sorts.get(pane, "")
         frame.rows.sorted_by = row_filter_sort.SORTS[pane][sort] if sort else ""
         if pane == "endpoints":
-            return row_filter_sort.endpoint_keys(self._model, words, sort, self._rows.folded)
-        return row_filter_sort.KEYS[pane](self._model, words, sort)
+            return row_filter_sort.endpoint_keys(self._model, terms, sort, self._rows.folded_lbs)
+        return row_filter_sort.KEYS[pane](self._model, terms, sort)
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
@@ -146,8 +146,8 @@ class PaneLists:
     def action_sort(self) -> None:
         """Switch the active pane to its next sort order."""
         if sorts := [*row_filter_sort.SORTS.get(self.active, ())]:
-            at = sorts.index(self._sorts[self.active])
-            self._sorts[self.active] = sorts[(at + 1) % len(sorts)]
+            index = sorts.index(self._sorts[self.active])
+            self._sorts[self.active] = sorts[(index + 1) % len(sorts)]
             self.rebuild(self.active)
 
     def sort_by(self, pane: str, heading: str) -> None:
@@ -161,15 +161,15 @@ class PaneLists:
         if self.active != "endpoints" or key is None:
             return
         name = key[0] if isinstance(key, tuple) else str(key)
-        (self._rows.folded.add if fold else self._rows.folded.discard)(name)
+        (self._rows.folded_lbs.add if fold else self._rows.folded_lbs.discard)(name)
         self.active_rows.select(name)
         self.rebuild("endpoints")
 
-    def select_for_alert(self, pane: str, row: Hashable, alert_key: tuple[str, str]) -> None:
+    def select_for_alert(self, pane: str, row_key: Hashable, alert_key: tuple[str, str]) -> None:
         """Select a row in a pane, and remember which alert led there."""
         alert = self._rows.find_alert(alert_key)
-        if self.panes[pane].rows.select(row) and alert is not None:
-            self._jumps[pane] = (row, alert_key, alert["since"])
+        if self.panes[pane].rows.select(row_key) and alert is not None:
+            self._jumps[pane] = (row_key, alert_key, alert["since"])
 
     def reset_cursor_if_resolved(self, pane: str) -> None:
         """Move the cursor to the most urgent row if the alert that the user jumped from has
@@ -178,12 +178,12 @@ class PaneLists:
         This is called only when the user enters the pane. Moving the cursor in the active pane
         could make the next key act on the wrong row.
         """
-        row, alert_key, since = self._jumps.pop(pane, (None, ("", ""), ""))
+        row_key, alert_key, alert_since = self._jumps.pop(pane, (None, ("", ""), ""))
         rows = self.panes[pane].rows
-        if row is None or rows.key != row:
+        if row_key is None or rows.key != row_key:
             return
         alert = self._rows.find_alert(alert_key)
-        if alert is None or alert["since"] != since:
-            rows.action_edge(last=False)
+        if alert is None or alert["since"] != alert_since:
+            rows.action_edge(to_end=False)
         else:
-            self._jumps[pane] = (row, alert_key, since)
+            self._jumps[pane] = (row_key, alert_key, alert_since)

@@ -11,69 +11,69 @@ from dnslb.api.alert_titles import alert_title
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.state.quorum import is_unreachable
-from dnslbctl.state.viewmodel import OPEN, BalancerModel, Key, ViewModel
+from dnslbctl.state.viewmodel import OPEN_STATES, BalancerModel, Key, ViewModel
 from dnslbctl.text.display_terms import event_label
 
 PANES = ("now", "endpoints", "members", "changes", "events")
-PROBLEMS, NAMES, NEWEST = "problems first", "by name", "newest first"
+PROBLEMS, NAMES, NEWEST_FIRST = "problems first", "by name", "newest first"
 SORTS: dict[str, dict[str, str]] = {
-    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST: "age"},
+    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST_FIRST: "age"},
     "members": {PROBLEMS: "state", NAMES: "member"},
-    "changes": {PROBLEMS: "state", NAMES: "record", NEWEST: "when"},
+    "changes": {PROBLEMS: "state", NAMES: "record", NEWEST_FIRST: "when"},
 }
 """The sort orders of each pane, default first, and the column heading that selects each one."""
 _FINISHED_STATES = ("published", "superseded")
 
 
-def matches(words: Sequence[str], text: str) -> bool:
-    folded = text.casefold()
-    return all(word in folded for word in words)
+def matches(terms: Sequence[str], text: str) -> bool:
+    folded_text = text.casefold()
+    return all(term in folded_text for term in terms)
 
 
 def parse_filter(text: str) -> tuple[str, ...]:
     return tuple(text.casefold().split())
 
 
-def alert_keys(model: ViewModel, words: Sequence[str], _: str) -> list[Hashable]:
+def alert_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
     """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
     return [
-        (row["kind"], row["subject"])
-        for row in root_cause_alerts(model.status)
-        if not words
+        (alert["kind"], alert["subject"])
+        for alert in root_cause_alerts(model.status)
+        if not terms
         or matches(
-            words,
-            f"{row['severity']} {row['kind']} {row['subject']} {row['sentence']} "
-            + alert_title(row["kind"], row["severity"]),
+            terms,
+            f"{alert['severity']} {alert['kind']} {alert['subject']} {alert['sentence']} "
+            + alert_title(alert["kind"], alert["severity"]),
         )
     ]
 
 
 def endpoint_keys(
-    model: ViewModel, words: Sequence[str], sort: str, folded: Collection[str]
+    model: ViewModel, terms: Sequence[str], sort: str, folded_lbs: Collection[str]
 ) -> list[Hashable]:
     """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
     balancers: Iterable[BalancerModel] = model.balancers(by_name=sort == NAMES)
-    if sort == NEWEST:
-        balancers = sorted(balancers, key=_newest, reverse=True)
+    if sort == NEWEST_FIRST:
+        balancers = sorted(balancers, key=_last_change_time, reverse=True)
     for balancer in balancers:
-        if words:
-            if found := balancer.filter_keys(_ordered(balancer, sort), words):
-                keys += (balancer.name, *found)
+        if terms:
+            if matching_keys := balancer.filter_keys(_sorted_keys(balancer, sort), terms):
+                keys += (balancer.name, *matching_keys)
             continue
         keys.append(balancer.name)
-        if balancer.name not in folded:
-            keys += _ordered(balancer, sort)
+        if balancer.name not in folded_lbs:
+            keys += _sorted_keys(balancer, sort)
     return keys
 
 
-def _ordered(balancer: BalancerModel, sort: str) -> Sequence[Key]:
+def _sorted_keys(balancer: BalancerModel, sort: str) -> Sequence[Key]:
     """Return a load balancer's endpoint keys in sort order.
 
     Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
     """
     if sort == PROBLEMS:
-        return balancer.ordered
+        return balancer.ordered_keys
     pairs = [*zip(balancer.positions, balancer.rows, strict=True)]
     if sort == NAMES:
         pairs.sort(key=lambda pair: (len(pair[1].address), pair[1].address))
@@ -82,54 +82,54 @@ def _ordered(balancer: BalancerModel, sort: str) -> Sequence[Key]:
     return [key for key, _ in pairs]
 
 
-def _newest(balancer: BalancerModel) -> str:
+def _last_change_time(balancer: BalancerModel) -> str:
     return max((row.since for row in balancer.rows), default="")
 
 
-def member_keys(model: ViewModel, words: Sequence[str], sort: str) -> list[Hashable]:
+def member_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hashable]:
     """Return the ids of the matching members: by name, or unreachable first and then lagging."""
-    found = [
+    members = [
         m
         for m in model.members
-        if not words or matches(words, f"{m['id']} {m['role']} {m['suffrage']} {m['address']}")
+        if not terms or matches(terms, f"{m['id']} {m['role']} {m['suffrage']} {m['address']}")
     ]
     if sort == NAMES:
-        found.sort(key=lambda m: m["id"])
+        members.sort(key=lambda m: m["id"])
     else:
-        found.sort(key=lambda m: (not is_unreachable(m), not is_lagging(m)))
-    return [m["id"] for m in found]
+        members.sort(key=lambda m: (not is_unreachable(m), not is_lagging(m)))
+    return [m["id"] for m in members]
 
 
-def change_keys(model: ViewModel, words: Sequence[str], sort: str) -> list[Hashable]:
+def change_keys(model: ViewModel, terms: Sequence[str], sort: str) -> list[Hashable]:
     """Return the ids of the matching changes, with one row per id.
 
     By default, held and failed changes come first, then those in progress, then finished ones,
     newest first.
     """
-    order = {state: rank for rank, state in enumerate((*OPEN, *_FINISHED_STATES))}
-    found = sorted(model.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
+    rank_by_state = {state: rank for rank, state in enumerate((*OPEN_STATES, *_FINISHED_STATES))}
+    changes = sorted(model.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
     if sort == NAMES:
-        found.sort(key=lambda c: (c["name"], c["type"]))
-    elif sort != NEWEST:
-        found.sort(key=lambda c: min(order[c["state"]], len(OPEN)))
+        changes.sort(key=lambda c: (c["name"], c["type"]))
+    elif sort != NEWEST_FIRST:
+        changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
     return [
         c["id"]
-        for c in found
-        if not words
+        for c in changes
+        if not terms
         or matches(
-            words,
+            terms,
             f"{c['name']} {c['type']} {c['state']} {c['before']} {c['after']}"
             f" {c['reason']} {c['id']}",
         )
     ]
 
 
-def event_keys(model: ViewModel, words: Sequence[str], _: str) -> list[Hashable]:
+def event_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
     """Return the sequence numbers of the matching events, newest first."""
     return [
         event["seq"]
         for event in reversed(model.events)
-        if not words or matches(words, " ".join([event_label(event), *_event_texts(event)]))
+        if not terms or matches(terms, " ".join([event_label(event), *_event_texts(event)]))
     ]
 
 

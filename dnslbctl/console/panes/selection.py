@@ -14,10 +14,10 @@ from dnslbctl.state.viewmodel import EndpointRow, Key
 class Selection:
     """The targets of a command, looked up from the active pane's cursor and marks on each call."""
 
-    def __init__(self, lists: PaneLists, rows: RowFormatter) -> None:
+    def __init__(self, lists: PaneLists, formatter: RowFormatter) -> None:
         self._lists = lists
-        self._rows = rows
-        self._model = rows.model
+        self._formatter = formatter
+        self._model = formatter.model
 
     def key(self) -> Hashable | None:
         return self._lists.active_rows.key
@@ -26,7 +26,7 @@ class Selection:
         """Return the selected alert, or None if the alerts pane is not active."""
         key = self.key()
         if self._lists.active == "now" and isinstance(key, tuple):
-            return self._rows.find_alert(key)
+            return self._formatter.find_alert(key)
         return None
 
     def endpoint(self) -> tuple[Key, EndpointRow] | None:
@@ -50,12 +50,12 @@ class Selection:
         selected one.
         """
         if self._lists.active == "endpoints":
-            if marked := self._lists.marks["endpoints"].keys:
-                return [key for key in marked if isinstance(key, tuple)]
+            if marked_keys := self._lists.marks["endpoints"].keys:
+                return [key for key in marked_keys if isinstance(key, tuple)]
             if isinstance(name := self.key(), str):
                 return self._lists.endpoints_of(name)
-        found = self.endpoint()
-        return [] if found is None else [found[0]]
+        selection = self.endpoint()
+        return [] if selection is None else [selection[0]]
 
     def site(self) -> str:
         """Return the site that the selected alert refers to, or "" if there is none."""
@@ -83,10 +83,10 @@ class Selection:
                 change = self._model.newest_changes.get(str(key))
                 return None if change is None else change["name"]
             case "now" if (alert := self.alert()) is not None:
-                held = self._model.held_changes_of_alert(alert)
-                return held[0]["name"] if held else alert["about"].get("name")
+                held_changes = self._model.held_changes_of_alert(alert)
+                return held_changes[0]["name"] if held_changes else alert["about"].get("name")
             case "events":
-                event = self._rows.event_of(key) if isinstance(key, int) else None
+                event = self._formatter.event_of(key) if isinstance(key, int) else None
                 values = [str(value) for value in (event or {}).values()]
                 return next((name for name in values if name in self._model.lbs), None)
             case _:
@@ -102,13 +102,13 @@ class Selection:
 
     def text_to_copy(self) -> str | None:
         """Return the text that the copy key takes from the selected row."""
-        if (found := self.endpoint()) is not None:
-            return found[1].address
+        if (selection := self.endpoint()) is not None:
+            return selection[1].address
         if (member := self.member()) is not None:
             return member["address"] or member["id"]
         key, alert = self.key(), self.alert()
         if self._lists.active == "events" and isinstance(key, int):
-            return str((self._rows.event_of(key) or {}).get("message", ""))
+            return str((self._formatter.event_of(key) or {}).get("message", ""))
         subject = key if alert is None else alert["subject"]
         if (change := self._model.newest_changes.get(str(subject))) is not None:
             both = {*change["before"]} & {*change["after"]}

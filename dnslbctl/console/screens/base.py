@@ -29,11 +29,11 @@ class OverlayScreen(ModalScreen[None]):
     """The base of forms and pages, which are shown over the dimmed panes."""
 
     def render(self) -> RenderableType:
-        drawn = super().render()
+        renderable = super().render()
         return (
-            DimmedBackground(drawn.screen, drawn.color)
-            if isinstance(drawn, BackgroundScreen)
-            else drawn
+            DimmedBackground(renderable.screen, renderable.color)
+            if isinstance(renderable, BackgroundScreen)
+            else renderable
         )
 
 
@@ -47,12 +47,12 @@ class DimmedBackground(BackgroundScreen):
     @classmethod
     def process_segments(cls, segments: Iterable[Segment], color: Color) -> Iterable[Segment]:
         return [
-            segment if segment.control else Segment(segment.text, _darker(segment.style, color))
+            segment if segment.control else Segment(segment.text, _dim_style(segment.style, color))
             for segment in segments
         ]
 
 
 @lru_cache(maxsize=1024)
-def _darker(style: Style | None, color: Color) -> Style | None:
+def _dim_style(style: Style | None, color: Color) -> Style | None:
     (segment,) = BackgroundScreen.process_segments([Segment("", style)], color)
     return segment.style

@@ -31,10 +31,10 @@ State = Literal["opening", "open", "sent", "done"]
 Evaluate = Callable[[Form, dict[str, str]], FormEvaluation]
 Send = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
 FetchDefault = Callable[[], Awaitable[tuple[str, str] | None]]
-_YES = ("y", "yes")
+_YES_INPUTS = ("y", "yes")
 _OUTCOMES_MAX = 6
 """The maximum number of outcome lines in the footer; more would hide its button at 80 x 24."""
-ROOMY = 20
+ROOMY_LINES = 20
 """The minimum terminal height for blank lines between fields."""
 
 
@@ -81,7 +81,7 @@ class FormScreen(OverlayScreen):
         self._send = send
         self._fetch_default = fetch_default
         self._state: State = "opening"
-        self._refused: list[Line] = []
+        self._refusals: list[Line] = []
         self.evaluation: FormEvaluation | None = None
 
     def compose(self) -> ComposeResult:
@@ -118,27 +118,27 @@ class FormScreen(OverlayScreen):
 
     def _initial_focus(self) -> Widget:
         """Return the widget to focus first: a field that needs input, or else a button."""
-        for name in (*(field.name for field in self.form.fields if not field.settled), CONFIRM):
+        for name in (*(field.name for field in self.form.fields if not field.skips_focus), CONFIRM):
             if self.query_one(f"#row-{name}").display:
                 return self.query_one(f"#{name}")
-        submit = self.query_one("#do", Button)
-        return self.query_one("#cancel") if submit.disabled else submit
+        submit_button = self.query_one("#do", Button)
+        return self.query_one("#cancel") if submit_button.disabled else submit_button
 
     # ------------------------------------------------------------------------------- evaluating
 
     def values(self) -> dict[str, str]:
-        found = {}
+        field_values = {}
         for field in self.form.fields:
             widget = self.query_one(f"#{field.name}")
             assert isinstance(widget, Input | Choice)
-            found[field.name] = widget.value.strip()
-        return found
+            field_values[field.name] = widget.value.strip()
+        return field_values
 
     async def _fill_in_fetched_default(self, fetch_default: FetchDefault) -> None:
         """Fill in a default fetched from the daemon, unless the user has edited that field."""
-        if (found := await fetch_default()) is None or self._state != "open":
+        if (default := await fetch_default()) is None or self._state != "open":
             return
-        name, value = found
+        name, value = default
         field = next(field for field in self.form.fields if field.name == name)
         # The widget lookup finds nothing if the form was closed during the request.
         for widget in self.query(f"#{name}").results(Input):
@@ -151,35 +151,35 @@ class FormScreen(OverlayScreen):
         # closed, and a state change may arrive while its widgets are being mounted or removed.
         if self._state != "open" or not self._is_top_screen() or not self._is_fully_mounted():
             return
-        found = self.evaluation = self._evaluate(self.form, self.values())
-        self._show("#what", found.target or self.form.target)
-        self._show("#so", found.effects)
-        confirm = self.query_one(f"#{CONFIRM}", Input)
-        if not found.blocker:
+        evaluation = self.evaluation = self._evaluate(self.form, self.values())
+        self._show("#what", evaluation.target or self.form.target)
+        self._show("#so", evaluation.effects)
+        confirm_input = self.query_one(f"#{CONFIRM}", Input)
+        if not evaluation.blocker:
             # While the command is forbidden, leave the confirmation row as it is. Hiding it would
             # take the focus away from a user who is typing there.
-            self.query_one(f"#row-{CONFIRM}").display = found.needs_confirmation
+            self.query_one(f"#row-{CONFIRM}").display = evaluation.needs_confirmation
         for field in self.form.fields:
-            self.query_one(f"#row-{field.name}").display = field.name not in found.unused
-        input_error = found.input_error
-        if found.needs_confirmation and confirm.value.strip().lower() not in _YES:
+            self.query_one(f"#row-{field.name}").display = field.name not in evaluation.unused
+        input_error = evaluation.input_error
+        if evaluation.needs_confirmation and confirm_input.value.strip().lower() not in _YES_INPUTS:
             input_error = input_error or "type y to confirm"
-        verdict: list[Line] = [*self._refused]
-        if found.blocker:
-            verdict.append(
-                [("✗ " if self._styler.unicode else "x ", "bad"), (found.blocker, "bad")]
+        status_lines: list[Line] = [*self._refusals]
+        if evaluation.blocker:
+            status_lines.append(
+                [("✗ " if self._styler.unicode else "x ", "bad"), (evaluation.blocker, "bad")]
             )
         elif input_error:
-            verdict.append([(input_error, "key")])
-        self._show("#verdict", verdict)
-        cli_line = [[("$ ", "dim"), (found.cli_line, "dim")]] if found.cli_line else []
+            status_lines.append([(input_error, "key")])
+        self._show("#verdict", status_lines)
+        cli_line = [[("$ ", "dim"), (evaluation.cli_line, "dim")]] if evaluation.cli_line else []
         self.query_one("#verb", StyledText).show(cli_line)
-        self.query_one("#do", Button).disabled = bool(found.blocker or input_error)
+        self.query_one("#do", Button).disabled = bool(evaluation.blocker or input_error)
         self.call_after_refresh(self._fit)
 
     def _is_fully_mounted(self) -> bool:
-        shown = ("body", "what", "so", CONFIRM, f"row-{CONFIRM}", "foot", "verdict", "verb", "do")
-        return all(self.query(f"#{name}") for name in shown)
+        dom_ids = ("body", "what", "so", CONFIRM, f"row-{CONFIRM}", "foot", "verdict", "verb", "do")
+        return all(self.query(f"#{name}") for name in dom_ids)
 
     def _show(self, selector: str, lines: Sequence[Line]) -> None:
         """Fill a text widget, or hide it if there are no lines."""
@@ -189,49 +189,49 @@ class FormScreen(OverlayScreen):
     @on(Choice.Changed)
     def _clear_confirmation(self) -> None:
         """Clear the confirmation, which was given for a different choice."""
-        for confirm in self.query(f"#{CONFIRM}").results(Input):
-            confirm.value = ""
+        for confirm_input in self.query(f"#{CONFIRM}").results(Input):
+            confirm_input.value = ""
         self._on_value_changed()
 
     @on(Input.Changed)
     def _on_value_changed(self) -> None:
-        self._refused = []
+        self._refusals = []
         self.reevaluate()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Enable the option keys (j, k, space) only on a choice; in other fields they are text."""
         return action != "choose" or isinstance(self.focused, Choice)
 
-    def action_choose(self, by: int) -> None:
-        self.action_arrow(by)
+    def action_choose(self, step: int) -> None:
+        self.action_arrow(step)
 
-    def action_go(self, by: int) -> Widget:
-        """Move the focus by `by` fields or buttons, and return the focused widget.
+    def action_go(self, step: int) -> Widget:
+        """Move the focus by `step` fields or buttons, and return the focused widget.
 
         The form is evaluated first, because the previous key may have revealed another field.
         """
         self.reevaluate()
         names = [*(field.name for field in self.form.fields), CONFIRM]
-        shown = [self.query_one(f"#{n}") for n in names if self.query_one(f"#row-{n}").display]
-        stops: list[Widget] = [w for w in (*shown, *self.query(Button)) if not w.disabled]
-        at = stops.index(self.focused) if self.focused in stops else -1
-        found = stops[(at + by) % len(stops)]
-        self.set_focus(found)
-        return found
+        inputs = [self.query_one(f"#{n}") for n in names if self.query_one(f"#row-{n}").display]
+        tab_stops: list[Widget] = [w for w in (*inputs, *self.query(Button)) if not w.disabled]
+        index = tab_stops.index(self.focused) if self.focused in tab_stops else -1
+        next_widget = tab_stops[(index + step) % len(tab_stops)]
+        self.set_focus(next_widget)
+        return next_widget
 
-    def action_arrow(self, by: int) -> None:
+    def action_arrow(self, step: int) -> None:
         """Select the next option of a choice, or else move to the next field or button."""
         if isinstance(self.focused, Choice):
-            self.focused.step(by)
+            self.focused.step(step)
         else:
-            self.action_go(by)
+            self.action_go(step)
 
-    def action_page(self, by: int) -> None:
+    def action_page(self, step: int) -> None:
         body = self.query_one("#body")
-        body.scroll_relative(y=by * max(body.size.height - 1, 1), animate=False)
+        body.scroll_relative(y=step * max(body.size.height - 1, 1), animate=False)
 
     def on_resize(self) -> None:
-        self.set_class(self.size.height < ROOMY, "low")
+        self.set_class(self.size.height < ROOMY_LINES, "low")
         self.call_after_refresh(self._fit)
         if self.focused is not None:
             self.call_after_refresh(self.focused.scroll_visible, animate=False)
@@ -242,10 +242,10 @@ class FormScreen(OverlayScreen):
             return
         box, body, footer = (self.query_one(name) for name in (".form", "#body", "#foot"))
         body.styles.max_height = max(self.size.height - footer.outer_size.height - 2, 1)
-        more = "PgUp/PgDn to scroll" if body.max_scroll_y else ""
+        scroll_hint = "PgUp/PgDn to scroll" if body.max_scroll_y else ""
         # Assigning the subtitle always causes a repaint, so assign it only if it has changed.
-        if (box.border_subtitle or "") != more:
-            box.border_subtitle = more
+        if (box.border_subtitle or "") != scroll_hint:
+            box.border_subtitle = scroll_hint
 
     def action_accept(self) -> None:
         """Handle enter: move to the next field, or press the focused button.
@@ -259,10 +259,10 @@ class FormScreen(OverlayScreen):
                 button.press()
             case field:
                 self.reevaluate()
-                submit = self.query_one("#do", Button)
+                submit_button = self.query_one("#do", Button)
                 if self.action_go(1) is self.query_one("#cancel"):
                     # Skip Cancel: a user who presses enter after each field wants to submit.
-                    self.set_focus(field if submit.disabled else submit)
+                    self.set_focus(field if submit_button.disabled else submit_button)
 
     # ---------------------------------------------------------------------------------- sending
 
@@ -278,17 +278,17 @@ class FormScreen(OverlayScreen):
             return
         assert self.evaluation is not None
         self._state = "sent"
-        self._enable(False)
+        self._set_enabled(False)
         self._show("#verdict", [[("waiting for the command to take effect", "key")]])
         self.query_one("#cancel", Button).label = "Hide"
         self.set_focus(self.query_one("#cancel"))
         # Send the command in a worker of the app, so that closing this screen does not cancel it.
         background.start(self.app, partial(self._send_and_report, self.evaluation))
 
-    def _enable(self, on: bool) -> None:
+    def _set_enabled(self, is_enabled: bool) -> None:
         for field in (*self.form.fields, Field(CONFIRM, "")):
-            self.query_one(f"#{field.name}").disabled = not on
-        self.query_one("#do", Button).disabled = not on
+            self.query_one(f"#{field.name}").disabled = not is_enabled
+        self.query_one("#do", Button).disabled = not is_enabled
 
     async def _send_and_report(self, evaluation: FormEvaluation) -> None:
         try:
@@ -303,24 +303,24 @@ class FormScreen(OverlayScreen):
 
     def _show_outcomes(self, outcomes: Sequence[Outcome]) -> None:
         """Show the outcomes, failures first."""
-        good, bad = ("✓ ", "✗ ") if self._styler.unicode else ("+ ", "x ")
-        failed = [
-            [(bad, "bad"), (sanitize(one.text), "bad")] for one in outcomes if not one.is_good
+        ok_mark, fail_mark = ("✓ ", "✗ ") if self._styler.unicode else ("+ ", "x ")
+        failure_lines = [
+            [(fail_mark, "bad"), (sanitize(o.text), "bad")] for o in outcomes if not o.is_success
         ]
-        done = [[(good, "ok"), (sanitize(one.text), "ok")] for one in outcomes if one.is_good]
-        if failed:
-            failed.insert(0, [(f"{len(done)} of {len(outcomes)} succeeded:", "bold")])
-        self._finish([*failed, *done], "error" if failed else "information")
+        ok_lines = [[(ok_mark, "ok"), (sanitize(o.text), "ok")] for o in outcomes if o.is_success]
+        if failure_lines:
+            failure_lines.insert(0, [(f"{len(ok_lines)} of {len(outcomes)} succeeded:", "bold")])
+        self._finish([*failure_lines, *ok_lines], "error" if failure_lines else "information")
 
     def _show_refusal(self, sentence: str) -> None:
         """Show the daemon's refusal, and reopen the form for correction."""
-        bad = "✗ " if self._styler.unicode else "x "
-        self._refused = [[(bad, "bad"), (sanitize(one), "bad")] for one in sentence.splitlines()]
+        mark = "✗ " if self._styler.unicode else "x "
+        self._refusals = [[(mark, "bad"), (sanitize(one), "bad")] for one in sentence.splitlines()]
         if not self._is_top_screen():
-            self._notify_outcome(self._refused, "error")
+            self._notify_outcome(self._refusals, "error")
             return
         self._state = "open"
-        self._enable(True)
+        self._set_enabled(True)
         self.query_one("#cancel", Button).label = "Cancel"
         self.reevaluate()
         self.set_focus(self._initial_focus())
@@ -335,17 +335,17 @@ class FormScreen(OverlayScreen):
                 widget.display = False
         self._show("#verdict", lines[:_OUTCOMES_MAX])
         # Lines that do not fit in the footer go into the form's scrollable body.
-        if rest := lines[_OUTCOMES_MAX:]:
-            self._show("#so", rest)
-        cancel = self.query_one("#cancel", Button)
-        cancel.label = "Close"
-        self.set_focus(cancel)
+        if extra_lines := lines[_OUTCOMES_MAX:]:
+            self._show("#so", extra_lines)
+        cancel_button = self.query_one("#cancel", Button)
+        cancel_button.label = "Close"
+        self.set_focus(cancel_button)
 
     def _is_top_screen(self) -> bool:
         return self.is_attached and self.app.screen is self
 
     def _notify_outcome(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
-        text = "\n".join("".join(words for words, _ in line) for line in lines[:_OUTCOMES_MAX])
+        text = "\n".join("".join(part for part, _ in line) for line in lines[:_OUTCOMES_MAX])
         title = self.form.title
         self.app.notify(
             self._styler.displayable(text), title=title, severity=severity, timeout=15, markup=False

@@ -55,8 +55,8 @@ class Page(OverlayScreen):
         except Failed as error:
             text = Text(sanitize(str(error)))
         # The query finds no widget if the page was closed during the fetch.
-        for shown in self.query("#text").results(Static):
-            shown.update(text)
+        for widget in self.query("#text").results(Static):
+            widget.update(text)
 
     def action_scroll(self, lines: int) -> None:
         self.query_one(VerticalScroll).scroll_relative(y=lines, animate=False)

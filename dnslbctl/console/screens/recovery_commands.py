@@ -42,15 +42,15 @@ class RecoveryCommandsScreen(ModalScreen[None]):
         self._summary = summary
         self._steps = steps
         self._copy = copy
-        self._at = 0
+        self._index = 0
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
             box.border_title = Content("Troubleshoot")
             box.border_subtitle = "j/k select, y copies, esc closes"
             yield StyledText(self._styler, name="about")
-            for number in range(len(self._steps)):
-                yield StyledText(self._styler, name=f"step-{number}")
+            for index in range(len(self._steps)):
+                yield StyledText(self._styler, name=f"step-{index}")
 
     def on_mount(self) -> None:
         self.set_focus(self.query_one(VerticalScroll))
@@ -58,18 +58,18 @@ class RecoveryCommandsScreen(ModalScreen[None]):
         self._paint()
 
     def _paint(self) -> None:
-        for number, (purpose, command) in enumerate(self._steps):
-            mark, tone = ("> ", "key") if number == self._at else ("  ", "")
+        for index, (purpose, command) in enumerate(self._steps):
+            mark, tone = ("> ", "key") if index == self._index else ("  ", "")
             lines: list[Line] = [[], [(purpose, "dim")], [(mark, tone), (command, tone or "bold")]]
-            self.query_one(f"#step-{number}", StyledText).show(lines)
+            self.query_one(f"#step-{index}", StyledText).show(lines)
 
-    def action_choose(self, by: int) -> None:
-        self._at = (self._at + by) % len(self._steps)
+    def action_choose(self, step: int) -> None:
+        self._index = (self._index + step) % len(self._steps)
         self._paint()
-        self.query_one(f"#step-{self._at}").scroll_visible(animate=False)
+        self.query_one(f"#step-{self._index}").scroll_visible(animate=False)
 
     def action_copy(self) -> None:
-        self._copy(self._steps[self._at].command)
+        self._copy(self._steps[self._index].command)
 
     def action_leave(self) -> None:
         self.dismiss(None)

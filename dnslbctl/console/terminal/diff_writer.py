@@ -81,13 +81,13 @@ class ShadowScreen:
                     row, column = row + 1, 1
                 case "text":
                     text = token["text"]
-                    for first, end in self._changed_ranges(row, column, style, text):
-                        if self._cursor != (row, column + first):
-                            yield f"\x1b[{row};{column + first}H"
+                    for start, end in self._changed_ranges(row, column, style, text):
+                        if self._cursor != (row, column + start):
+                            yield f"\x1b[{row};{column + start}H"
                         if style != sent_style:
                             yield f"\x1b[0;{style}m" if style else "\x1b[m"
                             sent_style = style
-                        yield text[first:end]
+                        yield text[start:end]
                         self._cursor = row, column + cell_len(text[:end])
                     column += cell_len(text)
                     if column > self.size[0] + 1 or row > self.size[1]:
@@ -106,50 +106,50 @@ class ShadowScreen:
         self, row: int, column: int, style: str, text: str
     ) -> Iterator[tuple[int, int]]:
         """Record `text` in the shadow copy, and yield the (start, end) of each changed part."""
-        known = self._rows.setdefault(row, [])
-        known += [None] * (column + cell_len(text) - len(known))
+        row_cells = self._rows.setdefault(row, [])
+        row_cells += [None] * (column + cell_len(text) - len(row_cells))
         span = slice(column, column + cell_len(text))
-        if not text.isascii() and any(get_character_cell_size(one) != 1 for one in text):
-            known[span] = [None] * cell_len(text)
+        if not text.isascii() and any(get_character_cell_size(char) != 1 for char in text):
+            row_cells[span] = [None] * cell_len(text)
             yield 0, len(text)
             return
-        before, cells = known[span], [(style, character) for character in text]
-        if before == cells:
+        old_cells, cells = row_cells[span], [(style, character) for character in text]
+        if old_cells == cells:
             return
-        known[span] = cells
-        differ = [i for i, cell in enumerate(cells) if cell != before[i]]
-        first = last = differ[0]
-        for i in differ:
-            if i > last + _RESENT_CELLS_MAX:
-                yield first, last + 1
-                first = i
-            last = i
-        yield first, last + 1
+        row_cells[span] = cells
+        changed_indexes = [i for i, cell in enumerate(cells) if cell != old_cells[i]]
+        run_start = run_end = changed_indexes[0]
+        for i in changed_indexes:
+            if i > run_end + _RESENT_CELLS_MAX:
+                yield run_start, run_end + 1
+                run_start = i
+            run_end = i
+        yield run_start, run_end + 1
 
 
 class DiffingDriver(LinuxDriver):
     """A Textual terminal driver that writes only changed cells and reassembles split arrow keys."""
 
     def write(self, data: str) -> None:
-        if changed := self._painted.filter_unchanged(data):
-            super().write(changed)
+        if changed_data := self._shadow_screen.filter_unchanged(data):
+            super().write(changed_data)
 
     def start_application_mode(self) -> None:
-        self._painted = ShadowScreen(self._get_terminal_size())
-        self._pieces = EscapeSequenceBuffer(super().process_message)
+        self._shadow_screen = ShadowScreen(self._get_terminal_size())
+        self._escape_buffer = EscapeSequenceBuffer(super().process_message)
         super().start_application_mode()  # type: ignore[no-untyped-call]
         previous_handler = signal.getsignal(signal.SIGWINCH)
 
-        def forget(number: int, frame: FrameType | None) -> None:
-            self._painted.size = self._get_terminal_size()
-            self._painted.is_known = False
+        def on_resize(signum: int, frame: FrameType | None) -> None:
+            self._shadow_screen.size = self._get_terminal_size()
+            self._shadow_screen.is_known = False
             if callable(previous_handler):
-                previous_handler(number, frame)
+                previous_handler(signum, frame)
 
-        signal.signal(signal.SIGWINCH, forget)
+        signal.signal(signal.SIGWINCH, on_resize)
 
     def process_message(self, message: Message) -> None:
         """Forward an input message, and invalidate the screen copy if it reports a resize."""
         if isinstance(message, Resize):
-            self._painted.is_known = False
-        self._pieces.feed(message)
+            self._shadow_screen.is_known = False
+        self._escape_buffer.feed(message)

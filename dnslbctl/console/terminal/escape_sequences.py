@@ -12,7 +12,7 @@ from collections.abc import Callable
 from textual.events import Key
 from textual.message import Message
 
-LATE_S = 0.3
+SEQUENCE_TIMEOUT_S = 0.3
 """Seconds to wait for the rest of a sequence, on top of Textual's 0.1 s. This also delays `esc`."""
 _KEYS = {"A": "up", "B": "down", "C": "right", "D": "left", "H": "home", "F": "end"}
 _SEQUENCE_PREFIXES = ("\x1b", "\x1b[", "\x1bO")
@@ -26,23 +26,23 @@ class EscapeSequenceBuffer:
 
     def __init__(self, send: Callable[[Message], None]) -> None:
         self._send = send
-        self._held: list[Key] = []
+        self._buffered_keys: list[Key] = []
         self._lock = threading.Lock()
         self._timer: threading.Timer | None = None
 
     def feed(self, message: Message) -> None:
         with self._lock:
             if isinstance(message, Key) and message.character:
-                text = "".join([str(key.character) for key in (*self._held, message)])
+                text = "".join([str(key.character) for key in (*self._buffered_keys, message)])
                 if text[:-1] in _SEQUENCE_PREFIXES[1:] and text[-1] in _KEYS:
-                    self._held.clear()
+                    self._buffered_keys.clear()
                     message = Key(_KEYS[text[-1]], None)
                 elif text in _SEQUENCE_PREFIXES or message.character == _SEQUENCE_PREFIXES[0]:
                     if text not in _SEQUENCE_PREFIXES:
                         # The buffered key was a real escape key, so forward it. The new key may
                         # start another sequence.
                         self._flush()
-                    self._held.append(message)
+                    self._buffered_keys.append(message)
                     self._start_timer()
                     return
             self._flush()
@@ -50,7 +50,7 @@ class EscapeSequenceBuffer:
 
     def _start_timer(self) -> None:
         if self._timer is None:
-            self._timer = threading.Timer(LATE_S, self._on_timeout)
+            self._timer = threading.Timer(SEQUENCE_TIMEOUT_S, self._on_timeout)
             self._timer.daemon = True
             self._timer.start()
 
@@ -63,6 +63,6 @@ class EscapeSequenceBuffer:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-        held, self._held = self._held, []
-        for key in held:
+        keys, self._buffered_keys = self._buffered_keys, []
+        for key in keys:
             self._send(key)

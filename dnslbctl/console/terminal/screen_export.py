@@ -8,13 +8,13 @@ from textual.screen import Screen
 
 from dnslb.api.codec import to_time
 
-_FRAMES = str.maketrans(dict.fromkeys("│┃╭╮╰╯", " "))
+_BORDER_TO_SPACE = str.maketrans(dict.fromkeys("│┃╭╮╰╯", " "))
 
 
 def text_of(screen: Screen[object]) -> str:
     """Return the screen's text, without the vertical borders of panes."""
     strips = screen._compositor.render_strips(screen.size)
-    return "".join(f"{strip.text.translate(_FRAMES).rstrip()}\n" for strip in strips)
+    return "".join(f"{strip.text.translate(_BORDER_TO_SPACE).rstrip()}\n" for strip in strips)
 
 
 def save(text: str, wall_s: float) -> str:
@@ -22,8 +22,8 @@ def save(text: str, wall_s: float) -> str:
 
     Raises OSError if the file exists or cannot be written.
     """
-    when = to_time(wall_s)[:19].replace(":", "")
-    path = os.path.abspath(f"dnslb-{when}Z.txt")
+    timestamp = to_time(wall_s)[:19].replace(":", "")
+    path = os.path.abspath(f"dnslb-{timestamp}Z.txt")
     with open(path, "x", encoding="utf-8") as file:
         file.write(text)
     return path

@@ -65,7 +65,7 @@ LIGHT = Palette(
 )
 
 
-def _coloured(palette: Palette) -> dict[str, str]:
+def _colour_styles(palette: Palette) -> dict[str, str]:
     return {
         "": "",
         "ok": palette.blue,
@@ -81,7 +81,7 @@ def _coloured(palette: Palette) -> dict[str, str]:
     }
 
 
-_GREY = {
+_MONOCHROME_STYLES = {
     "": "",
     "ok": "",
     "warn": "bold",
@@ -109,7 +109,7 @@ class TextStyler:
 
     def set_palette(self, palette: Palette) -> None:
         self.palette = palette
-        tones = _coloured(palette) if self.colour else _GREY
+        tones = _colour_styles(palette) if self.colour else _MONOCHROME_STYLES
         self._styles = {tone: Style.parse(text) for tone, text in tones.items()}
 
     def cursor(self, *, has_focus: bool) -> Style:
@@ -130,11 +130,11 @@ class TextStyler:
     def text(self, lines: Iterable[Line]) -> Text:
         """Join lines of toned spans into one Rich text."""
         text = Text()
-        for number, line in enumerate(lines):
-            if number:
+        for index, line in enumerate(lines):
+            if index:
                 text.append("\n")
-            for words, tone in line:
-                text.append(self.displayable(words), self._styles[tone])
+            for span_text, tone in line:
+                text.append(self.displayable(span_text), self._styles[tone])
         return text
 
     def label(self, tone: str) -> Style:

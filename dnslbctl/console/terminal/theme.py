@@ -10,7 +10,7 @@ PALETTES = {"dnslb-dark": DARK, "dnslb-light": LIGHT}
 
 
 def name_of(palette: Palette) -> str:
-    return next(name for name, one in PALETTES.items() if one is palette)
+    return next(name for name, candidate in PALETTES.items() if candidate is palette)
 
 
 def variables(palette: Palette) -> dict[str, str]:

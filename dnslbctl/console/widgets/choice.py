@@ -41,8 +41,8 @@ class Choice(Widget, can_focus=True):
 
     def _fits(self, width: int) -> bool:
         """Return whether all options fit on one line."""
-        mark = 2 if self._styler.unicode else 4
-        return sum(len(label) + mark + 3 for label in self._labels) - 3 <= width
+        mark_width = 2 if self._styler.unicode else 4
+        return sum(len(label) + mark_width + 3 for label in self._labels) - 3 <= width
 
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
         return 1 if self._fits(width) else min(len(self._options), LINES_MAX)
@@ -50,27 +50,27 @@ class Choice(Widget, can_focus=True):
     def render(self) -> Text:
         fits_one_line = self._fits(self.size.width)
         count = len(self._options)
-        first, end = 0, count
+        start, end = 0, count
         if not fits_one_line:
-            first = min(max(self.chosen - LINES_MAX // 2, 0), max(count - LINES_MAX, 0))
-            end = min(first + LINES_MAX, count)
+            start = min(max(self.chosen - LINES_MAX // 2, 0), max(count - LINES_MAX, 0))
+            end = min(start + LINES_MAX, count)
         text = Text(no_wrap=True, overflow="ellipsis")
-        for i in range(first, end):
-            if i > first:
+        for i in range(start, end):
+            if i > start:
                 text.append("   " if fits_one_line else "\n")
             self._append(text, i)
-            if i == first > 0:
-                text.append(f"   {first} more above", self._styler.style("dim"))
+            if i == start > 0:
+                text.append(f"   {start} more above", self._styler.style("dim"))
             if i == end - 1 < count - 1:
                 text.append(f"   {count - end} more below", self._styler.style("dim"))
         return text
 
     def _append(self, text: Text, i: int) -> None:
-        on, off = ("●", "○") if self._styler.unicode else ("(*)", "( )")
+        on_mark, off_mark = ("●", "○") if self._styler.unicode else ("(*)", "( )")
         is_chosen = i == self.chosen
         tone = ("key" if self.has_focus else "bold") if is_chosen else "dim"
         style = self._styler.style(tone) + Style.from_meta({"option": i})
-        text.append(f"{on if is_chosen else off} {self._labels[i]}", style)
+        text.append(f"{on_mark if is_chosen else off_mark} {self._labels[i]}", style)
 
     def on_focus(self) -> None:
         self.refresh()
@@ -78,8 +78,8 @@ class Choice(Widget, can_focus=True):
     def on_blur(self) -> None:
         self.refresh()
 
-    def step(self, by: int) -> None:
-        self.chosen = (self.chosen + by) % len(self._options)
+    def step(self, offset: int) -> None:
+        self.chosen = (self.chosen + offset) % len(self._options)
 
     def on_click(self, event: Click) -> None:
         if (index := event.style.meta.get("option")) is not None:

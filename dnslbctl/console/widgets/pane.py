@@ -96,8 +96,8 @@ class Pane(Vertical):
         details.
         """
         if self._fits_rows:
-            room = self.content_size.height - self.reserved_lines
-            self.rows.styles.height = max(self.rows.full_height(room), 2)
+            free_lines = self.content_size.height - self.reserved_lines
+            self.rows.styles.height = max(self.rows.full_height(free_lines), 2)
 
     def full_height(self, limit: int, detail_lines_min: int = 0) -> int:
         """Return the height that shows all content, counting at most `limit` lines of rows.

@@ -94,7 +94,7 @@ class RowList(Widget, can_focus=True):
     it, it stays on its key instead, until `g` resets it.
 
     `row_of` returns a row's cells, and `columns_of` the columns for a width. `is_worst` is false
-    for headings, which the initial cursor skips. `marked` holds the marked keys, and `clock`
+    for headings, which the initial cursor skips. `marked_keys` holds the marked keys, and `clock`
     returns monotonic seconds.
     """
 
@@ -117,7 +117,7 @@ class RowList(Widget, can_focus=True):
         styler: TextStyler,
         *,
         is_worst: Callable[[Hashable], bool] | None = None,
-        marked: Container[Hashable] = (),
+        marked_keys: Container[Hashable] = (),
         clock: Callable[[], float],
         name: str | None = None,
     ) -> None:
@@ -126,7 +126,7 @@ class RowList(Widget, can_focus=True):
         self.keys: Sequence[Hashable] = ()
         self.key: Hashable | None = None
         # The text shown when there are no rows.
-        self.empty = ""
+        self.empty_text = ""
         self.sorted_by = ""
         """The title of the column that has the sort indicator."""
         self.wraps = False
@@ -139,23 +139,23 @@ class RowList(Widget, can_focus=True):
         self._columns_of = columns_of
         self._styler = styler
         self._is_worst = is_worst
-        self._marked = marked
+        self._marked_keys = marked_keys
         self._clock = clock
         self._used_at = self._jumped_at = -math.inf
         self._is_moved = False
         self._thumb = "┃" if styler.unicode else "#"
-        self._gap = "…" if styler.unicode else "~"
+        self._ellipsis = "…" if styler.unicode else "~"
         self._mark = "●" if styler.unicode else "*"
         self._sort_mark = "▾" if styler.unicode else "*"
         self._index = 0
-        self._top = 0
+        self._top_index = 0
         # The index and width of each visible column.
         self._layout: list[tuple[int, int]] = []
         self._last_size = Size(0, 0)
         """The widget's size, or its last size while it is hidden."""
         # The content last drawn on each line.
-        self._drawn: dict[int, object] = {}
-        self._base: Style | None = None
+        self._drawn_lines: dict[int, object] = {}
+        self._base_style: Style | None = None
         """The cached `rich_style`, which takes longer to compute than a line takes to draw."""
 
     # ----------------------------------------------------------------------------------- content
@@ -166,21 +166,21 @@ class RowList(Widget, can_focus=True):
         A cursor that the user moved stays on its key, or on its position if the key is gone.
         `by_user` means that the user requested the new list, so a cursor jump is expected.
         """
-        before = self.key
+        previous_key = self.key
         self.keys = keys
-        if not self._is_moved or before is None:
+        if not self._is_moved or previous_key is None:
             self._index = self._most_urgent_index
-            self._top = 0
-        elif not (self._index < len(keys) and keys[self._index] == before):
+            self._top_index = 0
+        elif not (self._index < len(keys) and keys[self._index] == previous_key):
             try:
-                self._index = keys.index(before)
+                self._index = keys.index(previous_key)
             except ValueError:
                 self._index = min(self._index, max(len(keys) - 1, 0))
         self.key = keys[self._index] if keys else None
         self._scroll_to_cursor()
         self.repaint_changed()
-        if self.key != before:
-            if before is not None and not by_user:
+        if self.key != previous_key:
+            if previous_key is not None and not by_user:
                 self._jumped_at = self._clock()
             self.post_message(CursorMoved(self, self.key))
 
@@ -196,9 +196,9 @@ class RowList(Widget, can_focus=True):
         """Return whether an update moved another row under the cursor too recently for the user to
         have noticed. Each such jump is reported only once.
         """
-        is_late = self._clock() - self._jumped_at < JUMPED_S
+        is_recent = self._clock() - self._jumped_at < JUMPED_S
         self._jumped_at = -math.inf
-        return is_late
+        return is_recent
 
     @property
     def _most_urgent_index(self) -> int:
@@ -215,7 +215,7 @@ class RowList(Widget, can_focus=True):
 
     def repaint_changed(self) -> None:
         """Repaint the visible lines whose content changed."""
-        self._base = None
+        self._base_style = None
         if self.size and self.size != self._last_size:
             # Handle the resize here, because Textual does not always send a resize event when a
             # hidden widget is shown again.
@@ -223,7 +223,7 @@ class RowList(Widget, can_focus=True):
             return
         self._map_lines()
         for y in range(self._last_size.height):
-            if self._drawn.get(y) != self._line_content(y):
+            if self._drawn_lines.get(y) != self._line_content(y):
                 self._repaint(y)
 
     def _repaint(self, y: int) -> None:
@@ -233,26 +233,26 @@ class RowList(Widget, can_focus=True):
         """Recompute the visible columns and their widths."""
         self.columns = self._columns_of(self._last_size.width)
         width = self._last_size.width - 3
-        shown = list(enumerate(self.columns))
+        visible_columns = list(enumerate(self.columns))
 
         def needed_width() -> int:
-            return sum((column.width or column.least) + 2 for _, column in shown)
+            return sum((column.width or column.min_width) + 2 for _, column in visible_columns)
 
-        while needed_width() > width and any(column.drop for _, column in shown):
-            shown.remove(max(shown, key=lambda one: one[1].drop))
+        while needed_width() > width and any(column.drop_rank for _, column in visible_columns):
+            visible_columns.remove(max(visible_columns, key=lambda entry: entry[1].drop_rank))
         spare = max(width - needed_width(), 0)
-        weights = sum(column.weight for _, column in shown if not column.width)
+        total_weight = sum(column.weight for _, column in visible_columns if not column.width)
         self._layout = []
-        left = width
-        for i, column in shown:
-            cells = column.width or column.least + spare * column.weight // weights
+        remaining_width = width
+        for i, column in visible_columns:
+            cell_width = column.width or column.min_width + spare * column.weight // total_weight
             # Narrow a column at the pane's edge, so that its cells are cut with a mark.
-            if left > 0:
-                self._layout.append((i, min(cells, left)))
-            left -= cells + 2
+            if remaining_width > 0:
+                self._layout.append((i, min(cell_width, remaining_width)))
+            remaining_width -= cell_width + 2
         self._scroll_to_cursor()
-        self._drawn.clear()
-        self._base = None
+        self._drawn_lines.clear()
+        self._base_style = None
         self.refresh()
 
     # ----------------------------------------------------------------------------------- drawing
@@ -260,15 +260,15 @@ class RowList(Widget, can_focus=True):
     def _lines_of(self, index: int) -> list[Sequence[Span]]:
         """Return the cells of each line of a row. Continuation lines hold only the sentence."""
         cells = self.row_of(self.keys[index])
-        prose = [(i, width) for i, width in self._layout if self.columns[i].prose]
-        if not (self.wraps and cells and prose):
+        prose_columns = [(i, width) for i, width in self._layout if self.columns[i].is_prose]
+        if not (self.wraps and cells and prose_columns):
             return [cells]
-        at, width = prose[0]
-        text, tone = cells[at]
-        first, *rest = _wrap(self._styler.displayable(text), width)
+        prose_index, width = prose_columns[0]
+        text, tone = cells[prose_index]
+        first_line, *extra_lines = _wrap(self._styler.displayable(text), width)
         return [
-            (*cells[:at], (first, tone), *cells[at + 1 :]),
-            *((*[("", "")] * at, (line, tone)) for line in rest),
+            (*cells[:prose_index], (first_line, tone), *cells[prose_index + 1 :]),
+            *((*[("", "")] * prose_index, (line, tone)) for line in extra_lines),
         ]
 
     def _height_of(self, index: int) -> int:
@@ -281,92 +281,92 @@ class RowList(Widget, can_focus=True):
     def _map_lines(self) -> None:
         """Assign the rows from the scroll position onwards to the visible lines."""
         self._lines = []
-        for index in range(self._top, len(self.keys)):
+        for index in range(self._top_index, len(self.keys)):
             if len(self._lines) >= self._view_rows:
                 break
             self._lines += [(index, part) for part in range(self._height_of(index))]
 
-    def _top_to_show(self, last: int) -> int:
-        """Return the smallest scroll position at which row `last` is completely visible."""
-        room = self._view_rows
-        for index in range(last, -1, -1):
-            room -= self._height_of(index)
-            if room < 0:
-                return min(index + 1, last)
+    def _top_to_show(self, last_index: int) -> int:
+        """Return the smallest scroll position at which row `last_index` is completely visible."""
+        free_lines = self._view_rows
+        for index in range(last_index, -1, -1):
+            free_lines -= self._height_of(index)
+            if free_lines < 0:
+                return min(index + 1, last_index)
         return 0
 
     def _line_content(self, y: int) -> object:
         """Return a comparable description of line `y`, used to draw it and to detect changes."""
-        thumb = self._has_thumb(y)
+        has_thumb = self._has_thumb(y)
         if y == 0 and self.keys:
-            return True, self.sorted_by, thumb
+            return True, self.sorted_by, has_thumb
         if not 0 < y <= len(self._lines):
-            return False, self.empty if y == 0 else "", thumb
+            return False, self.empty_text if y == 0 else "", has_thumb
         index, part = self._lines[y - 1]
         key, lines = self.keys[index], self._lines_of(index)
         highlight = (
             (_SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED) if key == self.key else 0
         )
-        edge = (">" if highlight and not part else " ") + (
-            self._mark if key in self._marked else " "
+        gutter = (">" if highlight and not part else " ") + (
+            self._mark if key in self._marked_keys else " "
         )
         # The row may have become shorter since its lines were mapped.
-        return tuple(lines[part]) if part < len(lines) else (), highlight, thumb, edge
+        return tuple(lines[part]) if part < len(lines) else (), highlight, has_thumb, gutter
 
     def _has_thumb(self, y: int) -> bool:
         """Return whether the scrollbar thumb covers line `y`."""
         view, total = self._view_rows, len(self.keys)
         if y == 0 or total <= self._rows_in_view:
             return False
-        first = self._top * view // total
-        return first < y <= first + max(view * self._rows_in_view // total, 1)
+        thumb_top = self._top_index * view // total
+        return thumb_top < y <= thumb_top + max(view * self._rows_in_view // total, 1)
 
     @property
     def _rows_in_view(self) -> int:
-        return self._lines[-1][0] - self._top + 1 if self._lines else 0
+        return self._lines[-1][0] - self._top_index + 1 if self._lines else 0
 
     @property
     def _view_rows(self) -> int:
         return max(self._last_size.height - 1, 1)
 
     def render_line(self, y: int) -> Strip:
-        content = self._drawn[y] = self._line_content(y)
-        base = self._base = self._base or self.rich_style
+        content = self._drawn_lines[y] = self._line_content(y)
+        base_style = self._base_style = self._base_style or self.rich_style
         match content:
-            case (tuple() as cells, int() as highlight, bool() as thumb, str() as edge):
-                style = base
+            case (tuple() as cells, int() as highlight, bool() as has_thumb, str() as edge):
+                style = base_style
                 if highlight:
                     style += self._styler.cursor(has_focus=highlight == _SELECTED_FOCUSED)
-                return self._strip(cells, style, edge, thumb=thumb)
+                return self._strip(cells, style, edge, has_thumb=has_thumb)
             case (True, _, _):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
-                return self._strip(cells, base, "  ", thumb=False)
-            case (False, str() as text, bool() as thumb):
-                text = self._cut(f"  {self._styler.displayable(text)}", self.size.width)
-                segments = [Segment(text, base + self._styler.style("dim"))]
-                return Strip(segments).adjust_cell_length(self.size.width, base)
+                return self._strip(cells, base_style, "  ", has_thumb=False)
+            case (False, str() as text, bool() as has_thumb):
+                text = self._truncate(f"  {self._styler.displayable(text)}", self.size.width)
+                segments = [Segment(text, base_style + self._styler.style("dim"))]
+                return Strip(segments).adjust_cell_length(self.size.width, base_style)
             case _:
                 raise AssertionError(content)
 
     def _heading(self, column: Column) -> str:
         return column.title + self._sort_mark * (column.title == self.sorted_by)
 
-    def _strip(self, cells: Sequence[Span], style: Style, mark: str, *, thumb: bool) -> Strip:
+    def _strip(self, cells: Sequence[Span], style: Style, mark: str, *, has_thumb: bool) -> Strip:
         segments = [Segment(mark, style)]
-        used = 2
+        used_width = 2
         for i, width in self._layout:
             text, tone = cells[i] if i < len(cells) else ("", "")
             text = self._styler.displayable(text)
-            if self.columns[i].prose and len(text) > width:
+            if self.columns[i].is_prose and len(text) > width:
                 text = self._abbreviate(text, width)
-            text = self._cut(text, width)
-            space = Segment(" " * (width - cell_len(text)), style)
-            words = Segment(text, style + self._styler.style(tone))
-            segments += [space, words] if self.columns[i].right else [words, space]
+            text = self._truncate(text, width)
+            padding = Segment(" " * (width - cell_len(text)), style)
+            content = Segment(text, style + self._styler.style(tone))
+            segments += [padding, content] if self.columns[i].align_right else [content, padding]
             segments.append(Segment("  ", style))
-            used += width + 2
-        strip = Strip(segments, used).adjust_cell_length(self.size.width - 1, style)
-        edge = Segment(self._thumb if thumb else " ", style + self._styler.style("dim"))
+            used_width += width + 2
+        strip = Strip(segments, used_width).adjust_cell_length(self.size.width - 1, style)
+        edge = Segment(self._thumb if has_thumb else " ", style + self._styler.style("dim"))
         return Strip([*strip, edge], self.size.width)
 
     def _abbreviate(self, text: str, width: int) -> str:
@@ -375,19 +375,19 @@ class RowList(Widget, can_focus=True):
         This drops a leading "name: " if the name is repeated later, and abbreviates very long names
         in the middle.
         """
-        head, _, rest = text.partition(": ")
-        if any("." in word and word in rest for word in head.split()):
-            text = rest
+        head, _, tail = text.partition(": ")
+        if any("." in word and word in tail for word in head.split()):
+            text = tail
         words = text.split(" ")
         for i in sorted(range(len(words)), key=lambda i: -len(words[i])):
-            surplus = len(" ".join(words)) - width
-            if surplus <= 0 or len(words[i]) <= NAME_MAX:
+            excess_length = len(" ".join(words)) - width
+            if excess_length <= 0 or len(words[i]) <= NAME_MAX:
                 break
-            kept = max(len(words[i]) - surplus, NAME_MAX) - 1
-            words[i] = words[i][: kept // 2] + self._gap + words[i][kept // 2 - kept :]
+            length = max(len(words[i]) - excess_length, NAME_MAX) - 1
+            words[i] = words[i][: length // 2] + self._ellipsis + words[i][length // 2 - length :]
         return " ".join(words)
 
-    def _cut(self, text: str, width: int) -> str:
+    def _truncate(self, text: str, width: int) -> str:
         if len(text) <= width and text.isascii():
             return text
         if cell_len(text) <= width:
@@ -410,15 +410,15 @@ class RowList(Widget, can_focus=True):
 
     def _scroll_to_cursor(self) -> None:
         if self.keys:
-            self._top = max(min(self._top, self._index), self._top_to_show(self._index))
-        self._top = min(self._top, self._top_to_show(len(self.keys) - 1))
+            self._top_index = max(min(self._top_index, self._index), self._top_to_show(self._index))
+        self._top_index = min(self._top_index, self._top_to_show(len(self.keys) - 1))
         self._map_lines()
 
     def _scroll(self, rows: int) -> None:
         """Scroll the view, moving the cursor only as far as needed to keep it visible."""
-        self._top = max(0, min(self._top + rows, self._top_to_show(len(self.keys) - 1)))
-        index = max(self._top, min(self._index, self._top + self._view_rows - 1))
-        while index > self._top and self._top_to_show(index) > self._top:
+        self._top_index = max(0, min(self._top_index + rows, self._top_to_show(len(self.keys) - 1)))
+        index = max(self._top_index, min(self._index, self._top_index + self._view_rows - 1))
+        while index > self._top_index and self._top_to_show(index) > self._top_index:
             index -= 1
         self._move_cursor_to(index)
 
@@ -428,11 +428,11 @@ class RowList(Widget, can_focus=True):
     def action_page(self, pages: int) -> None:
         self._move_cursor_to(self._index + pages * max(self._rows_in_view - 1, 1))
 
-    def action_edge(self, last: bool) -> None:
-        if last:
+    def action_edge(self, to_end: bool) -> None:
+        if to_end:
             self._move_cursor_to(len(self.keys) - 1)
         else:
-            self._top = 0
+            self._top_index = 0
             self._move_cursor_to(self._most_urgent_index)
             self._is_moved = False
 
@@ -447,7 +447,7 @@ class RowList(Widget, can_focus=True):
         if not self._is_moved:
             # Scroll to the top, because the first heading may have scrolled out of view while the
             # list was hidden.
-            self._top = 0
+            self._top_index = 0
         self.lay_out()
         self.post_message(CursorMoved(self, self.key))
 

@@ -29,7 +29,7 @@ class StyledText(Static):
         super().__init__(id=name, classes=classes, markup=False)
         self._styler = styler
         self._shown: Text | None = None
-        self._fits = (0, 0)
+        self._wrap_size = (0, 0)
         """The width at which the text was last wrapped, and the resulting number of lines."""
 
     def show(self, lines: Iterable[Line]) -> None:
@@ -41,10 +41,10 @@ class StyledText(Static):
         for label, *value in lines:
             indent = len(label[0])
             width = max(self.content_region.width - indent, _VALUE_WIDTH_MIN)
-            first, *rest = self._styler.text([value]).wrap(self.app.console, width)
+            first_line, *extra_lines = self._styler.text([value]).wrap(self.app.console, width)
             rows += [
-                self._styler.text([[label]]) + first,
-                *(Text(" " * indent) + one for one in rest),
+                self._styler.text([[label]]) + first_line,
+                *(Text(" " * indent) + extra_line for extra_line in extra_lines),
             ]
         self.show_text(Text("\n").join(rows))
 
@@ -54,8 +54,8 @@ class StyledText(Static):
         width = self.content_region.width
         if self._shown is None or not width:
             return 0
-        if width == self._fits[0]:
-            return self._fits[1]
+        if width == self._wrap_size[0]:
+            return self._wrap_size[1]
         return len(self._shown.wrap(self.app.console, width))
 
     def show_text(self, text: Text) -> None:
@@ -65,9 +65,9 @@ class StyledText(Static):
         # A layout of the whole screen costs more than a repaint, so request one only if the size
         # changes.
         width = self.content_region.width
-        fits = width, len(text.wrap(self.app.console, width)) if width else 0
-        self.update(text, layout=fits != self._fits)
-        self._fits = fits
+        wrap_size = width, len(text.wrap(self.app.console, width)) if width else 0
+        self.update(text, layout=wrap_size != self._wrap_size)
+        self._wrap_size = wrap_size
 
     def render_line(self, y: int) -> Strip:
         """Render a line, and mark the last visible one if the widget is too short for the text."""

@@ -26,13 +26,20 @@ from typing import Any
 
 from tests.bench.side_by_side.endpoints import CLOSED, KILLED, SILENT, Endpoint, Server
 from tests.bench.side_by_side.figures import Figures, as_markdown, as_text, rows
-from tests.bench.side_by_side.network import NoNetwork, OwnNetwork
+from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.observer import Observer
-from tests.bench.side_by_side.programs import ALL, Cluster, Missing, Program, Site, Task
-from tests.bench.side_by_side.watch import Watch
+from tests.bench.side_by_side.programs import (
+    ALL_PROGRAMS,
+    Cluster,
+    Program,
+    ProgramNotFound,
+    Site,
+    Task,
+)
+from tests.bench.side_by_side.watch import DnsWatcher
 from tests.system.ports import free_port
 
-SITES_EACH, SITE_SIZE, SITE_DEATHS = 2, 11, 5
+SITES_PER_KIND, SITE_SIZE, FAILURES_PER_SITE = 2, 11, 5
 """The sites per kind of failure, their addresses, and how many of those fail in a round.
 
 That is less than half: with more, dnslb waits for approval, and gdnsd returns all addresses.
@@ -41,20 +48,20 @@ PAUSE_S = (2.0, 3.0)
 """The time between two failures in one site, so that they do not count as an outage."""
 OUTAGE_S, RETURNS_S = 4.0, 1.0
 READY_S_MAX, RETURN_S_MAX, RESTART_S = 90.0, 30.0, 2.5
-SETTLE_S, REST_S = 1.0, 4.0
+SETTLE_S, IDLE_S = 1.0, 4.0
 ROUNDS_MAX = 10
 BUSY_MAX = 0.3
 
 
-def octet(address: str) -> int:
+def last_octet(address: str) -> int:
     return int(address.rpartition(".")[2])
 
 
-class Failed(Exception):
+class ProgramError(Exception):
     """A program did not do its work."""
 
-    def __init__(self, program: Program, what: str) -> None:
-        super().__init__(f"{program.title} is left out: it {what}")
+    def __init__(self, program: Program, problem: str) -> None:
+        super().__init__(f"{program.title} is left out: it {problem}")
         self.title = program.title
         self.log = program.log
 
@@ -63,26 +70,26 @@ class Round:
     """One run of all programs from start to stop. All failures in a site are of one kind."""
 
     def __init__(
-        self, stack: ExitStack, kinds: Sequence[str], network: OwnNetwork | None, seed: int
+        self, stack: ExitStack, kinds: Sequence[str], network: NetworkNamespace | None, seed: int
     ) -> None:
-        self.random = random.Random(seed)
+        self.rng = random.Random(seed)
         self.port = free_port()
-        self.kinds = [kind for kind in kinds for _ in range(SITES_EACH)]
+        self.kinds = [kind for kind in kinds for _ in range(SITES_PER_KIND)]
         self.sites: list[Site] = []
-        self.mortals: list[list[Endpoint]] = []
-        for number, kind in enumerate(self.kinds):
-            first = number * SITE_SIZE + 1
-            addresses = [f"127.0.1.{i}" for i in range(first, first + SITE_SIZE)]
-            self.sites.append(Site(f"{kind.partition(' ')[0]}{number}.example", addresses))
-            self.mortals.append([])
-            for address in addresses[:SITE_DEATHS]:
+        self.endpoints_to_fail: list[list[Endpoint]] = []
+        for index, kind in enumerate(self.kinds):
+            first_octet = index * SITE_SIZE + 1
+            addresses = [f"127.0.1.{i}" for i in range(first_octet, first_octet + SITE_SIZE)]
+            self.sites.append(Site(f"{kind.partition(' ')[0]}{index}.example", addresses))
+            self.endpoints_to_fail.append([])
+            for address in addresses[:FAILURES_PER_SITE]:
                 endpoint = Endpoint(address, self.port, kind, network)
-                stack.callback(endpoint.end)
+                stack.callback(endpoint.clean_up)
                 endpoint.open()
-                self.mortals[-1].append(endpoint)
-            others = Server(self.port, addresses[SITE_DEATHS:])
-            stack.callback(others.end)
-            others.tell("open")
+                self.endpoints_to_fail[-1].append(endpoint)
+            stable_server = Server(self.port, addresses[FAILURES_PER_SITE:])
+            stack.callback(stable_server.stop)
+            stable_server.send_command("open")
 
     def measure(
         self, stack: ExitStack, programs: Sequence[Program], figures: Sequence[Figures]
@@ -91,88 +98,92 @@ class Round:
         for program in programs:
             stack.callback(program.stop)
             program.start()
-        watch = Watch(programs, self.sites)
-        stack.callback(watch.close)
-        self.wait_until_ready(watch, programs)
-        for program, found, used_s in zip(programs, figures, self._rest(programs), strict=True):
-            found.cores.append(used_s / REST_S)
-            found.resident_mb.append(program.resident_mb)
-        self._let_die(watch)
-        pause_s = watch.pause_s_max
-        for observers, counts, found in zip(
-            watch.observers, watch.new_counts(), figures, strict=True
+        watcher = DnsWatcher(programs, self.sites)
+        stack.callback(watcher.close)
+        self.wait_until_ready(watcher, programs)
+        for program, result, used_s in zip(
+            programs, figures, self._measure_idle_cpu(programs), strict=True
         ):
-            found.counts.add(counts)
-            found.deaths += SITES_EACH * SITE_DEATHS
+            result.cores.append(used_s / IDLE_S)
+            result.resident_mb.append(program.resident_mb)
+        self._run_failures(watcher)
+        pause_s = watcher.pause_s_max
+        for observers, counts, result in zip(
+            watcher.observers, watcher.new_counts(), figures, strict=True
+        ):
+            result.counts.add(counts)
+            result.failures += SITES_PER_KIND * FAILURES_PER_SITE
             for kind, observer in zip(self.kinds, observers, strict=True):
-                found.left_s[kind] += observer.left_s
-                found.returned_s += observer.returned_s
-        self._restart(watch, programs, figures)
+                result.withdrawal_times_s[kind] += observer.withdrawal_times_s
+                result.republish_times_s += observer.republish_times_s
+        self._restart(watcher, programs, figures)
         for program in programs:
-            if program.has_ended:
-                raise Failed(program, "ended by itself")
+            if program.has_exited:
+                raise ProgramError(program, "ended by itself")
         return pause_s
 
-    def wait_until_ready(self, watch: Watch, programs: Sequence[Program]) -> None:
-        everyone = [frozenset(map(octet, site.addresses)) for site in self.sites]
+    def wait_until_ready(self, watcher: DnsWatcher, programs: Sequence[Program]) -> None:
+        all_octets = [frozenset(map(last_octet, site.addresses)) for site in self.sites]
 
         def is_ready(observers: Sequence[Observer]) -> bool:
-            return [observer.shown for observer in observers] == everyone
+            return [observer.published_octets for observer in observers] == all_octets
 
         def is_decided() -> bool:
-            return all(map(is_ready, watch.observers)) or any(p.has_ended for p in programs)
+            return all(map(is_ready, watcher.observers)) or any(p.has_exited for p in programs)
 
-        watch.run(READY_S_MAX, until=is_decided)
+        watcher.run(READY_S_MAX, until=is_decided)
         for program in programs:
-            if program.has_ended:
-                raise Failed(program, "ended by itself")
-        for observers, program in zip(watch.observers, programs, strict=True):
+            if program.has_exited:
+                raise ProgramError(program, "ended by itself")
+        for observers, program in zip(watcher.observers, programs, strict=True):
             if not is_ready(observers):
-                raise Failed(program, "did not publish all addresses")
+                raise ProgramError(program, "did not publish all addresses")
             for observer in observers:
                 observer.begin()
-        watch.new_counts()
+        watcher.new_counts()
 
-    def _rest(self, programs: Sequence[Program]) -> list[float]:
+    def _measure_idle_cpu(self, programs: Sequence[Program]) -> list[float]:
         """Measure each program's CPU time while there are no changes and no queries."""
         time.sleep(SETTLE_S)
-        before = [program.cpu_s for program in programs]
-        time.sleep(REST_S)
-        return [program.cpu_s - b for program, b in zip(programs, before, strict=True)]
+        cpu_before = [program.cpu_s for program in programs]
+        time.sleep(IDLE_S)
+        return [program.cpu_s - b for program, b in zip(programs, cpu_before, strict=True)]
 
-    def _let_die(self, watch: Watch) -> None:
+    def _run_failures(self, watcher: DnsWatcher) -> None:
         """Fail a site's endpoints one after the other, then restore all but the first."""
         script: list[tuple[float, Callable[[], None]]] = []
-        for site, mortals in enumerate(self.mortals):
-            at = self.random.uniform(0, PAUSE_S[0])
+        for site, endpoints in enumerate(self.endpoints_to_fail):
+            fail_at = self.rng.uniform(0, PAUSE_S[0])
             # In a random order: programs check one endpoint after another, at a pace of their own.
-            for endpoint in self.random.sample(mortals, len(mortals)):
-                script.append((at, partial(self._die, endpoint, watch, site)))
-                at += self.random.uniform(*PAUSE_S)
-        back_at = max(at for at, _ in script) + OUTAGE_S
-        for site, mortals in enumerate(self.mortals):
-            for endpoint in mortals[1:]:
-                at = back_at + self.random.uniform(0, RETURNS_S)
-                script.append((at, partial(self._recover, endpoint, watch, site)))
-        watch.run(
-            back_at + RETURNS_S + RETURN_S_MAX,
+            for endpoint in self.rng.sample(endpoints, len(endpoints)):
+                script.append((fail_at, partial(self._fail, endpoint, watcher, site)))
+                fail_at += self.rng.uniform(*PAUSE_S)
+        recover_at = max(fail_at for fail_at, _ in script) + OUTAGE_S
+        for site, endpoints in enumerate(self.endpoints_to_fail):
+            for endpoint in endpoints[1:]:
+                fail_at = recover_at + self.rng.uniform(0, RETURNS_S)
+                script.append((fail_at, partial(self._recover, endpoint, watcher, site)))
+        watcher.run(
+            recover_at + RETURNS_S + RETURN_S_MAX,
             script,
-            until=lambda: not any(o.is_waiting for observers in watch.observers for o in observers),
+            until=lambda: (
+                not any(o.is_waiting for observers in watcher.observers for o in observers)
+            ),
             sparing=True,
         )
 
-    def _die(self, endpoint: Endpoint, watch: Watch, site: int) -> None:
-        at = endpoint.die()
-        for observers in watch.observers:
-            observers[site].note_death(octet(endpoint.address), at)
+    def _fail(self, endpoint: Endpoint, watcher: DnsWatcher, site: int) -> None:
+        failed_at = endpoint.fail()
+        for observers in watcher.observers:
+            observers[site].note_failure(last_octet(endpoint.address), failed_at)
 
-    def _recover(self, endpoint: Endpoint, watch: Watch, site: int) -> None:
-        at = endpoint.recover()
-        for observers in watch.observers:
-            observers[site].note_return(octet(endpoint.address), at)
+    def _recover(self, endpoint: Endpoint, watcher: DnsWatcher, site: int) -> None:
+        recovered_at = endpoint.recover()
+        for observers in watcher.observers:
+            observers[site].note_recovery(last_octet(endpoint.address), recovered_at)
 
     def _restart(
-        self, watch: Watch, programs: Sequence[Program], figures: Sequence[Figures]
+        self, watcher: DnsWatcher, programs: Sequence[Program], figures: Sequence[Figures]
     ) -> None:
         """Restart each program in turn, while some endpoints are down."""
         seconds = 0.0
@@ -181,17 +192,17 @@ class Round:
             thread = threading.Thread(target=program.restart)
             thread.start()
             try:
-                seconds += watch.run(RESTART_S)
+                seconds += watcher.run(RESTART_S)
             finally:
                 thread.join()
-        seconds += watch.run(RESTART_S)
-        for counts, found in zip(watch.new_counts(), figures, strict=True):
-            each_s = seconds / counts.asked
-            found.restart.append(
+        seconds += watcher.run(RESTART_S)
+        for counts, result in zip(watcher.new_counts(), figures, strict=True):
+            per_query_s = seconds / counts.queries
+            result.restart.append(
                 (
-                    (counts.asked - counts.answered) * each_s,
-                    counts.healthy_missing * each_s,
-                    counts.dead_again * each_s,
+                    (counts.queries - counts.responses) * per_query_s,
+                    counts.healthy_missing * per_query_s,
+                    counts.down_republished * per_query_s,
                 )
             )
 
@@ -202,10 +213,10 @@ def machine_busy_s() -> float:
     return (sum(fields) - fields[3] - fields[4]) / os.sysconf("SC_CLK_TCK")
 
 
-def own_s() -> float:
+def own_cpu_s() -> float:
     """Return the CPU time of this process and of its finished children."""
-    uses = resource.getrusage(resource.RUSAGE_SELF), resource.getrusage(resource.RUSAGE_CHILDREN)
-    return sum(use.ru_utime + use.ru_stime for use in uses)
+    usages = resource.getrusage(resource.RUSAGE_SELF), resource.getrusage(resource.RUSAGE_CHILDREN)
+    return sum(usage.ru_utime + usage.ru_stime for usage in usages)
 
 
 def describe_machine() -> str:
@@ -221,63 +232,65 @@ def describe_machine() -> str:
     )
 
 
-def installed(
+def find_installed(
     programs: Sequence[type[Program]],
 ) -> tuple[list[type[Program]], list[str], list[str]]:
     """The programs that were found, their versions, and why others are left out."""
-    found: list[type[Program]] = []
-    versions, left_out = [], []
+    installed_programs: list[type[Program]] = []
+    versions, skip_notes = [], []
     for program in programs:
         try:
             version = program.version()
             if version not in versions:
                 versions.append(version)
-            found.append(program)
-        except Missing as missing:
-            left_out.append(f"{program.title} is left out: {missing}")
-    return found, versions, left_out
+            installed_programs.append(program)
+        except ProgramNotFound as exc:
+            skip_notes.append(f"{program.title} is left out: {exc}")
+    return installed_programs, versions, skip_notes
 
 
 def run_round(
     figures: dict[type[Program], Figures],
     interval_s: int,
     kinds: Sequence[str],
-    network: OwnNetwork | None,
+    network: NetworkNamespace | None,
     seed: int,
 ) -> float:
     """Adds to the figures of each program; returns the longest pause between two queries."""
     if not figures:
         return 0.0
     with tempfile.TemporaryDirectory(prefix="dnslb-peers-") as name, ExitStack() as stack:
-        this = Round(stack, kinds, network, seed)
-        task = Task(this.sites, this.port, interval_s)
+        bench_round = Round(stack, kinds, network, seed)
+        task = Task(bench_round.sites, bench_round.port, interval_s)
         programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(figures)]
-        return this.measure(stack, programs, list(figures.values()))
+        return bench_round.measure(stack, programs, list(figures.values()))
 
 
-def measure(wanted: argparse.Namespace) -> dict[str, Any]:
-    classes, versions, notes = installed([c for c in ALL if wanted.cluster or c is not Cluster])
+def measure(args: argparse.Namespace) -> dict[str, Any]:
+    classes, versions, notes = find_installed(
+        [c for c in ALL_PROGRAMS if args.cluster or c is not Cluster]
+    )
     network, kinds = None, [KILLED, CLOSED]
     try:
-        network = OwnNetwork()
+        network = NetworkNamespace()
         kinds.append(SILENT)
-    except NoNetwork as why:
-        notes.append(f"silent hosts are left out: {why}")
-    figures = {i: {c: Figures() for c in classes if c.interval_s_min <= i} for i in wanted.interval}
+    except NetworkSetupError as exc:
+        notes.append(f"silent hosts are left out: {exc}")
+    figures = {i: {c: Figures() for c in classes if c.interval_s_min <= i} for i in args.interval}
     pause_s = 0.0
-    began_at, busy_s, used_s = time.monotonic(), machine_busy_s(), own_s()
-    rounds = list(zip(range(wanted.rounds), cycle(wanted.interval)))
+    began_at, busy_s, used_s = time.monotonic(), machine_busy_s(), own_cpu_s()
+    rounds = list(zip(range(args.rounds), cycle(args.interval)))
     while rounds and any(figures.values()):
-        number, interval_s = rounds[0]
-        say(f"round {number + 1} of {wanted.rounds}, checks every {interval_s} s")
+        index, interval_s = rounds[0]
+        print_progress(f"round {index + 1} of {args.rounds}, checks every {interval_s} s")
         try:
-            this = run_round(figures[interval_s], interval_s, kinds, network, wanted.seed + number)
-        except Failed as failure:  # The round is repeated without that program.
-            say(f"{failure}:\n{failure.log}")
+            this = run_round(figures[interval_s], interval_s, kinds, network, args.seed + index)
+        except ProgramError as failure:  # The round is repeated without that program.
+            print_progress(f"{failure}:\n{failure.log}")
             notes.append(f"{failure}.")
             figures = {
-                i: {c: f for c, f in found.items() if c.title != failure.title}
-                for i, found in figures.items()
+                i: {c: f for c, f in results.items() if c.title != failure.title}
+                for i, results in figures.items()
             }
         else:
             pause_s = max(pause_s, this)
@@ -285,12 +298,12 @@ def measure(wanted: argparse.Namespace) -> dict[str, Any]:
     if not any(figures.values()):
         raise SystemExit("\n".join(["nothing was measured", *notes]))
     seconds = time.monotonic() - began_at
-    others = (machine_busy_s() - busy_s - (own_s() - used_s)) / seconds
+    other_load = (machine_busy_s() - busy_s - (own_cpu_s() - used_s)) / seconds
     notes.append(
-        f"Other programs used {max(0.0, others):.0%} of a core meanwhile.".replace("%", " %")
+        f"Other programs used {max(0.0, other_load):.0%} of a core meanwhile.".replace("%", " %")
     )
-    if others > BUSY_MAX:
-        say("the machine was busy: measure again when it is quiet")
+    if other_load > BUSY_MAX:
+        print_progress("the machine was busy: measure again when it is quiet")
     if network:
         network.close()
     return {
@@ -298,37 +311,37 @@ def measure(wanted: argparse.Namespace) -> dict[str, Any]:
         "versions": versions,
         "notes": notes,
         "seconds": round(seconds),
-        "cores_used_by_others": round(max(0.0, others), 2),
+        "cores_used_by_others": round(max(0.0, other_load), 2),
         "longest_pause_between_queries_s": round(pause_s, 3),
         "intervals": [
             {
                 "interval_s": interval_s,
-                "deaths_of_each_kind": max(each.deaths for each in found.values()),
-                "programs": {c.title: each.to_json() for c, each in found.items()},
+                "deaths_of_each_kind": max(result.failures for result in results.values()),
+                "programs": {c.title: result.to_json() for c, result in results.items()},
             }
-            for interval_s, found in figures.items()
-            if any(each.deaths for each in found.values())
+            for interval_s, results in figures.items()
+            if any(result.failures for result in results.values())
         ],
     }
 
 
-def say(what: str) -> None:
-    print(what, file=sys.stderr, flush=True)
+def print_progress(message: str) -> None:
+    print(message, file=sys.stderr, flush=True)
 
 
-def as_page(found: dict[str, Any], table: Callable[[Sequence[Sequence[str]]], str]) -> str:
+def format_report(results: dict[str, Any], table: Callable[[Sequence[Sequence[str]]], str]) -> str:
     """Each interval's table, below what it needs to be understood."""
-    parts = [f"{found['machine']}. {'; '.join(found['versions'])}."]
-    parts += found["notes"]
-    for interval in found["intervals"]:
+    parts = [f"{results['machine']}. {'; '.join(results['versions'])}."]
+    parts += results["notes"]
+    for interval in results["intervals"]:
         seconds = interval["interval_s"]
-        often = "every second" if seconds == 1 else f"every {seconds} seconds"
-        parts.append(f"Checks {often}, {interval['deaths_of_each_kind']} failures of each kind:")
+        cadence = "every second" if seconds == 1 else f"every {seconds} seconds"
+        parts.append(f"Checks {cadence}, {interval['deaths_of_each_kind']} failures of each kind:")
         parts.append(table(list(rows(interval["programs"]))))
     return "\n\n".join(parts)
 
 
-def positive(text: str) -> int:
+def positive_int(text: str) -> int:
     if not 1 <= int(text) <= ROUNDS_MAX:
         raise argparse.ArgumentTypeError(f"a number from 1 to {ROUNDS_MAX}")
     return int(text)
@@ -336,10 +349,10 @@ def positive(text: str) -> int:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/peers", description=__doc__)
-    parser.add_argument("--rounds", type=positive, default=4, help="of 45 s each (default 4)")
+    parser.add_argument("--rounds", type=positive_int, default=4, help="of 45 s each (default 4)")
     parser.add_argument(
         "--interval",
-        type=positive,
+        type=positive_int,
         nargs="+",
         default=[1, 2],
         help="seconds between two checks, in turn (default: 1 2; gdnsd takes 2 or more)",
@@ -351,18 +364,18 @@ def main() -> None:
     output.add_argument(
         "--markdown", action="store_true", help="as docs/reference/performance.md has it"
     )
-    wanted = parser.parse_args()
-    wanted.interval = list(dict.fromkeys(wanted.interval))
-    if wanted.rounds < len(wanted.interval):
+    args = parser.parse_args()
+    args.interval = list(dict.fromkeys(args.interval))
+    if args.rounds < len(args.interval):
         parser.error("each interval needs a round")
     # A shell starts what runs in the background with SIGINT ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     try:
-        found = measure(wanted)
+        results = measure(args)
     except KeyboardInterrupt:
         sys.exit(128 + signal.SIGINT)
-    if wanted.json:
-        print(json.dumps(found, indent=2))
+    if args.json:
+        print(json.dumps(results, indent=2))
     else:
-        print(as_page(found, as_markdown if wanted.markdown else as_text))
+        print(format_report(results, as_markdown if args.markdown else as_text))

@@ -8,7 +8,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.bench.side_by_side.network import OwnNetwork
+from tests.bench.side_by_side.network import NetworkNamespace
 
 KILLED, CLOSED, SILENT = "killed process", "closed listener", "silent host"
 _PROGRAM = Path(__file__).with_name("web_server.py")
@@ -21,7 +21,7 @@ class Server:
         command = [sys.executable, "-I", "-S", str(_PROGRAM), str(port), *addresses]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
 
-    def tell(self, command: str) -> None:
+    def send_command(self, command: str) -> None:
         assert self.process.stdin is not None
         self.process.stdin.write(f"{command}\n".encode())
         self.process.stdin.flush()
@@ -29,7 +29,7 @@ class Server:
     def kill(self) -> None:
         self.process.kill()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         self.process.kill()
         self.process.communicate()
 
@@ -37,7 +37,9 @@ class Server:
 class Endpoint:
     """One address that fails in the way that ``kind`` names."""
 
-    def __init__(self, address: str, port: int, kind: str, network: OwnNetwork | None) -> None:
+    def __init__(
+        self, address: str, port: int, kind: str, network: NetworkNamespace | None
+    ) -> None:
         self.address = address
         self.kind = kind
         self._network = network
@@ -47,37 +49,37 @@ class Endpoint:
         self._successor = Server(port, [address]) if kind == KILLED else None
 
     def open(self) -> None:
-        self._server.tell("open")
+        self._server.send_command("open")
 
-    def die(self) -> float:
+    def fail(self) -> float:
         """Make the change, and return the monotonic time at which it began."""
-        at = time.monotonic()
+        failed_at = time.monotonic()
         if self.kind == KILLED:
             self._server.kill()
         elif self.kind == CLOSED:
-            self._server.tell("close")
+            self._server.send_command("close")
         else:
             assert self._network is not None
-            self._network.silence(self.address)
+            self._network.blackhole(self.address)
             self._is_silent = True
-        return at
+        return failed_at
 
     def recover(self) -> float:
         """Make the change, and return the monotonic time at which it began."""
-        at = time.monotonic()
+        recovered_at = time.monotonic()
         if self.kind == SILENT:
-            self._speak()
+            self._restore_network()
         else:
-            (self._successor or self._server).tell("open")
-        return at
+            (self._successor or self._server).send_command("open")
+        return recovered_at
 
-    def _speak(self) -> None:
+    def _restore_network(self) -> None:
         if self._network is not None and self._is_silent:
             self._network.restore(self.address)
             self._is_silent = False
 
-    def end(self) -> None:
+    def clean_up(self) -> None:
         """Clean up, because the next round uses the same addresses."""
-        self._speak()
+        self._restore_network()
         for server in filter(None, (self._server, self._successor)):
-            server.end()
+            server.stop()

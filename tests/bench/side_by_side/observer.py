@@ -13,27 +13,29 @@ _RECORD = 16  # octets of an A record whose name is a pointer
 _NOERROR, _NXDOMAIN = 0, 3
 
 
-class Unreadable(Exception):
+class MalformedResponse(Exception):
     """A DNS response that this module cannot parse."""
 
 
-def make_query(name: str, number: int) -> bytes:
+def make_query(name: str, query_id: int) -> bytes:
     """Build a query for A records, with EDNS so that many of them fit into one datagram."""
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
     edns = b"\0" + (41).to_bytes(2) + (1232).to_bytes(2) + bytes(6)
-    head = number.to_bytes(2) + bytes.fromhex("0000 0001 0000 0000 0001")
-    return head + labels + bytes([0, 0, 1, 0, 1]) + edns
+    header = query_id.to_bytes(2) + bytes.fromhex("0000 0001 0000 0000 0001")
+    return header + labels + bytes([0, 0, 1, 0, 1]) + edns
 
 
-def read_answer(answer: bytes, question: bytes) -> frozenset[int] | None:
+def parse_response(response: bytes, query: bytes) -> frozenset[int] | None:
     """Return the last octet of each address, or None for an error response."""
-    rcode = answer[3] & 15
+    rcode = response[3] & 15
     if rcode not in (_NOERROR, _NXDOMAIN):
         return None
-    begin = len(question) - 11  # The question comes back without the EDNS record.
-    records = answer[begin : begin + _RECORD * int.from_bytes(answer[6:8])]
-    if answer[2] & 2 or records[::_RECORD].strip(b"\xc0"):
-        raise Unreadable(f"an answer that was cut off, or with other records: {answer.hex()}")
+    answer_offset = len(query) - 11  # The question comes back without the EDNS record.
+    records = response[answer_offset : answer_offset + _RECORD * int.from_bytes(response[6:8])]
+    if response[2] & 2 or records[::_RECORD].strip(b"\xc0"):
+        raise MalformedResponse(
+            f"an answer that was cut off, or with other records: {response.hex()}"
+        )
     return frozenset(records[_RECORD - 1 :: _RECORD])
 
 
@@ -42,70 +44,70 @@ class Counts:
     """Query counts.
 
     ``healthy_missing`` counts responses without a healthy address that was published before, and
-    ``dead_again`` those with a failed address that was already withdrawn.
+    ``down_republished`` those with a failed address that was already withdrawn.
     """
 
-    asked: int = 0
-    answered: int = 0
+    queries: int = 0
+    responses: int = 0
     healthy_missing: int = 0
-    dead_again: int = 0
+    down_republished: int = 0
 
     def add(self, other: Counts) -> None:
-        self.asked += other.asked
-        self.answered += other.answered
+        self.queries += other.queries
+        self.responses += other.responses
         self.healthy_missing += other.healthy_missing
-        self.dead_again += other.dead_again
+        self.down_republished += other.down_republished
 
 
 @dataclass(slots=True)
 class Observer:
     """Observes one name at one program.
 
-    ``left_s`` and ``returned_s`` are the seconds until responses reflected a failure and a
+    ``withdrawal_times_s`` and ``republish_times_s`` are the seconds until responses reflected a failure and a
     recovery.
     """
 
     counts: Counts = field(default_factory=Counts)
-    left_s: list[float] = field(default_factory=list)
-    returned_s: list[float] = field(default_factory=list)
-    shown: frozenset[int] = frozenset()
-    _leaving: dict[int, float] = field(default_factory=dict)
-    _returning: dict[int, float] = field(default_factory=dict)
-    _living: set[int] = field(default_factory=set)
-    _dead: set[int] = field(default_factory=set)
+    withdrawal_times_s: list[float] = field(default_factory=list)
+    republish_times_s: list[float] = field(default_factory=list)
+    published_octets: frozenset[int] = frozenset()
+    _failed_at: dict[int, float] = field(default_factory=dict)
+    _recovered_at: dict[int, float] = field(default_factory=dict)
+    _up_octets: set[int] = field(default_factory=set)
+    _down_octets: set[int] = field(default_factory=set)
 
     def begin(self) -> None:
         """Start with all published addresses healthy; they must stay published."""
-        self._living = set(self.shown)
+        self._up_octets = set(self.published_octets)
 
     @property
     def is_waiting(self) -> bool:
         """Return whether the responses have yet to reflect a failure or a recovery."""
-        return bool(self._leaving or self._returning)
+        return bool(self._failed_at or self._recovered_at)
 
-    def note_death(self, address: int, at: float) -> None:
-        self._living.discard(address)
-        self._returning.pop(address, None)
-        self._leaving[address] = at
+    def note_failure(self, address: int, failed_at: float) -> None:
+        self._up_octets.discard(address)
+        self._recovered_at.pop(address, None)
+        self._failed_at[address] = failed_at
 
-    def note_return(self, address: int, at: float) -> None:
-        self._dead.discard(address)
-        if self._leaving.pop(address, None) is None:
-            self._returning[address] = at
+    def note_recovery(self, address: int, recovered_at: float) -> None:
+        self._down_octets.discard(address)
+        if self._failed_at.pop(address, None) is None:
+            self._recovered_at[address] = recovered_at
         else:  # The responses never reflected the failure.
-            self._living.add(address)
+            self._up_octets.add(address)
 
-    def see(self, shown: frozenset[int] | None, at: float) -> None:
-        """Record a response that arrived at ``at``; None is an error response."""
-        if shown is None:
+    def record_response(self, octets: frozenset[int] | None, now: float) -> None:
+        """Record a response that arrived at ``now``; None is an error response."""
+        if octets is None:
             return
-        self.shown = shown
-        self.counts.answered += 1
-        for address in self._leaving.keys() - shown:
-            self.left_s.append(at - self._leaving.pop(address))
-            self._dead.add(address)
-        for address in self._returning.keys() & shown:
-            self.returned_s.append(at - self._returning.pop(address))
-            self._living.add(address)
-        self.counts.healthy_missing += not self._living <= shown
-        self.counts.dead_again += not self._dead.isdisjoint(shown)
+        self.published_octets = octets
+        self.counts.responses += 1
+        for address in self._failed_at.keys() - octets:
+            self.withdrawal_times_s.append(now - self._failed_at.pop(address))
+            self._down_octets.add(address)
+        for address in self._recovered_at.keys() & octets:
+            self.republish_times_s.append(now - self._recovered_at.pop(address))
+            self._up_octets.add(address)
+        self.counts.healthy_missing += not self._up_octets <= octets
+        self.counts.down_republished += not self._down_octets.isdisjoint(octets)

@@ -26,18 +26,18 @@ FORM_TRIES_MAX = 50
 RUN_DNSLB = "from dnslb.cli.main import cli; cli()"
 _SBIN = "/usr/sbin:/usr/local/sbin"
 _APPARMOR = Path("/etc/apparmor.d/usr.sbin.named")
-_HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
+_ZONE_HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 
 
-class Missing(Exception):
+class ProgramNotFound(Exception):
     """A program was not found. The message names its Debian package."""
 
 
-def find(program: str, package: str) -> str:
-    found = shutil.which(program) or shutil.which(program, path=_SBIN)
-    if found is None:
-        raise Missing(f"there is no `{program}` here (Debian: {package})")
-    return found
+def find_program(program: str, package: str) -> str:
+    path = shutil.which(program) or shutil.which(program, path=_SBIN)
+    if path is None:
+        raise ProgramNotFound(f"there is no `{program}` here (Debian: {package})")
+    return path
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ class Program:
 
     @classmethod
     def version(cls) -> str:
-        """Return the version. Raises `Missing` if the program is not installed."""
+        """Return the version. Raises `ProgramNotFound` if the program is not installed."""
         raise AssertionError("each program says it")
 
     def commands(self) -> list[list[str]]:
@@ -114,7 +114,7 @@ class Program:
         self.start()
 
     @property
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether a process ended by itself."""
         return any(process.poll() is not None for process in self._processes)
 
@@ -145,12 +145,12 @@ def cpu_s(pid: int) -> float:
 
 
 def _first_version(*command: str) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10)
-    found = re.search(r"\d+\.\d+[\w.+~-]*", done.stdout + done.stderr)
-    return found[0] if found else "unknown"
+    result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10)
+    match = re.search(r"\d+\.\d+[\w.+~-]*", result.stdout + result.stderr)
+    return match[0] if match else "unknown"
 
 
-class Bare(Program):
+class Baseline(Program):
     """`bare_checker.py`, the baseline that no program can beat."""
 
     title = "bare checker"
@@ -173,10 +173,10 @@ class Dnslb(Program):
     def version(cls) -> str:
         from dnslb import __version__
 
-        return f"dnslb {__version__}, BIND {_first_version(find('named', 'bind9'), '-v')}"
+        return f"dnslb {__version__}, BIND {_first_version(find_program('named', 'bind9'), '-v')}"
 
     def commands(self) -> list[list[str]]:
-        named = find("named", "bind9")
+        named = find_program("named", "bind9")
         if _APPARMOR.exists():
             # Debian's profile keeps the installed program out of our directory.
             copy = self.directory / "named"
@@ -195,15 +195,15 @@ class Dnslb(Program):
         return [self._write_configuration("dnslb", election)]
 
     def _write_zones(self) -> None:
-        here = self.directory
+        directory = self.directory
         secret = b64encode(secrets.token_bytes(32)).decode()
-        (here / "key").write_text(
+        (directory / "key").write_text(
             f'key "dnslb-key" {{ algorithm hmac-sha256; secret "{secret}"; }};\n'
         )
-        (here / "key").chmod(0o600)
+        (directory / "key").chmod(0o600)
         zones = []
         for site in self.task.sites:
-            (here / f"{site.zone}.db").write_text(_HEAD)
+            (directory / f"{site.zone}.db").write_text(_ZONE_HEAD)
             zones.append(f"""\
 zone "{site.zone}" {{
     type primary;
@@ -214,11 +214,11 @@ zone "{site.zone}" {{
     }};
 }};
 """)
-        (here / "named.conf").write_text(f"""\
-include "{here}/key";
+        (directory / "named.conf").write_text(f"""\
+include "{directory}/key";
 controls {{ }};
 options {{
-    directory "{here}"; pid-file none; session-keyfile "{here}/session.key";
+    directory "{directory}"; pid-file none; session-keyfile "{directory}/session.key";
     listen-on port {self.port} {{ {HOST}; }}; listen-on-v6 {{ none; }};
     recursion no; notify no; allow-transfer {{ none; }};
     dnssec-validation no; empty-zones-enable no;
@@ -226,16 +226,16 @@ options {{
 {"".join(zones)}""")
 
     def _write_configuration(self, name: str, election: str) -> Path:
-        here = self.directory
-        path = here / f"{name}.toml"
+        directory = self.directory
+        path = directory / f"{name}.toml"
         path.write_text(f"""\
 {election}provider = "bind"
 owner-id = "example"
 bind-server = "{HOST}:{self.port}"
-bind-key-file = "{here}/key"
+bind-key-file = "{directory}/key"
 verify-servers = "{HOST}:{self.port}"
 port = 0
-control-socket = "{here}/{name}.sock"
+control-socket = "{directory}/{name}.sock"
 {"".join(map(self._balancer, self.task.sites))}""")
         return path
 
@@ -276,11 +276,13 @@ class Cluster(Dnslb):
         command = [sys.executable, "-m", "dnslbctl", "--socket", str(self.directory / "m1.sock")]
         command += ["raft", "add_voter", name, self._members[name]]
         for _ in range(FORM_TRIES_MAX):
-            done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-            if done.returncode == 0:
+            result = subprocess.run(
+                command, capture_output=True, text=True, check=False, timeout=60
+            )
+            if result.returncode == 0:
                 return
             time.sleep(0.2)
-        raise SystemExit(f"{name} does not become a member: {done.stderr}\n{self.log}")
+        raise SystemExit(f"{name} does not become a member: {result.stderr}\n{self.log}")
 
 
 class PowerDns(Program):
@@ -290,33 +292,35 @@ class PowerDns(Program):
 
     @classmethod
     def version(cls) -> str:
-        cls._modules()
-        return f"PowerDNS {_first_version(find('pdns_server', 'pdns-server'), '--version')}"
+        cls._module_dir()
+        return f"PowerDNS {_first_version(find_program('pdns_server', 'pdns-server'), '--version')}"
 
     @staticmethod
-    def _modules() -> Path:
+    def _module_dir() -> Path:
         """Return the module directory, relative to the program so that an unpacked package works
         too.
         """
-        program = Path(find("pdns_server", "pdns-server")).resolve()
+        program = Path(find_program("pdns_server", "pdns-server")).resolve()
         for module in program.parents[1].glob("lib/**/libbindbackend.so"):
             return module.parent
-        raise Missing("there is no BIND backend (Debian: pdns-backend-bind)")
+        raise ProgramNotFound("there is no BIND backend (Debian: pdns-backend-bind)")
 
     def commands(self) -> list[list[str]]:
-        here = self.directory
+        directory = self.directory
         zones = []
         for site in self.task.sites:
-            (here / f"{site.zone}.db").write_text(f"{_HEAD}{self._record(site)}")
-            zones.append(f'zone "{site.zone}" {{ type native; file "{here}/{site.zone}.db"; }};\n')
-        (here / "zones.conf").write_text("".join(zones))
-        (here / "pdns.conf").write_text(f"""\
+            (directory / f"{site.zone}.db").write_text(f"{_ZONE_HEAD}{self._record(site)}")
+            zones.append(
+                f'zone "{site.zone}" {{ type native; file "{directory}/{site.zone}.db"; }};\n'
+            )
+        (directory / "zones.conf").write_text("".join(zones))
+        (directory / "pdns.conf").write_text(f"""\
 launch=bind
-module-dir={self._modules()}
-bind-config={here}/zones.conf
+module-dir={self._module_dir()}
+bind-config={directory}/zones.conf
 local-address={HOST}
 local-port={self.port}
-socket-dir={here}
+socket-dir={directory}
 enable-lua-records=shared
 lua-health-checks-interval={self.task.interval_s}
 disable-axfr=yes
@@ -324,8 +328,8 @@ security-poll-suffix=
 """)
         return [
             [
-                find("pdns_server", "pdns-server"),
-                f"--config-dir={here}",
+                find_program("pdns_server", "pdns-server"),
+                f"--config-dir={directory}",
                 "--daemon=no",
                 "--guardian=no",
             ]
@@ -350,20 +354,20 @@ class Gdnsd(Program):
 
     @classmethod
     def version(cls) -> str:
-        return f"gdnsd {_first_version(find('gdnsd', 'gdnsd'))}"
+        return f"gdnsd {_first_version(find_program('gdnsd', 'gdnsd'))}"
 
     def commands(self) -> list[list[str]]:
-        here = self.directory
-        (here / "zones").mkdir(exist_ok=True)
+        directory = self.directory
+        (directory / "zones").mkdir(exist_ok=True)
         groups = []
-        for number, site in enumerate(self.task.sites):
-            record = f"www {TTL_S} DYNA multifo!site{number}\n"
-            (here / "zones" / site.zone).write_text(_HEAD + record)
+        for index, site in enumerate(self.task.sites):
+            record = f"www {TTL_S} DYNA multifo!site{index}\n"
+            (directory / "zones" / site.zone).write_text(_ZONE_HEAD + record)
             addresses = ", ".join(f"web{i} => {a}" for i, a in enumerate(site.addresses, 1))
-            groups.append(f"site{number} => {{ {addresses} }}")
-        (here / "config").write_text(f"""\
+            groups.append(f"site{index} => {{ {addresses} }}")
+        (directory / "config").write_text(f"""\
 options => {{
-    listen => "{HOST}:{self.port}", run_dir => "{here}/run", state_dir => "{here}/state"
+    listen => "{HOST}:{self.port}", run_dir => "{directory}/run", state_dir => "{directory}/state"
 }}
 service_types => {{
     http => {{
@@ -374,7 +378,7 @@ service_types => {{
 }}
 plugins => {{ multifo => {{ service_types => http, {", ".join(groups)} }} }}
 """)
-        return [[find("gdnsd", "gdnsd"), "-c", str(here), "start"]]
+        return [[find_program("gdnsd", "gdnsd"), "-c", str(directory), "start"]]
 
 
-ALL = (Dnslb, Cluster, PowerDns, Gdnsd)
+ALL_PROGRAMS = (Dnslb, Cluster, PowerDns, Gdnsd)

@@ -8,7 +8,7 @@ import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from tests.bench.side_by_side.observer import Counts, Observer, make_query, read_answer
+from tests.bench.side_by_side.observer import Counts, Observer, make_query, parse_response
 from tests.bench.side_by_side.programs import Program, Site
 from tests.system.ports import HOST
 
@@ -25,7 +25,7 @@ Script = Iterable[tuple[float, Callable[[], None]]]
 """What to do, each so many seconds after the begin."""
 
 
-class Watch:
+class DnsWatcher:
     """Queries all programs. The caller closes it.
 
     ``observers`` has one observer per site for each program, in their order.
@@ -36,19 +36,19 @@ class Watch:
         self.pause_s_max = 0.0
         """The longest time between two queries: how exact the times are."""
         self._ticks = 0
-        self._queries = [make_query(site.name, number) for number, site in enumerate(sites)]
+        self._queries = [make_query(site.name, index) for index, site in enumerate(sites)]
         self._by_fd: dict[int, tuple[socket.socket, list[Observer]]] = {}
         self._poll = select.epoll()
         for program, observers in zip(programs, self.observers, strict=True):
-            asker = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            asker.setblocking(False)
-            asker.connect((HOST, program.port))
-            self._poll.register(asker, select.EPOLLIN)
-            self._by_fd[asker.fileno()] = asker, observers
+            sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+            sock.setblocking(False)
+            sock.connect((HOST, program.port))
+            self._poll.register(sock, select.EPOLLIN)
+            self._by_fd[sock.fileno()] = sock, observers
 
     def close(self) -> None:
-        for asker, _ in self._by_fd.values():
-            asker.close()
+        for sock, _ in self._by_fd.values():
+            sock.close()
         self._poll.close()
 
     def run(
@@ -64,54 +64,56 @@ class Watch:
 
         With ``sparing``, only names with a pending change are queried every `TICK_S`.
         """
-        begin = asked_at = time.monotonic()
-        acts = sorted(script, key=lambda item: item[0], reverse=True)
+        started_at = queried_at = time.monotonic()
+        actions = sorted(script, key=lambda item: item[0], reverse=True)
         self.pause_s_max = 0.0
-        while (now := time.monotonic()) < begin + seconds and (acts or not until()):
-            if acts and now >= begin + acts[-1][0]:
-                acts.pop()[1]()
-            if now >= asked_at + TICK_S:
-                self.pause_s_max = max(self.pause_s_max, now - asked_at)
-                asked_at = now
-                self._ask(self._awaited() if sparing else range(len(self._queries)))
-            self._hear(asked_at + TICK_S - now)
+        while (now := time.monotonic()) < started_at + seconds and (actions or not until()):
+            if actions and now >= started_at + actions[-1][0]:
+                actions.pop()[1]()
+            if now >= queried_at + TICK_S:
+                self.pause_s_max = max(self.pause_s_max, now - queried_at)
+                queried_at = now
+                self._send_queries(
+                    self._indexes_to_query() if sparing else range(len(self._queries))
+                )
+            self._receive_responses(queried_at + TICK_S - now)
         ended_at = time.monotonic()
         while time.monotonic() < ended_at + _LATE_S:
-            self._hear(_LATE_S / 10)
-        return ended_at - begin
+            self._receive_responses(_LATE_S / 10)
+        return ended_at - started_at
 
     def new_counts(self) -> list[Counts]:
         """Reset the counters, and return each program's counts so far."""
-        counted = []
+        totals = []
         for observers in self.observers:
-            counted.append(Counts())
+            totals.append(Counts())
             for observer in observers:
-                counted[-1].add(observer.counts)
+                totals[-1].add(observer.counts)
                 observer.counts = Counts()
-        return counted
+        return totals
 
-    def _awaited(self) -> list[int]:
+    def _indexes_to_query(self) -> list[int]:
         """Return the numbers of the names to query now, which are the same for all programs."""
         self._ticks += 1
         return [
-            number
-            for number, observers in enumerate(zip(*self.observers, strict=True))
-            if (self._ticks + number) % _CALM_TICKS == 0 or any(o.is_waiting for o in observers)
+            index
+            for index, observers in enumerate(zip(*self.observers, strict=True))
+            if (self._ticks + index) % _CALM_TICKS == 0 or any(o.is_waiting for o in observers)
         ]
 
-    def _ask(self, names: Iterable[int]) -> None:
-        for asker, observers in self._by_fd.values():
-            for number in names:
-                observers[number].counts.asked += 1
+    def _send_queries(self, names: Iterable[int]) -> None:
+        for sock, observers in self._by_fd.values():
+            for index in names:
+                observers[index].counts.queries += 1
                 with contextlib.suppress(ConnectionRefusedError):  # It is not running, or not yet.
-                    asker.send(self._queries[number])
+                    sock.send(self._queries[index])
 
-    def _hear(self, seconds: float) -> None:
+    def _receive_responses(self, seconds: float) -> None:
         for fd, _ in self._poll.poll(max(0.0, seconds)):
-            asker, observers = self._by_fd[fd]
+            sock, observers = self._by_fd[fd]
             with contextlib.suppress(BlockingIOError, ConnectionRefusedError):
                 while True:
-                    answer = asker.recv(4096)
-                    number = int.from_bytes(answer[:2])
-                    shown = read_answer(answer, self._queries[number])
-                    observers[number].see(shown, time.monotonic())
+                    response = sock.recv(4096)
+                    query_id = int.from_bytes(response[:2])
+                    octets = parse_response(response, self._queries[query_id])
+                    observers[query_id].record_response(octets, time.monotonic())

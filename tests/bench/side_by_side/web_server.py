@@ -13,8 +13,8 @@ import selectors
 import socket
 import sys
 
-KEPT = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-LAST = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok"
+KEEPALIVE_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+CLOSE_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok"
 
 
 class WebServer:
@@ -33,10 +33,10 @@ class WebServer:
 
     def close(self) -> None:
         for listener in self.listeners:
-            self.forget(listener)
+            self.close_socket(listener)
         self.listeners.clear()
 
-    def forget(self, sock: socket.socket) -> None:
+    def close_socket(self, sock: socket.socket) -> None:
         self.selector.unregister(sock)
         sock.close()
 
@@ -44,20 +44,20 @@ class WebServer:
         with contextlib.suppress(OSError):  # The client may be gone already.
             connection, _ = listener.accept()
             connection.setblocking(False)
-            self.selector.register(connection, selectors.EVENT_READ, self.answer)
+            self.selector.register(connection, selectors.EVENT_READ, self.respond)
 
-    def answer(self, connection: socket.socket) -> None:
+    def respond(self, connection: socket.socket) -> None:
         try:
             request = connection.recv(65536).lower()
             if request and not request.endswith(b"\r\n\r\n"):
                 return
             is_last = b"http/1.0\r\n" in request or b"connection: close\r\n" in request
             if request:
-                connection.sendall(LAST if is_last else KEPT)
+                connection.sendall(CLOSE_RESPONSE if is_last else KEEPALIVE_RESPONSE)
         except OSError:
             is_last = True
         if is_last or not request:
-            self.forget(connection)
+            self.close_socket(connection)
 
     def serve(self) -> None:
         self.selector.register(sys.stdin, selectors.EVENT_READ)

@@ -25,7 +25,7 @@ from dnslb.net.clock import wall_s
 from dnslb.net.tls import CertificateNames, TlsFiles, client_context, server_context
 from tests.net.certificates import encrypt_key
 from tests.net.handshake import HOST, run_handshake
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 
 Captured = pytest.CaptureFixture[str]
@@ -42,18 +42,22 @@ def pki(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured) -> Pa
     return tmp_path / "pki"
 
 
-def issue(*words: str) -> None:
-    assert run(["pki", "issue", *words]) == 0
+def issue(*args: str) -> None:
+    assert run(["pki", "issue", *args]) == 0
 
 
 def tls_files(pki: Path, name: str) -> TlsFiles:
     return TlsFiles(ca=pki / "ca.crt", cert=pki / f"{name}.crt", key=pki / f"{name}.key")
 
 
-def openssl(*words: object) -> subprocess.CompletedProcess[str]:
+def openssl(*args: object) -> subprocess.CompletedProcess[str]:
     program = require_program("openssl")
     return subprocess.run(
-        [program, *map(str, words)], capture_output=True, text=True, timeout=PATIENCE_S, check=False
+        [program, *map(str, args)],
+        capture_output=True,
+        text=True,
+        timeout=WAIT_TIMEOUT_S,
+        check=False,
     )
 
 
@@ -61,7 +65,7 @@ def openssl(*words: object) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(
-    ("words", "purposes"),
+    ("args", "purposes"),
     [
         (("fra-1", *MEMBER), {"sslserver", "sslclient"}),
         (("alice", "-role", "operator"), {"sslclient"}),
@@ -70,18 +74,18 @@ def openssl(*words: object) -> subprocess.CompletedProcess[str]:
     ],
 )
 def test_openssl_verifies_each_role_for_its_purposes(
-    pki: Path, words: tuple[str, ...], purposes: set[str]
+    pki: Path, args: tuple[str, ...], purposes: set[str]
 ) -> None:
-    issue(*words)
+    issue(*args)
     for purpose in ("sslserver", "sslclient"):
         checks = ("verify", "-x509_strict", "-purpose", purpose, "-CAfile", pki / "ca.crt")
-        done = openssl(*checks, pki / f"{words[0]}.crt")
-        assert (done.returncode == 0) is (purpose in purposes), done.stdout + done.stderr
+        result = openssl(*checks, pki / f"{args[0]}.crt")
+        assert (result.returncode == 0) is (purpose in purposes), result.stdout + result.stderr
 
 
 def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> None:
     issue("fra-1", *MEMBER)
-    shown = openssl("x509", "-in", pki / "fra-1.crt", "-noout", "-text").stdout
+    output = openssl("x509", "-in", pki / "fra-1.crt", "-noout", "-text").stdout
     for text in (
         "ASN1 OID: prime256v1",
         "X509v3 Basic Constraints: critical\n                CA:FALSE\n",
@@ -92,10 +96,10 @@ def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> No
         "X509v3 Subject Key Identifier",
         "X509v3 Authority Key Identifier",
     ):
-        assert text in shown
-    shown = openssl("x509", "-in", pki / "ca.crt", "-noout", "-text").stdout
-    assert "X509v3 Basic Constraints: critical\n                CA:TRUE, pathlen:0\n" in shown
-    assert "X509v3 Key Usage: critical\n                Certificate Sign, CRL Sign\n" in shown
+        assert text in output
+    output = openssl("x509", "-in", pki / "ca.crt", "-noout", "-text").stdout
+    assert "X509v3 Basic Constraints: critical\n                CA:TRUE, pathlen:0\n" in output
+    assert "X509v3 Key Usage: critical\n                Certificate Sign, CRL Sign\n" in output
 
 
 async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) -> None:
@@ -103,8 +107,8 @@ async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) ->
     issue("fra-2", *MEMBER)
     server, client = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
     for host in (HOST, "2001:db8::1", "192.0.2.1"):
-        peer, *sentences = await run_handshake(server_context(server), client_context(client), host)
-        assert sentences == ["", ""]
+        peer, *errors = await run_handshake(server_context(server), client_context(client), host)
+        assert errors == ["", ""]
     names = peer.certificate
     assert names is not None
     assert names.why_not_member("fra-2") is None
@@ -117,24 +121,24 @@ async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) ->
 async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, role: str) -> None:
     issue("fra-1", *MEMBER)
     issue("fra-2", "-role", role)
-    member, other = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
-    peer, *sentences = await run_handshake(server_context(member), client_context(other))
-    assert sentences == ["", ""]
+    member, other_files = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
+    peer, *errors = await run_handshake(server_context(member), client_context(other_files))
+    assert errors == ["", ""]
     names = peer.certificate
     assert names is not None
     assert names == CertificateNames("fra-2", (), (f"urn:dnslb:role:{role}",))
     assert names.why_not_member("fra-2") == (
         f"the certificate of 'fra-2' has role {role}, but the role member is required"
     )
-    _, _, theirs = await run_handshake(server_context(other), client_context(member))
-    assert "certificate is not valid for this purpose" in theirs
+    _, _, client_error = await run_handshake(server_context(other_files), client_context(member))
+    assert "certificate is not valid for this purpose" in client_error
 
 
 # --------------------------------------------------------------------------- what is refused
 
 
-def made_at(directory: Path, name: str, wall: float) -> TlsFiles:
-    CertificateAuthority(directory, wall).issue_to_files(
+def issue_at(directory: Path, name: str, now_wall: float) -> TlsFiles:
+    CertificateAuthority(directory, now_wall).issue_to_files(
         CertificateRequest(name, "member", (HOST,), 1)
     )
     return tls_files(directory, name)
@@ -142,30 +146,40 @@ def made_at(directory: Path, name: str, wall: float) -> TlsFiles:
 
 async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     now = wall_s()
-    ours, foreign = tmp_path / "ours", tmp_path / "foreign"
-    create_ca(ours, 30, now - 9 * DAY_S)
-    create_ca(foreign, 30, now)
-    server = made_at(ours, "server", now)
-    good = made_at(ours, "good", now)
-    assert (await run_handshake(server_context(server), client_context(good)))[1:] == ("", "")
-    for client, why in (
-        (replace(made_at(foreign, "a", now), ca=ours / "ca.crt"), "comes from an unknown CA"),
-        (made_at(ours, "b", now - 5 * DAY_S), "has expired"),
-        (made_at(ours, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),
+    own_dir, foreign_dir = tmp_path / "ours", tmp_path / "foreign"
+    create_ca(own_dir, 30, now - 9 * DAY_S)
+    create_ca(foreign_dir, 30, now)
+    server = issue_at(own_dir, "server", now)
+    valid_files = issue_at(own_dir, "good", now)
+    assert (await run_handshake(server_context(server), client_context(valid_files)))[1:] == (
+        "",
+        "",
+    )
+    for client, reason in (
+        (
+            replace(issue_at(foreign_dir, "a", now), ca=own_dir / "ca.crt"),
+            "comes from an unknown CA",
+        ),
+        (issue_at(own_dir, "b", now - 5 * DAY_S), "has expired"),
+        (issue_at(own_dir, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),
     ):
-        _, told, theirs = await run_handshake(server_context(server), client_context(client))
-        assert told == f"the peer's certificate {why}"
-        _, _, theirs = await run_handshake(
-            server_context(replace(client, ca=ours / "ca.crt")), client_context(good)
+        _, server_error, client_error = await run_handshake(
+            server_context(server), client_context(client)
         )
-        assert theirs == f"the peer's certificate {why}"
+        assert server_error == f"the peer's certificate {reason}"
+        _, _, client_error = await run_handshake(
+            server_context(replace(client, ca=own_dir / "ca.crt")), client_context(valid_files)
+        )
+        assert client_error == f"the peer's certificate {reason}"
 
 
 async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
     issue("fra-1", *MEMBER)
     files = tls_files(pki, "fra-1")
-    _, _, theirs = await run_handshake(server_context(files), client_context(files), "localhost")
-    assert theirs == "the peer's certificate is not valid for localhost"
+    _, _, client_error = await run_handshake(
+        server_context(files), client_context(files), "localhost"
+    )
+    assert client_error == "the peer's certificate is not valid for localhost"
 
 
 # --------------------------------------------------------------------------------------- files
@@ -173,9 +187,9 @@ async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
 
 @pytest.fixture
 def no_umask() -> Iterator[None]:
-    before = os.umask(0)
+    old_umask = os.umask(0)
     yield
-    os.umask(before)
+    os.umask(old_umask)
 
 
 @pytest.mark.usefixtures("no_umask")
@@ -192,17 +206,17 @@ def contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
-@pytest.mark.parametrize("left", ["a.crt", "a.key", "ca.crt", "ca.key"])
-def test_nothing_is_overwritten(pki: Path, left: str, capsys: Captured) -> None:
-    words = ["init"] if left.startswith("ca.") else ["issue", "a", "-role", "agent"]
-    if words == ["init"]:
-        other = "ca.key" if left == "ca.crt" else "ca.crt"
-        (pki / other).unlink()
-    (pki / left).write_text("precious")
-    before = contents(pki)
-    assert run(["pki", *words]) == 1
-    assert f"pki/{left} already exists" in capsys.readouterr().err
-    assert contents(pki) == before
+@pytest.mark.parametrize("existing_file", ["a.crt", "a.key", "ca.crt", "ca.key"])
+def test_nothing_is_overwritten(pki: Path, existing_file: str, capsys: Captured) -> None:
+    args = ["init"] if existing_file.startswith("ca.") else ["issue", "a", "-role", "agent"]
+    if args == ["init"]:
+        other_file = "ca.key" if existing_file == "ca.crt" else "ca.crt"
+        (pki / other_file).unlink()
+    (pki / existing_file).write_text("precious")
+    files_before = contents(pki)
+    assert run(["pki", *args]) == 1
+    assert f"pki/{existing_file} already exists" in capsys.readouterr().err
+    assert contents(pki) == files_before
 
 
 def test_a_link_is_not_followed(pki: Path, capsys: Captured) -> None:
@@ -215,49 +229,54 @@ def test_a_link_is_not_followed(pki: Path, capsys: Captured) -> None:
 def test_full_disk_leaves_neither_key_nor_certificate(
     pki: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
-    before, synced, fsync = contents(pki), list[int](), os.fsync
+    files_before, synced_fds, fsync = contents(pki), list[int](), os.fsync
 
-    def run_full(descriptor: int) -> None:
-        synced.append(descriptor)
-        if len(synced) == 2:
+    def fsync_until_full(descriptor: int) -> None:
+        synced_fds.append(descriptor)
+        if len(synced_fds) == 2:
             raise OSError(errno.ENOSPC, "No space left on device")
         fsync(descriptor)
 
-    monkeypatch.setattr(os, "fsync", run_full)
+    monkeypatch.setattr(os, "fsync", fsync_until_full)
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
     assert (
         capsys.readouterr().err == "dnslb: pki/a.crt cannot be written: No space left on device\n"
     )
-    assert len(synced) == 2
-    assert contents(pki) == before
+    assert len(synced_fds) == 2
+    assert contents(pki) == files_before
 
 
 # ------------------------------------------------------------------------------------ lifetimes
 
 
-def days_of(files: CertificateFiles, wall: float) -> float:
-    return round((files.ends.timestamp() - wall) / DAY_S, 3)
+def days_until_expiry(files: CertificateFiles, now_wall: float) -> float:
+    return round((files.expires_at.timestamp() - now_wall) / DAY_S, 3)
 
 
 def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Path) -> None:
     now = float(int(wall_s()))
-    assert days_of(create_ca(tmp_path, 1000, now), now) == 1000
+    assert days_until_expiry(create_ca(tmp_path, 1000, now), now) == 1000
     authority = CertificateAuthority(tmp_path, now)
-    assert days_of(authority.issue_to_files(CertificateRequest("a", "agent")), now) == 825
-    assert days_of(authority.issue_to_files(CertificateRequest("b", "agent", days=7)), now) == 7
-    # None outlives its CA.
-    later = now + 900 * DAY_S
+    assert days_until_expiry(authority.issue_to_files(CertificateRequest("a", "agent")), now) == 825
     assert (
-        days_of(
-            CertificateAuthority(tmp_path, later).issue_to_files(CertificateRequest("c", "agent")),
-            later,
+        days_until_expiry(authority.issue_to_files(CertificateRequest("b", "agent", days=7)), now)
+        == 7
+    )
+    # None outlives its CA.
+    later_wall = now + 900 * DAY_S
+    assert (
+        days_until_expiry(
+            CertificateAuthority(tmp_path, later_wall).issue_to_files(
+                CertificateRequest("c", "agent")
+            ),
+            later_wall,
         )
         == 100
     )
     with pytest.raises(
         DnslbError, match="--days 101 exceeds the lifetime of the CA, which expires on 20"
     ):
-        CertificateAuthority(tmp_path, later).issue_to_files(
+        CertificateAuthority(tmp_path, later_wall).issue_to_files(
             CertificateRequest("d", "agent", days=101)
         )
 
@@ -266,7 +285,7 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("args", "message"),
     [
         ("", "'dnslb pki' needs the subcommand init or issue"),
         ("isue", "did you mean issue?"),
@@ -295,20 +314,20 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
-    pki: Path, words: str, told: str, capsys: Captured
+    pki: Path, args: str, message: str, capsys: Captured
 ) -> None:
-    before = contents(pki)
-    assert run(["pki", *words.split()]) == 1
+    files_before = contents(pki)
+    assert run(["pki", *args.split()]) == 1
     captured = capsys.readouterr()
     assert captured.out == ""
-    assert told in captured.err
+    assert message in captured.err
     assert captured.err.startswith("dnslb: ")
     assert captured.err.replace("\nusage: ", "").count("\n") == 1
-    assert contents(pki) == before
+    assert contents(pki) == files_before
 
 
-def damage(pki: Path, how: str) -> None:
-    match how:
+def corrupt_ca(pki: Path, corruption: str) -> None:
+    match corruption:
         case "no key":
             (pki / "ca.key").unlink()
         case "a key of another CA":
@@ -332,7 +351,7 @@ def damage(pki: Path, how: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("how", "told"),
+    ("corruption", "message"),
     [
         ("no key", "cannot read pki/ca.key (no such file or directory)"),
         (
@@ -347,11 +366,13 @@ def damage(pki: Path, how: str) -> None:
         ("no CA", "pki/ca.crt is not a CA certificate"),
     ],
 )
-def test_issue_refuses_a_corrupt_ca(pki: Path, how: str, told: str, capsys: Captured) -> None:
-    damage(pki, how)
+def test_issue_refuses_a_corrupt_ca(
+    pki: Path, corruption: str, message: str, capsys: Captured
+) -> None:
+    corrupt_ca(pki, corruption)
     capsys.readouterr()
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
-    assert capsys.readouterr().err == f"dnslb: {told}\n"
+    assert capsys.readouterr().err == f"dnslb: {message}\n"
     assert not (pki / "a.key").exists()
 
 
@@ -377,7 +398,7 @@ def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Captured) -> N
 
 
 def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Captured) -> None:
-    for words, said in (
+    for args, expected_text in (
         (
             ("fra-1", *MEMBER),
             "--raft-ca pki/ca.crt --raft-crt pki/fra-1.crt --raft-key pki/fra-1.key",
@@ -386,16 +407,16 @@ def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Captured) 
         (("alice", "-role", "operator"), "--ca pki/ca.crt --crt pki/alice.crt --key pki/alice.key"),
         (("agent1", "-role", "agent"), "dnslb agent --name agent1 --upstream"),
     ):
-        issue(*words)
+        issue(*args)
         captured = capsys.readouterr()
-        assert said in captured.out
+        assert expected_text in captured.out
         assert captured.err == ""
         assert "PRIVATE" not in captured.out
 
 
 def test_help_prints_usage(capsys: Captured) -> None:
-    for words in (["-h"], ["help"], ["issue", "--help"]):
-        assert run(["pki", *words]) == 0
+    for args in (["-h"], ["help"], ["issue", "--help"]):
+        assert run(["pki", *args]) == 0
         assert capsys.readouterr().out.startswith("usage: dnslb pki ")
 
 

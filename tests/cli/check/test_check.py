@@ -18,7 +18,7 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.system.servers.web_servers import WebServers
 
 Captured = pytest.CaptureFixture[str]
-GOOD = """
+VALID_CONFIG = """
 election = "singleton"
 instance-identifier = "one"
 agents = ["one", "two"]
@@ -53,8 +53,8 @@ def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
     file.write_text(page.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0])
     Path("zones").mkdir()
     Path("zones/example.org.zone").write_text("@ IN SOA ns hostmaster 1 3600 600 86400 300\n")
-    places = [f"-state-dir={Path.cwd()}", f"-control-socket={Path.cwd()}/sock"]
-    assert run(["-cfg", "dnslb.toml", *places], {}) == 0
+    path_flags = [f"-state-dir={Path.cwd()}", f"-control-socket={Path.cwd()}/sock"]
+    assert run(["-cfg", "dnslb.toml", *path_flags], {}) == 0
     captured = capsys.readouterr()
     assert captured.err == ""
     assert " (no redundancy; three agents tolerate one faulty agent)\n" in captured.out
@@ -64,7 +64,7 @@ def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
 def test_configuration_file_is_accepted_as_positional_argument(
     file: Path, capsys: Captured
 ) -> None:
-    file.write_text(GOOD)
+    file.write_text(VALID_CONFIG)
     assert run(["dnslb.toml", "-instance-id", "two", "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["summary"]["instance_id"] == "two"
     assert run(["none.toml"], {}) == 1
@@ -79,16 +79,16 @@ def test_check_creates_no_socket_or_state_directory(file: Path, tmp_path: Path) 
 
 def test_names_that_name_servers_would_reject_are_errors(file: Path, capsys: Captured) -> None:
     """The daemon runs with them, and leaves them out."""
-    many = ", ".join(f'"none://198.51.100.{i}:80"' for i in range(101))
-    text = GOOD.replace(
+    endpoints = ", ".join(f'"none://198.51.100.{i}:80"' for i in range(101))
+    text = VALID_CONFIG.replace(
         "[lb]\n",
-        f'[lb]\n"my_app.c.example" = ["none://192.0.2.1:80"]\n"many.c.example" = [{many}]\n',
+        f'[lb]\n"my_app.c.example" = ["none://192.0.2.1:80"]\n"many.c.example" = [{endpoints}]\n',
     )
     file.write_text(text)
     assert run(["-cfg", "dnslb.toml"], {}) == 1
-    told = capsys.readouterr().err
-    assert 'error: lb."my_app.c.example": my_app.c.example contains an underscore' in told
-    assert 'error: lb."many.c.example": many.c.example A would have 101 records' in told
+    stderr = capsys.readouterr().err
+    assert 'error: lb."my_app.c.example": my_app.c.example contains an underscore' in stderr
+    assert 'error: lb."many.c.example": many.c.example A would have 101 records' in stderr
     # The server already accepts what is in the file.
     addresses = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
     soa = "$TTL 60\n@ SOA ns host 1 60 60 60 60\n@ NS ns\nns A 192.0.2.1\nan_app A 192.0.2.1\n"
@@ -109,34 +109,40 @@ def web() -> Iterator[WebServers]:
     servers.close("127.0.0.1")
 
 
-def configure(file: Path, *endpoints: str, more: str = "") -> list[str]:
-    listed = ", ".join(f'"{one}"' for one in endpoints)
-    file.write_text(f'election = "singleton"\n{more}\n[lb]\n"www.example.org" = [{listed}]\n')
+def configure(file: Path, *endpoints: str, extra_toml: str = "") -> list[str]:
+    endpoint_list = ", ".join(f'"{endpoint}"' for endpoint in endpoints)
+    file.write_text(
+        f'election = "singleton"\n{extra_toml}\n[lb]\n"www.example.org" = [{endpoint_list}]\n'
+    )
     return ["-cfg", str(file), f"-control-socket={file.parent.absolute()}/x.sock"]
 
 
 def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captured) -> None:
     """A failed endpoint is only a warning, because scripts also run this during a repair."""
-    good, dead = f"http://127.0.0.1:{web.port}", f"tcp://127.0.0.2:{web.port}"
-    argv = configure(file, good, dead, f"exec://127.0.0.1:{web.port}/bin/false")
+    up_url, down_url = f"http://127.0.0.1:{web.port}", f"tcp://127.0.0.2:{web.port}"
+    argv = configure(file, up_url, down_url, f"exec://127.0.0.1:{web.port}/bin/false")
     assert main.run(argv, {}) == 0
-    shown = capsys.readouterr()
-    assert "1 of 2 checks passed from this machine; 1 exec check not run" in shown.out
-    failure = f"{dead} failed its health check: connection refused"
-    assert f'warning: lb."www.example.org": {failure}' in shown.err.splitlines()
+    output = capsys.readouterr()
+    assert "1 of 2 checks passed from this machine; 1 exec check not run" in output.out
+    failure = f"{down_url} failed its health check: connection refused"
+    assert f'warning: lb."www.example.org": {failure}' in output.err.splitlines()
     assert main.run([*argv, "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["endpoints"] == {
         "total": 2,
         "tried": 2,
-        "failed": [{"name": "www.example.org", "endpoint": dead, "sentence": "connection refused"}],
+        "failed": [
+            {"name": "www.example.org", "endpoint": down_url, "sentence": "connection refused"}
+        ],
     }
 
 
 def test_endpoints_are_not_probed_if_this_instance_is_not_an_agent(
     file: Path, web: WebServers, capsys: Captured
 ) -> None:
-    dead = f"tcp://127.0.0.2:{web.port}"
-    argv = configure(file, dead, more='agents = ["a", "b", "c"]\ninstance-identifier = "d"')
+    down_url = f"tcp://127.0.0.2:{web.port}"
+    argv = configure(
+        file, down_url, extra_toml='agents = ["a", "b", "c"]\ninstance-identifier = "d"'
+    )
     assert main.run([*argv, "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["endpoints"] is None
 
@@ -147,28 +153,28 @@ def test_only_a_sample_of_many_endpoints_is_probed(
     monkeypatch.setattr(endpoint_trial, "ENDPOINTS_MAX", 20)
     argv = configure(file, *(f"tcp://127.0.1.{i}:{web.port}" for i in range(1, 51)))
     assert main.run(argv, {}) == 0
-    shown = capsys.readouterr()
-    told = "0 of 17 endpoints healthy from this machine; 33 more skipped or timed out"
-    assert f"health checks:   {told}" in shown.out.splitlines()
-    assert shown.err.count("connection refused") == main.DOWN_MAX
-    assert "warning: 7 more endpoints failed the health check" in shown.err
+    output = capsys.readouterr()
+    summary = "0 of 17 endpoints healthy from this machine; 33 more skipped or timed out"
+    assert f"health checks:   {summary}" in output.out.splitlines()
+    assert output.err.count("connection refused") == main.FAILURES_SHOWN_MAX
+    assert "warning: 7 more endpoints failed the health check" in output.err
 
 
 def test_probe_of_an_unresponsive_endpoint_times_out(
     file: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The endpoint accepts the connection, and sends nothing."""
-    monkeypatch.setattr(endpoint_trial, "TRY_S_MAX", 0.2)
+    monkeypatch.setattr(endpoint_trial, "CHECK_S_MAX", 0.2)
     # Loading the CA certificates could use up the time limit before the check starts.
     monkeypatch.setattr(TrustStore, "prepare", AsyncMock())
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         argv = configure(file, f"http://127.0.0.1:{port}")
         assert main.run(argv, {}) == 0
-    shown = capsys.readouterr()
-    assert "0 of 0 endpoints healthy from this machine; 1 more" in shown.out
-    assert f"127.0.0.1:{port}" in shown.err
-    assert "the time limit of dnslb check" in shown.err
+    output = capsys.readouterr()
+    assert "0 of 0 endpoints healthy from this machine; 1 more" in output.out
+    assert f"127.0.0.1:{port}" in output.err
+    assert "the time limit of dnslb check" in output.err
 
 
 def test_auto_checked_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:
@@ -189,7 +195,9 @@ def test_failed_check_without_a_path_names_the_default_path(
 ) -> None:
     url = f"http://127.0.0.1:{web.port}"
     argv = configure(
-        file, f"{url}/", more=f'[lb."api.example.org"]\nendpoints = ["{url}"]\nexpect = [204, 204]'
+        file,
+        f"{url}/",
+        extra_toml=f'[lb."api.example.org"]\nendpoints = ["{url}"]\nexpect = [204, 204]',
     )
     assert main.run(argv, {}) == 0
     assert "HTTP 200; dnslb requested /healthz, because the URL has no" in capsys.readouterr().err

@@ -15,7 +15,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from tests.config.loading import Loader
-from tests.sources.prober.endpoints import answering, serving, shown
+from tests.sources.prober.endpoints import responder, serving, tls_context
 
 SET_HOST = 'set host-header = "www.example.org"'
 Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
@@ -25,17 +25,19 @@ Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
 def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     def check(table: str, failure_of: Callable[[Monitor], Reason | None]) -> list[str]:
         async def check_once(monitor: Monitor, context: object) -> CheckResult:
-            return CheckResult(False, why) if (why := failure_of(monitor)) else SUCCESS
+            return CheckResult(False, reason) if (reason := failure_of(monitor)) else SUCCESS
 
         monkeypatch.setattr(endpoints, "check_once", check_once)
         config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
-        return list(map(str, trio.run(endpoints.check_endpoints_once, config.loadbalancers).failed))
+        return list(
+            map(str, trio.run(endpoints.check_endpoints_once, config.loadbalancers).failures)
+        )
 
     return check
 
 
 @pytest.mark.parametrize(
-    ("certified", "keys", "advice"),
+    ("cert_name", "keys", "advice"),
     [
         ("www.example.org", "", SET_HOST),
         ("other.example.org", "", ""),
@@ -43,15 +45,15 @@ def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
     ],
 )
 async def test_host_header_is_advised_only_if_the_certificate_is_for_the_published_name(
-    tmp_path: Path, certified: str, keys: str, advice: str
+    tmp_path: Path, cert_name: str, keys: str, advice: str
 ) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    serve = answering(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-    async with serving(serve, shown(authority.issue_cert(certified))) as port:
+    serve = responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+    async with serving(serve, tls_context(authority.issue_cert(cert_name))) as port:
         table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{keys}'
         config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
-        (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failed
+        (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
     assert failure.sentence.partition("; ")[2] == advice
 
 
@@ -67,8 +69,8 @@ def test_options_request_is_tried_over_the_detected_protocol(check: Check) -> No
     def failure_of(monitor: Monitor) -> Reason | None:
         if monitor.protocol == "https":
             return Reason("refused")
-        fails = is_options_check(monitor) and monitor.host == "127.0.0.2"
-        return Reason("status", status=502) if fails else None
+        should_fail = is_options_check(monitor) and monitor.host == "127.0.0.2"
+        return Reason("status", status=502) if should_fail else None
 
     table = 'endpoints = ["127.0.0.1", "127.0.0.2"]\noptions-path = "/api/x"'
     assert check(table, failure_of) == [

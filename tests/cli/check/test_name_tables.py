@@ -41,7 +41,7 @@ def check(tmp_path, capsys):
 def test_credentials_in_a_table_are_a_warning(check, keys, is_secret):
     result = check(keys, "--offline")
     assert result["ok"]
-    assert ["its credentials reach every team" in one for one in result["warnings"]] == (
+    assert ["its credentials reach every team" in warning for warning in result["warnings"]] == (
         [True] if is_secret else []
     )
     assert "hunter2" not in str(result)
@@ -65,7 +65,7 @@ def test_declared_name_that_named_would_reject_is_only_a_warning(check, tmp_path
 def test_kubernetes_source_requires_the_package(check, monkeypatch):
     monkeypatch.setattr(session, "is_installed", lambda: False)
     result = check(source="k8s://*/ingresses?check=tcp:80")
-    assert [one["place"] for one in result["errors"]] == [TABLE]
+    assert [error["place"] for error in result["errors"]] == [TABLE]
     assert result["warnings"] == []
 
 

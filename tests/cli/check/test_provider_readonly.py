@@ -26,10 +26,11 @@ async def test_a_zone_file_that_is_missing_is_named(tmp_path: Path) -> None:
 
 
 async def zone_file_findings(
-    tmp_path: Path, name: str, *, has_canary: bool, more: str = ""
+    tmp_path: Path, name: str, *, has_canary: bool, extra_records: str = ""
 ) -> list[str]:
     (tmp_path / "example.org.zone").write_text(
-        "$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n" + more
+        "$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n"
+        + extra_records
     )
     flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file"]
     flags += ["-file-dir", str(tmp_path), "-file-reload-command", "true", "-verify-servers", "off"]
@@ -45,19 +46,21 @@ async def zone_file_findings(
 async def test_reloading_is_called_untested_only_without_a_canary(
     tmp_path: Path, has_canary: bool
 ) -> None:
-    found = await zone_file_findings(tmp_path, "www.example.org", has_canary=has_canary)
-    assert any("zone reloading was not tested" in one for one in found) != has_canary
+    findings = await zone_file_findings(tmp_path, "www.example.org", has_canary=has_canary)
+    assert any("zone reloading was not tested" in finding for finding in findings) != has_canary
 
 
 async def test_new_name_with_an_underscore_gets_a_warning(tmp_path: Path) -> None:
-    found = await zone_file_findings(tmp_path, "a_b.example.org", has_canary=False)
-    assert any(one.startswith("contains an underscore") for one in found)
+    findings = await zone_file_findings(tmp_path, "a_b.example.org", has_canary=False)
+    assert any(finding.startswith("contains an underscore") for finding in findings)
 
 
 @pytest.mark.parametrize(
-    ("more", "result"),
+    ("extra_records", "result"),
     [("", "the zone file is valid"), ("mail A 192.0.2.300\n", "name servers cannot load")],
 )
-async def test_zone_file_is_validated(tmp_path: Path, more: str, result: str) -> None:
-    found = await zone_file_findings(tmp_path, "www.example.org", has_canary=False, more=more)
-    assert sum(one.startswith(result) for one in found) == 1
+async def test_zone_file_is_validated(tmp_path: Path, extra_records: str, result: str) -> None:
+    findings = await zone_file_findings(
+        tmp_path, "www.example.org", has_canary=False, extra_records=extra_records
+    )
+    assert sum(finding.startswith(result) for finding in findings) == 1

@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.cli.check.main import run
 from dnslb.net.kubernetes import session
-from tests.config.loading import MINIMAL
+from tests.config.loading import MINIMAL_ARGV
 from tests.net.certificates import Authority
 
 Captured = pytest.CaptureFixture[str]
@@ -22,12 +22,14 @@ def problems(tmp_path: Path, capsys: Captured) -> Callable[..., list[str]]:
 
     def check(*argv: str) -> list[str]:
         state = () if "-state-dir" in argv else ("-state-dir", str(tmp_path / "state"))
-        before = sorted(tmp_path.rglob("*"))
-        code = run([*MINIMAL, f"-control-socket={tmp_path}/x.sock", *state, *argv, "--offline"], {})
-        told = [line for line in capsys.readouterr().err.splitlines() if "error: " in line]
-        assert code == (1 if told else 0)
-        assert sorted(tmp_path.rglob("*")) == before
-        return told
+        files_before = sorted(tmp_path.rglob("*"))
+        code = run(
+            [*MINIMAL_ARGV, f"-control-socket={tmp_path}/x.sock", *state, *argv, "--offline"], {}
+        )
+        errors = [line for line in capsys.readouterr().err.splitlines() if "error: " in line]
+        assert code == (1 if errors else 0)
+        assert sorted(tmp_path.rglob("*")) == files_before
+        return errors
 
     return check
 
@@ -35,19 +37,21 @@ def problems(tmp_path: Path, capsys: Captured) -> Callable[..., list[str]]:
 Problems = Callable[..., list[str]]
 
 
-@pytest.mark.parametrize("below", ["file", "file/state/one", "link"])
+@pytest.mark.parametrize("subpath", ["file", "file/state/one", "link"])
 def test_uncreatable_state_directory_is_an_error(
-    problems: Problems, tmp_path: Path, below: str
+    problems: Problems, tmp_path: Path, subpath: str
 ) -> None:
     (tmp_path / "file").touch()
     (tmp_path / "link").symlink_to("nowhere")
-    (told,) = problems("-state-dir", str(tmp_path / below))
-    assert told.startswith(f"error: --state-dir: The state directory {tmp_path / below} cannot be")
+    (error,) = problems("-state-dir", str(tmp_path / subpath))
+    assert error.startswith(
+        f"error: --state-dir: The state directory {tmp_path / subpath} cannot be"
+    )
     assert problems("-state-dir", str(tmp_path / "a/b/c")) == []
 
 
 @pytest.mark.parametrize(
-    ("argv", "told"),
+    ("argv", "message"),
     [
         (["-control-group", "nosuchgroup"], "--control-group: unknown group 'nosuchgroup'"),
         (["-listen", "192.0.2.1"], "--listen: cannot listen on 192.0.2.1:0: this machine does not"),
@@ -55,10 +59,10 @@ def test_uncreatable_state_directory_is_an_error(
     ],
 )
 def test_unavailable_startup_resource_is_an_error(
-    problems: Problems, argv: list[str], told: str
+    problems: Problems, argv: list[str], message: str
 ) -> None:
     (problem,) = problems(*argv)
-    assert problem.startswith(f"error: {told}")
+    assert problem.startswith(f"error: {message}")
 
 
 @pytest.mark.parametrize(
@@ -83,28 +87,38 @@ def test_mismatched_key_or_wrong_certificate_role_is_an_error(
     problems: Problems, tmp_path: Path
 ) -> None:
     authority = Authority.make(tmp_path / "pki")
-    one, other = authority.issue("one", "localhost"), authority.issue("other", "localhost")
-    files = [f"-healthd-ca={one.ca}", f"-healthd-crt={one.cert}"]
-    healthd = ["-agent=one", "-healthd-listen=127.0.0.1:1", *files]
-    assert problems(*healthd, f"-healthd-key={one.key}") == []
-    (told,) = problems(*healthd, f"-healthd-key={other.key}")
-    assert "--healthd-key: " in told
-    assert "the key does not belong to the certificate" in told
-    glued = tmp_path / "glued.pem"
-    glued.write_text(one.ca.read_text().strip() + one.ca.read_text())
-    (told,) = problems(*healthd, f"-healthd-ca={glued}", f"-healthd-key={one.key}")
-    assert f"--healthd-ca: {glued}: line " in told
-    raft = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
-    (told,) = problems(*raft, f"-raft-ca={one.ca}", f"-raft-crt={one.cert}", f"-raft-key={one.key}")
-    assert "--raft-crt: " in told
-    assert "has no role, but the role member is required" in told
+    own_files, other_files = (
+        authority.issue("one", "localhost"),
+        authority.issue("other", "localhost"),
+    )
+    files = [f"-healthd-ca={own_files.ca}", f"-healthd-crt={own_files.cert}"]
+    healthd_flags = ["-agent=one", "-healthd-listen=127.0.0.1:1", *files]
+    assert problems(*healthd_flags, f"-healthd-key={own_files.key}") == []
+    (error,) = problems(*healthd_flags, f"-healthd-key={other_files.key}")
+    assert "--healthd-key: " in error
+    assert "the key does not belong to the certificate" in error
+    joined_pem = tmp_path / "glued.pem"
+    joined_pem.write_text(own_files.ca.read_text().strip() + own_files.ca.read_text())
+    (error,) = problems(
+        *healthd_flags, f"-healthd-ca={joined_pem}", f"-healthd-key={own_files.key}"
+    )
+    assert f"--healthd-ca: {joined_pem}: line " in error
+    raft_flags = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
+    (error,) = problems(
+        *raft_flags,
+        f"-raft-ca={own_files.ca}",
+        f"-raft-crt={own_files.cert}",
+        f"-raft-key={own_files.key}",
+    )
+    assert "--raft-crt: " in error
+    assert "has no role, but the role member is required" in error
 
 
 def test_kubeconfig_without_a_context_is_an_error(problems: Problems, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
-    (told,) = problems(*argv)
-    assert told.startswith("error: --k8s-kubeconfig: ")
+    (error,) = problems(*argv)
+    assert error.startswith("error: --k8s-kubeconfig: ")
 
 
 def test_a_missing_library_is_named_with_its_package(
@@ -113,6 +127,6 @@ def test_a_missing_library_is_named_with_its_package(
     monkeypatch.setattr(session, "find_spec", lambda name: None)
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
-    (told,) = problems(*argv)
-    assert told.startswith("error: --election: ")
-    assert "dnslb-kubernetes" in told
+    (error,) = problems(*argv)
+    assert error.startswith("error: --election: ")
+    assert "dnslb-kubernetes" in error

@@ -16,7 +16,7 @@ from dnslb.net.clock import wall_s
 
 Captured = pytest.CaptureFixture[str]
 KEY = 'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'
-COMMON = """\
+COMMON_CONFIG = """\
 # ours
 election = "singleton"
 provider = "bind"
@@ -37,16 +37,16 @@ def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "keys").mkdir()
     (tmp_path / "keys/tsig.key").write_text(KEY)
     (tmp_path / "keys/tsig.key").chmod(0o600)
-    (tmp_path / "dnslb.toml").write_text(COMMON)
+    (tmp_path / "dnslb.toml").write_text(COMMON_CONFIG)
     return tmp_path
 
 
-def run_cluster(*words: str, code: int = 0) -> None:
-    assert run(["cluster", *words]) == code
+def run_cluster(*args: str, code: int = 0) -> None:
+    assert run(["cluster", *args]) == code
 
 
-def new_cluster(*more: str) -> None:
-    run_cluster("new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *more)
+def new_cluster(*args: str) -> None:
+    run_cluster("new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *args)
 
 
 def contents(workdir: Path) -> dict[Path, bytes]:
@@ -57,12 +57,12 @@ def settings(path: Path) -> dict[str, Any]:
     return tomllib.loads(path.read_text())
 
 
-def refused(workdir: Path, name: str, capsys: Captured) -> str:
+def join_error(workdir: Path, name: str, capsys: Captured) -> str:
     """Assert that nothing was changed, and return the error message."""
-    before = contents(workdir)
+    files_before = contents(workdir)
     capsys.readouterr()
     run_cluster("join", name, "-dir", "there", code=1)
-    assert contents(workdir) == before
+    assert contents(workdir) == files_before
     return capsys.readouterr().err
 
 

@@ -17,13 +17,13 @@ from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import StateDirectory
 from dnslb.net.clock import wall_s
 from tests.cli.cluster.harness import (
-    COMMON,
+    COMMON_CONFIG,
     KEY,
     Captured,
     contents,
+    join_error,
     member,
     new_cluster,
-    refused,
     run_cluster,
     settings,
     workdir,
@@ -42,20 +42,20 @@ def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Cap
         assert path.stat().st_mode & 0o777 == 0o600
     run_cluster("join", "b.dnslb", "-dir", "there")
     assert "dnslb run --config" in capsys.readouterr().out
-    there = workdir / "there"
-    text = (there / "dnslb.toml").read_text()
+    host_dir = workdir / "there"
+    text = (host_dir / "dnslb.toml").read_text()
     assert "# ours" in text
     assert "# of ns1" in text
-    assert {path.stat().st_mode & 0o777 for path in (there / "secrets").iterdir()} == {0o600}
-    assert (there / "dnslb.toml").stat().st_mode & 0o007 == 0
-    assert (there / "secrets/tsig.key").read_text() == KEY
-    assert b"PRIVATE KEY" in (there / "secrets/raft.key").read_bytes()
-    assert (workdir / "pki/ca.key").read_bytes() not in b"".join(contents(there).values())
-    config = load_config(["-cfg", str(there / "dnslb.toml")], {})
+    assert {path.stat().st_mode & 0o777 for path in (host_dir / "secrets").iterdir()} == {0o600}
+    assert (host_dir / "dnslb.toml").stat().st_mode & 0o007 == 0
+    assert (host_dir / "secrets/tsig.key").read_text() == KEY
+    assert b"PRIVATE KEY" in (host_dir / "secrets/raft.key").read_bytes()
+    assert (workdir / "pki/ca.key").read_bytes() not in b"".join(contents(host_dir).values())
+    config = load_config(["-cfg", str(host_dir / "dnslb.toml")], {})
     assert (config.election, config.instance_id, config.owner_id) == ("raft", "b", "example")
     assert config.raft is not None
     assert config.raft.profile == "wan"
-    members = {one: str(address) for one, address in config.raft.first_members}
+    members = {member_id: str(address) for member_id, address in config.raft.first_members}
     assert members == {"a": "127.0.0.1:3648", "b": "127.0.0.2:9", "c": "192.0.2.3:3648"}
 
 
@@ -90,10 +90,10 @@ headers = { X-Key = "env:INTERN_KEY" }
 def test_join_is_idempotent(workdir: Path, capsys: Captured) -> None:
     new_cluster()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    before = contents(workdir)
+    files_before = contents(workdir)
     capsys.readouterr()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert contents(workdir) == before
+    assert contents(workdir) == files_before
     assert "already up to date" in capsys.readouterr().out
 
 
@@ -124,19 +124,21 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     run_cluster("join", "d.dnslb", "-dir", "d")
     assert "raft-first-members" not in settings(workdir / "d/dnslb.toml")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    before = contents(workdir / "a")
+    files_before = contents(workdir / "a")
     run_cluster("renew", "a", "d")
     run_cluster("join", "a.dnslb", "-dir", "a")
-    after = contents(workdir / "a")
-    changed = {path.name for path, content in after.items() if before[path] != content}
-    assert changed == {"raft.crt", "raft.key"}
+    files_after = contents(workdir / "a")
+    changed_files = {
+        path.name for path, content in files_after.items() if files_before[path] != content
+    }
+    assert changed_files == {"raft.crt", "raft.key"}
 
 
 # --------------------------------------------------------------------------------- wrong input
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("args", "message"),
     [
         ("new -cfg dnslb.toml", "no host was given"),
         ("new a=127.0.0.1", "--config FILE is required"),
@@ -160,19 +162,19 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
-    workdir: Path, words: str, told: str, capsys: Captured
+    workdir: Path, args: str, message: str, capsys: Captured
 ) -> None:
-    before = contents(workdir)
-    run_cluster(*words.split(), code=1)
+    files_before = contents(workdir)
+    run_cluster(*args.split(), code=1)
     captured = capsys.readouterr()
     assert captured.out == ""
-    assert told in captured.err
+    assert message in captured.err
     assert captured.err.replace("\nusage: ", "").count("\n") == 1
-    assert contents(workdir) == before
+    assert contents(workdir) == files_before
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("args", "message"),
     [
         ("new x=127.0.0.1 -cfg dnslb.toml", "pki already belongs to a cluster (a, b, c)"),
         ("new a=127.0.0.1 -cfg dnslb.toml -dir other", "a.dnslb already exists"),
@@ -183,33 +185,36 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     ],
 )
 def test_command_that_would_overwrite_existing_files_is_refused(
-    workdir: Path, words: str, told: str, capsys: Captured
+    workdir: Path, args: str, message: str, capsys: Captured
 ) -> None:
     new_cluster()
-    before = contents(workdir)
+    files_before = contents(workdir)
     capsys.readouterr()
-    run_cluster(*words.split(), code=1)
-    assert told in capsys.readouterr().err
-    assert contents(workdir) == before
+    run_cluster(*args.split(), code=1)
+    assert message in capsys.readouterr().err
+    assert contents(workdir) == files_before
 
 
 @pytest.mark.parametrize(
-    ("wrong", "told"),
+    ("invalid_config", "message"),
     [
         ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
-        (COMMON.replace("keys/tsig.key", "keys/none.key"), "cannot read keys/none.key"),
-        (COMMON.replace("keys/tsig.key", "raft.key"), "the name of raft.key is reserved"),
+        (COMMON_CONFIG.replace("keys/tsig.key", "keys/none.key"), "cannot read keys/none.key"),
+        (COMMON_CONFIG.replace("keys/tsig.key", "raft.key"), "the name of raft.key is reserved"),
         ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
-        ('agents = ["alone"]\n' + COMMON, "lists alone, which is not a member of this cluster"),
+        (
+            'agents = ["alone"]\n' + COMMON_CONFIG,
+            "lists alone, which is not a member of this cluster",
+        ),
     ],
 )
 def test_invalid_configuration_is_rejected_before_host_files_are_written(
-    workdir: Path, wrong: str, told: str, capsys: Captured
+    workdir: Path, invalid_config: str, message: str, capsys: Captured
 ) -> None:
-    (workdir / "dnslb.toml").write_text(wrong)
+    (workdir / "dnslb.toml").write_text(invalid_config)
     (workdir / "raft.key").write_text(KEY)
     run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", code=1)
-    assert told in capsys.readouterr().err
+    assert message in capsys.readouterr().err
     assert not list(workdir.glob("*.dnslb"))
 
 
@@ -228,13 +233,13 @@ def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
 
 def test_join_refuses_the_file_of_another_host(workdir: Path, capsys: Captured) -> None:
     new_cluster()
-    said = refused(workdir, "c.dnslb", capsys)
-    assert "the host file is for c at 192.0.2.3, but this host does not have that address" in said
+    error = join_error(workdir, "c.dnslb", capsys)
+    assert "the host file is for c at 192.0.2.3, but this host does not have that address" in error
 
 
 def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Captured) -> None:
     new_cluster("-agent", "waw-1")
-    assert "add --listen with its local address" in refused(workdir, "c.dnslb", capsys)
+    assert "add --listen with its local address" in join_error(workdir, "c.dnslb", capsys)
     run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
     config = load_config(["-cfg", str(workdir / "there/dnslb.toml")], {})
     assert config.raft is not None
@@ -243,56 +248,56 @@ def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Cap
     assert str(config.healthd.listen) == "127.0.0.3:8443"
     run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", code=1)
     run_cluster("add", "-agent", "ams-1=192.0.2.9")
-    assert "add --listen with its local address" in refused(workdir, "ams-1.dnslb", capsys)
+    assert "add --listen with its local address" in join_error(workdir, "ams-1.dnslb", capsys)
     run_cluster("join", "ams-1.dnslb", "-dir", "agent", "-listen", "127.0.0.4")
 
 
-@pytest.mark.parametrize("what", ["members", "reports of agents"])
+@pytest.mark.parametrize("port_kind", ["members", "reports of agents"])
 def test_join_refuses_a_port_that_is_in_use(
-    workdir: Path, what: str, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+    workdir: Path, port_kind: str, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        if what == "members":
+        if port_kind == "members":
             run_cluster("new", f"a=127.0.0.1:{port}", "-cfg", "dnslb.toml")
         else:
             monkeypatch.setattr(manage_hosts, "REPORT_PORT", port)
             run_cluster("new", "a=127.0.0.1", "-agent", "b", "-cfg", "dnslb.toml")
-        assert f"port {port} of 127.0.0.1 is in use" in refused(workdir, "a.dnslb", capsys)
+        assert f"port {port} of 127.0.0.1 is in use" in join_error(workdir, "a.dnslb", capsys)
 
 
 @pytest.mark.parametrize(
-    ("wall", "told"), [(-7200.0, "this host's clock is wrong"), (900 * 86400.0, "expired at")]
+    ("skew_s", "message"), [(-7200.0, "this host's clock is wrong"), (900 * 86400.0, "expired at")]
 )
 def test_join_refuses_when_the_clock_is_wrong(
-    workdir: Path, monkeypatch: pytest.MonkeyPatch, wall: float, told: str, capsys: Captured
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, skew_s: float, message: str, capsys: Captured
 ) -> None:
     new_cluster()
-    now = wall_s() + wall
+    now = wall_s() + skew_s
     monkeypatch.setattr(join, "wall_s", lambda: now)
-    assert told in refused(workdir, "a.dnslb", capsys)
+    assert message in join_error(workdir, "a.dnslb", capsys)
 
 
-@pytest.mark.parametrize("how", ["half", "one letter", "open", "another release's"])
-def test_join_refuses_a_corrupt_host_file(workdir: Path, how: str, capsys: Captured) -> None:
+@pytest.mark.parametrize("corruption", ["half", "one letter", "open", "another release's"])
+def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys: Captured) -> None:
     new_cluster()
     path = workdir / "a.dnslb"
     data = path.read_bytes()
-    match how:
+    match corruption:
         case "half":
             path.write_bytes(data[: len(data) // 2])
-            told = "not a host file, or is truncated; use a complete copy"
+            message = "not a host file, or is truncated; use a complete copy"
         case "one letter":
             path.write_bytes(data.replace(b"127.0.0.1", b"127.0.0.2", 1))
-            told = "a.dnslb is corrupt: copy it again"
+            message = "a.dnslb is corrupt: copy it again"
         case "open":
             path.chmod(0o644)
-            told = "chmod 600 a.dnslb"
+            message = "chmod 600 a.dnslb"
         case _:
             file = msgspec.structs.replace(host_file.read(path), files={"../x": b""})
             path.write_bytes(host_file.to_bytes(file))
-            told = "created by an incompatible release"
-    assert told in refused(workdir, "a.dnslb", capsys)
+            message = "created by an incompatible release"
+    assert message in join_error(workdir, "a.dnslb", capsys)
 
 
 def test_join_refuses_a_file_of_another_cluster(
@@ -301,14 +306,14 @@ def test_join_refuses_a_file_of_another_cluster(
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
     new_cluster("-dir", "other")
-    assert "a is a member of a different cluster" in refused(workdir, "a.dnslb", capsys)
-    assert "contains the Raft state of a, but the host file is for b" in refused(
+    assert "a is a member of a different cluster" in join_error(workdir, "a.dnslb", capsys)
+    assert "contains the Raft state of a, but the host file is for b" in join_error(
         workdir, "b.dnslb", capsys
     )
     # What is there is not in the way of a file that came to the wrong host.
-    said = refused(workdir, "c.dnslb", capsys)
-    assert "at 192.0.2.3, but this host does not have that address" in said
-    assert "move" not in said
+    error = join_error(workdir, "c.dnslb", capsys)
+    assert "at 192.0.2.3, but this host does not have that address" in error
+    assert "move" not in error
 
 
 def test_other_cluster_is_detected_with_a_relocated_state_directory(
@@ -320,34 +325,34 @@ def test_other_cluster_is_detected_with_a_relocated_state_directory(
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
     new_cluster("-dir", "other")
-    assert "a is a member of a different cluster" in refused(workdir, "a.dnslb", capsys)
+    assert "a is a member of a different cluster" in join_error(workdir, "a.dnslb", capsys)
 
 
 def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member: Path) -> None:
     path = member / "dnslb.toml"
     path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
-    before = contents(member)
+    files_before = contents(member)
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert contents(member) == before
+    assert contents(member) == files_before
 
 
 def test_repeated_join_restores_a_lost_configuration(workdir: Path, member: Path) -> None:
-    before = contents(member)
+    files_before = contents(member)
     for path in (member / "dnslb.toml", member / "secrets/raft.key"):
         path.unlink()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert contents(member) == before
+    assert contents(member) == files_before
 
 
 def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: Captured) -> None:
     """Without systemd, join cannot stop it. Its state may be elsewhere."""
     new_cluster()
     (workdir / "there").mkdir()
-    alone = workdir / "alone"
-    (workdir / "there/dnslb.toml").write_text(f'state-dir = "{alone}"\n{COMMON}')
-    directory = StateDirectory(alone)
-    (alone / STATE_NAME).write_text("{}")
-    assert "a single dnslb instance is still running" in refused(workdir, "a.dnslb", capsys)
+    singleton_dir = workdir / "alone"
+    (workdir / "there/dnslb.toml").write_text(f'state-dir = "{singleton_dir}"\n{COMMON_CONFIG}')
+    directory = StateDirectory(singleton_dir)
+    (singleton_dir / STATE_NAME).write_text("{}")
+    assert "a single dnslb instance is still running" in join_error(workdir, "a.dnslb", capsys)
     directory.close()
 
 

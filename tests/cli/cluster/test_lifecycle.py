@@ -17,9 +17,9 @@ from tests.cli.cluster.harness import (
     KEY,
     Captured,
     contents,
+    join_error,
     member,
     new_cluster,
-    refused,
     run_cluster,
     settings,
     workdir,
@@ -30,17 +30,19 @@ __all__ = ["member", "workdir"]
 ROTATED_KEY = KEY.replace("c2VjcmV0", "cm90YXRl")
 
 
-def edit(path: Path, old: str, text: str) -> None:
-    assert old in path.read_text()
-    path.write_text(path.read_text().replace(old, text))
+def edit(path: Path, old_text: str, text: str) -> None:
+    assert old_text in path.read_text()
+    path.write_text(path.read_text().replace(old_text, text))
 
 
 def renew(host: Path, name: str = "a") -> set[str]:
     """Renew a host, and return the names of the files that changed."""
-    before = contents(host)
+    files_before = contents(host)
     run_cluster("renew", name)
     run_cluster("join", f"{name}.dnslb", "-dir", str(host))
-    return {path.name for path, content in contents(host).items() if before.get(path) != content}
+    return {
+        path.name for path, content in contents(host).items() if files_before.get(path) != content
+    }
 
 
 def settings_in(path: Path) -> str:
@@ -62,9 +64,9 @@ def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
     edit(path, "10.0.0.81", "10.0.0.82")
     path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
     assert renew(member) == {"raft.crt", "raft.key"}
-    printed = capsys.readouterr().out
-    assert "were not replaced: dnslb.toml, secrets/tsig.key.\n" in printed
-    assert "Delete a.dnslb from this host" in printed
+    output = capsys.readouterr().out
+    assert "were not replaced: dnslb.toml, secrets/tsig.key.\n" in output
+    assert "Delete a.dnslb from this host" in output
     (member / "secrets/tsig.key").unlink()
     assert renew(member) == {"raft.crt", "raft.key", "tsig.key"}
 
@@ -107,7 +109,7 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("old", "text", "error"),
+    ("old_text", "text", "error"),
     [
         ('address = "127.0.0.1', 'address = "127.0.0.7', "dnslb cluster move a=127.0.0.7:3648"),
         ('identifier = "a"', 'identifier = "z"', "does not match instance-identifier"),
@@ -122,34 +124,34 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
     ],
 )
 def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
-    workdir: Path, member: Path, old: str, text: str, error: str, capsys: Captured
+    workdir: Path, member: Path, old_text: str, text: str, error: str, capsys: Captured
 ) -> None:
-    edit(member / "dnslb.toml", old, text)
+    edit(member / "dnslb.toml", old_text, text)
     run_cluster("renew", "a")
-    assert error in refused(workdir, "a.dnslb", capsys)
+    assert error in join_error(workdir, "a.dnslb", capsys)
 
 
 def test_full_disk_leaves_the_old_certificate_with_its_key(
     workdir: Path, member: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     run_cluster("renew", "a")
-    written: list[int] = []
+    synced_fds: list[int] = []
 
     def fsync(descriptor: int) -> None:
         if os.readlink(f"/proc/self/fd/{descriptor}").endswith(".new"):
-            written.append(descriptor)
-            if len(written) > 1:
+            synced_fds.append(descriptor)
+            if len(synced_fds) > 1:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(os, "fsync", fsync)
-    assert "No space left on device" in refused(workdir, "a.dnslb", capsys)
+    assert "No space left on device" in join_error(workdir, "a.dnslb", capsys)
 
 
 def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member: Path) -> None:
     path = workdir / "pki/cluster.json"
-    listed = json.loads(path.read_text())
+    document = json.loads(path.read_text())
     old_keys = ("members", "agents", "first", "voting", "settings")
-    path.write_text(json.dumps({key: listed[key] for key in old_keys}))
+    path.write_text(json.dumps({key: document[key] for key in old_keys}))
     assert renew(member) == {"raft.crt", "raft.key"}
     fields = msgspec.structs.asdict(host_file.read(workdir / "a.dnslb"))
     del fields["former_addresses"]
@@ -164,15 +166,15 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     workdir: Path, member: Path, capsys: Captured
 ) -> None:
     edit(member / "dnslb.toml", "10.0.0.81", "10.0.0.82")
-    before = settings(member / "dnslb.toml")
+    old_settings = settings(member / "dnslb.toml")
     (workdir / "a.dnslb").rename(workdir / "old.dnslb")
     run_cluster("move", "a=127.0.0.6")
     run_cluster("move", "a=127.0.0.7")
     run_cluster("join", "a.dnslb", "-dir", "there")
     assert "dnslbctl raft add-voter a 127.0.0.7:3648" in capsys.readouterr().out
-    del before["raft-first-members"]
-    assert settings(member / "dnslb.toml") == {**before, "raft-address": "127.0.0.7:3648"}
-    assert "is the newest host file of a" in refused(workdir, "old.dnslb", capsys)
+    del old_settings["raft-first-members"]
+    assert settings(member / "dnslb.toml") == {**old_settings, "raft-address": "127.0.0.7:3648"}
+    assert "is the newest host file of a" in join_error(workdir, "old.dnslb", capsys)
     assert renew(member) == {"raft.crt", "raft.key"}
 
 
@@ -188,8 +190,8 @@ def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
     new_cluster("-agent", "far=127.0.0.8")
     run_cluster("join", "a.dnslb", "-dir", "a")
     run_cluster("move", "a=127.0.0.6", "b=127.0.0.7", "far=127.0.0.9")
-    printed = capsys.readouterr().out
-    assert 'raft-moved = ["127.0.0.1:3648=127.0.0.6:3648", "127.0.0.2:9=127.0.0.7:3648"]' in printed
+    output = capsys.readouterr().out
+    assert 'raft-moved = ["127.0.0.1:3648=127.0.0.6:3648", "127.0.0.2:9=127.0.0.7:3648"]' in output
     run_cluster("join", "a.dnslb", "-dir", "a")
     assert settings(workdir / "a/dnslb.toml")["healthd-listen"] == "127.0.0.6:8443"
     run_cluster("join", "far.dnslb", "-dir", "far")
@@ -217,7 +219,7 @@ def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workd
 
 
 @pytest.mark.parametrize(
-    ("words", "error"),
+    ("args", "error"),
     [
         ("add d=127.0.0.1", "first run dnslb cluster remove a"),
         ("add a=127.0.0.9", "dnslb cluster move a=HOST"),
@@ -230,17 +232,17 @@ def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workd
     ],
 )
 def test_invalid_change_of_hosts_changes_nothing(
-    workdir: Path, words: str, error: str, capsys: Captured
+    workdir: Path, args: str, error: str, capsys: Captured
 ) -> None:
     new_cluster()
-    before = contents(workdir)
-    run_cluster(*words.split(), code=1)
+    files_before = contents(workdir)
+    run_cluster(*args.split(), code=1)
     assert error in capsys.readouterr().err
-    assert contents(workdir) == before
+    assert contents(workdir) == files_before
 
 
 @pytest.mark.parametrize(
-    ("flags", "listens"),
+    ("flags", "listen_host"),
     [
         ([], ""),
         (["-raft-listen=127.0.0.1:3648"], "web-1"),
@@ -249,11 +251,11 @@ def test_invalid_change_of_hosts_changes_nothing(
     ],
 )
 def test_agent_port_at_the_members_host_name_listens_where_raft_does(
-    workdir: Path, flags: list[str], listens: str
+    workdir: Path, flags: list[str], listen_host: str
 ) -> None:
     new_cluster("-agent", "far")
     run_cluster("join", "a.dnslb", "-dir", "a")
     edit(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
     config = load_config(["-cfg", "a/dnslb.toml", *flags], {})
     assert config.healthd is not None
-    assert (config.healthd.listen.host, config.healthd.listen.port) == (listens, 8443)
+    assert (config.healthd.listen.host, config.healthd.listen.port) == (listen_host, 8443)

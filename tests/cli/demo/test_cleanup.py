@@ -9,22 +9,22 @@ from pathlib import Path
 from dnslb.cli.demo.main import temporary_directory
 
 
-def write_on(journal: Path, ends: threading.Event) -> None:
-    number = 0
-    while not ends.is_set():
-        number += 1
+def write_on(journal: Path, stop_event: threading.Event) -> None:
+    file_count = 0
+    while not stop_event.is_set():
+        file_count += 1
         with contextlib.suppress(FileNotFoundError):
-            (journal / str(number)).touch()
+            (journal / str(file_count)).touch()
 
 
 def test_directory_is_removed_even_while_a_thread_writes_to_it() -> None:
-    ends = threading.Event()
+    stop_event = threading.Event()
     with temporary_directory() as directory:
         journal = directory / "journal"
         journal.mkdir()
-        thread = threading.Thread(target=write_on, args=(journal, ends))
+        thread = threading.Thread(target=write_on, args=(journal, stop_event))
         thread.start()
-        timer = threading.Timer(0.1, ends.set)
+        timer = threading.Timer(0.1, stop_event.set)
         timer.start()
     thread.join()
     timer.join()

@@ -10,11 +10,11 @@ import pytest
 
 from dnslb.cli.framework.completion import candidates
 from dnslb.cli.main import run
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 @pytest.mark.parametrize(
-    ("line", "offered"),
+    ("line", "completions"),
     [
         ("c", "check cluster config completion"),
         ("cluster re", "renew remove"),
@@ -38,8 +38,8 @@ from tests.patience import PATIENCE_S
         ("nonsense ", ""),
     ],
 )
-def test_candidates_match_the_command_line(line: str, offered: str) -> None:
-    assert [one.partition("\t")[0] for one in candidates(line.split(" "))] == offered.split()
+def test_candidates_match_the_command_line(line: str, completions: str) -> None:
+    assert [item.partition("\t")[0] for item in candidates(line.split(" "))] == completions.split()
 
 
 def test_bash_completes_commands_values_and_files(
@@ -54,20 +54,20 @@ def test_bash_completes_commands_values_and_files(
             COMP_POINT=${{#COMP_LINE}}; _dnslb; printf '%s\\n' "${{COMPREPLY[@]}}"
         done
     """
-    done = subprocess.run(
+    result = subprocess.run(
         ["bash", "-c", code],
         cwd=tmp_path,
         capture_output=True,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=True,
     )
-    assert (done.stdout.splitlines(), done.stderr) == (["simulate", "raft", "my file.toml"], "")
+    assert (result.stdout.splitlines(), result.stderr) == (["simulate", "raft", "my file.toml"], "")
 
 
-@pytest.mark.parametrize("words", [[], ["tcsh"], ["bash", "zsh"]])
+@pytest.mark.parametrize("args", [[], ["tcsh"], ["bash", "zsh"]])
 def test_completion_needs_one_known_shell(
-    words: list[str], capsys: pytest.CaptureFixture[str]
+    args: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(["completion", *words]) == 1
+    assert run(["completion", *args]) == 1
     assert "bash|zsh|fish" in capsys.readouterr().err

@@ -53,11 +53,13 @@ def test_command_help_has_description_options_and_example(name: str, capsys: Cap
 @pytest.mark.parametrize("name", PAGES)
 def test_examples_use_only_flags_that_the_command_accepts(name: str) -> None:
     for example in PAGES[name].examples:
-        words = shlex.split(example.partition("dnslb ")[2])
-        page, rest = find_page(words)
+        args = shlex.split(example.partition("dnslb ")[2])
+        page, page_args = find_page(args)
         assert page is not None
         assert [
-            one.written for one in scan_arguments(rest, page.flags) if one.name and not one.flag
+            arg.written
+            for arg in scan_arguments(page_args, page.flags)
+            if arg.name and not arg.flag
         ] == []
 
 
@@ -75,16 +77,16 @@ def test_every_spelling_starts_the_daemon_with_the_file(
     line: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     Path("a.conf").write_text('election = "singleton"\ninstance-identifier = "from-file"')
-    started: list[str] = []
+    started_ids: list[str] = []
 
     def run_process(config: Config, reload: object) -> int:
-        started.append(config.instance_id)
+        started_ids.append(config.instance_id)
         return 0
 
     monkeypatch.setattr(process, "run_process", run_process)
     monkeypatch.setattr("dnslb.daemon.observe.logs.set_up_logging", lambda **_: None)
     assert run(line.split()) == 0
-    assert started == ["from-file"]
+    assert started_ids == ["from-file"]
 
 
 @pytest.mark.parametrize("alias", ["--config", "-c"])
@@ -121,7 +123,7 @@ def test_config_is_neither_a_variable_nor_a_key(
 
 
 @pytest.mark.parametrize(
-    ("line", "meant"),
+    ("line", "suggestion"),
     [
         ("--confg a.toml", "--config"),
         ("run --electon singleton", "--election"),
@@ -130,21 +132,21 @@ def test_config_is_neither_a_variable_nor_a_key(
         ("adopt a.example --form x", "--from"),
     ],
 )
-def test_mistyped_flag_gives_one_error(line: str, meant: str, capsys: Captured) -> None:
+def test_mistyped_flag_gives_one_error(line: str, suggestion: str, capsys: Captured) -> None:
     assert run(line.split()) == 1
     [error] = capsys.readouterr().err.splitlines()
-    assert error.endswith(f"did you mean {meant}?")
+    assert error.endswith(f"did you mean {suggestion}?")
 
 
 def test_check_suggests_its_own_options(capsys: Captured) -> None:
     assert run(["check", "--ofline"]) == 1
-    error, total = capsys.readouterr().err.splitlines()
+    error, summary = capsys.readouterr().err.splitlines()
     assert error.endswith("did you mean --offline?")
-    assert total == "1 error, 0 warnings"
+    assert summary == "1 error, 0 warnings"
 
 
 @pytest.mark.parametrize(
-    ("typed", "known"),
+    ("typed_name", "known_name"),
     [
         ("max-published", "min-published"),
         ("maximum_published", "min-published"),
@@ -159,6 +161,8 @@ def test_check_suggests_its_own_options(capsys: Captured) -> None:
         ("live-codes", "dead-codes"),
     ],
 )
-def test_an_opposite_is_never_suggested(typed: str, known: str) -> None:
-    assert typo_hint(typed, [known]) == ""
-    assert typo_hint(known[:-2] + known[-1], [known]) == f"; did you mean {known}?"
+def test_an_opposite_is_never_suggested(typed_name: str, known_name: str) -> None:
+    assert typo_hint(typed_name, [known_name]) == ""
+    assert (
+        typo_hint(known_name[:-2] + known_name[-1], [known_name]) == f"; did you mean {known_name}?"
+    )

@@ -5,5 +5,7 @@ from __future__ import annotations
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.verify.dns_query import NameServer
 
-BIND = {"provider": "bind", "bind-server": "127.0.0.1", "bind-key-file": "/etc/bind/k"}
-LOCATION = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.0.1"),), BIND)
+BIND_SETTINGS = {"provider": "bind", "bind-server": "127.0.0.1", "bind-key-file": "/etc/bind/k"}
+LOCATION = ZoneLocation(
+    "example.org", "named on this machine", (NameServer("127.0.0.1"),), BIND_SETTINGS
+)

@@ -17,14 +17,14 @@ from tests.config.loading import Loader
 from tests.sources.prober import endpoints
 
 NAME, ALIAS = "www.example.org", "a.cdn.example"
-CLOSED = CheckResult(False, REFUSED)
+PORT_CLOSED = CheckResult(False, REFUSED)
 
 
 def status(code: int) -> CheckResult:
     return CheckResult(False, Reason("status", status=code))
 
 
-async def generated(
+async def generate_config(
     monkeypatch: pytest.MonkeyPatch, records: ExistingRecords, port: int = 0, **results: CheckResult
 ) -> str:
     """Return the [lb] table that init writes if the checks of each protocol give ``results``."""
@@ -41,18 +41,25 @@ async def generated(
     ("port", "results", "url", "expect"),
     [
         (0, {"https": SUCCESS}, f"https://{ALIAS}.:443/", (200, 299)),
-        (0, {"https": CLOSED, "http": status(401)}, f"http://{ALIAS}.:80/", (200, 299, 401, 401)),
+        (
+            0,
+            {"https": PORT_CLOSED, "http": status(401)},
+            f"http://{ALIAS}.:80/",
+            (200, 299, 401, 401),
+        ),
         (5432, {"tcp": SUCCESS}, f"tcp://{ALIAS}.:5432", (200, 299)),
     ],
 )
 async def test_cname_becomes_a_load_balancer_with_its_current_target(
     monkeypatch, tmp_path: Path, port, results, url, expect
 ):
-    text = await generated(monkeypatch, ExistingRecords(alias=ALIAS), port, **results)
+    text = await generate_config(monkeypatch, ExistingRecords(alias=ALIAS), port, **results)
     (lb,) = Loader(tmp_path).load(text).loadbalancers
     assert ("warning" in text) == (401 in expect)
     assert lb.rtypes == ("CNAME",)
-    assert [(one.label, one.monitor.expect) for one in lb.endpoints] == [(url, expect)]
+    assert [(endpoint.label, endpoint.monitor.expect) for endpoint in lb.endpoints] == [
+        (url, expect)
+    ]
 
 
 async def test_path_on_another_port_is_checked_over_http(monkeypatch):
@@ -69,7 +76,7 @@ async def test_path_on_another_port_is_checked_over_http(monkeypatch):
 
 
 async def test_target_that_fails_its_check_is_commented_out(monkeypatch):
-    text = await generated(monkeypatch, ExistingRecords(alias=ALIAS), https=status(403))
+    text = await generate_config(monkeypatch, ExistingRecords(alias=ALIAS), https=status(403))
     assert '# record = "CNAME"' in text
     assert "403" in text
 
@@ -79,7 +86,7 @@ async def test_target_that_fails_its_check_is_commented_out(monkeypatch):
     [ExistingRecords(alias="web.example.org"), ExistingRecords(alias=ALIAS, is_plain_cname=False)],
 )
 async def test_alias_in_the_zone_or_of_another_type_gets_no_load_balancer(monkeypatch, records):
-    assert "record =" not in await generated(monkeypatch, records)
+    assert "record =" not in await generate_config(monkeypatch, records)
 
 
 @pytest.mark.parametrize("age", [0, 60])
@@ -90,5 +97,5 @@ async def test_target_gets_a_warning_only_if_a_cache_responds(monkeypatch, age):
 
     async with endpoints.serving(serve) as port:
         result = await http.check(Monitor("http", "127.0.0.1", port, "/"))
-    text = await generated(monkeypatch, ExistingRecords(alias=ALIAS), https=result)
+    text = await generate_config(monkeypatch, ExistingRecords(alias=ALIAS), https=result)
     assert ("warning" in text) == ("comes from a cache" in text) == bool(age)

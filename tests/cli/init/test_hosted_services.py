@@ -66,10 +66,10 @@ def delegate_to(monkeypatch: pytest.MonkeyPatch, host: str) -> None:
     service = detect_hosted_service([host])
     assert service is not None
 
-    async def find(*_: object) -> ZoneLocation:
+    async def fake_find_location(*_: object) -> ZoneLocation:
         return replace(hosted_service_location(ZONE, (), service), hosts=(host,))
 
-    monkeypatch.setattr(survey, "find_location", find)
+    monkeypatch.setattr(survey, "find_location", fake_find_location)
 
 
 def add_zone(aws: MotoRoute53, host: str, address: str, *, private: bool = False) -> str:
@@ -81,13 +81,13 @@ def add_zone(aws: MotoRoute53, host: str, address: str, *, private: bool = False
     return zone_id
 
 
-def look_up(given: Mapping[str, str] = {}) -> list[survey.SurveyedName]:
-    wanted = [survey.RequestedName(WWW, 443)]
-    return trio.run(survey.look_up_names, wanted, LocalNameServers(), None, given)
+def look_up(flags: Mapping[str, str] = {}) -> list[survey.SurveyedName]:
+    requested_names = [survey.RequestedName(WWW, 443)]
+    return trio.run(survey.look_up_names, requested_names, LocalNameServers(), None, flags)
 
 
-def generated(given: Mapping[str, str] = {}) -> dict[str, Any]:
-    return tomllib.loads(render_config(look_up(given)))
+def generate_config(flags: Mapping[str, str] = {}) -> dict[str, Any]:
+    return tomllib.loads(render_config(look_up(flags)))
 
 
 @pytest.mark.parametrize("variable", ["CLOUDFLARE_API_TOKEN", "CLOUDFLARE_TOKEN"])
@@ -96,7 +96,7 @@ def test_proxied_name_gets_its_origin_addresses_from_the_api(
 ) -> None:
     monkeypatch.setenv(variable, SECRET)
     cloudflare.add(WWW, "192.0.2.1", proxied=True)
-    config = generated()
+    config = generate_config()
     assert (config["provider"], config["cloudflare-url"]) == ("cloudflare", cloudflare.url)
     assert config["cloudflare-token"] == f"env:{variable}"
     assert config["lb"][WWW]["proxied"] is True
@@ -137,34 +137,34 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     monkeypatch.setattr("dnslb.cli.init.credentials.is_interactive", lambda: True)
     monkeypatch.setattr("getpass.getpass", lambda *_: replies.pop(0))
     monkeypatch.setattr("dnslb.cli.init.main._run_plan", lambda *_: 0)
-    monkeypatch.setattr("dnslb.cli.init.main.choose_service_checks", unchanged)
+    monkeypatch.setattr("dnslb.cli.init.main.choose_service_checks", passthrough)
     assert run(["init", f"{WWW}:443", "-o", "dnslb.toml"]) == 0
     assert SECRET not in "".join([*capsys.readouterr(), Path("dnslb.toml").read_text()])
     assert SECRET not in os.environ.values()
     assert Path(file).stat().st_mode & 0o777 == 0o600
-    assert trio.run(published, "dnslb.toml") == [(LOOPBACK,)]
+    assert trio.run(published_addresses, "dnslb.toml") == [(LOOPBACK,)]
 
 
-async def unchanged(sites: list[survey.SurveyedName]) -> list[survey.SurveyedName]:
+async def passthrough(sites: list[survey.SurveyedName]) -> list[survey.SurveyedName]:
     return sites
 
 
-async def published(path: str) -> list[tuple[str, ...]]:
+async def published_addresses(path: str) -> list[tuple[str, ...]]:
     """Return the addresses of `WWW` at each provider of the configuration at ``path``."""
-    found = []
+    addresses = []
     for config in load_config(["--config", path], {"HOME": os.getcwd()}).provider_configs:
         bundle = make_provider_bundle(config, Clock())
         try:
             reading = await bundle.provider.read(ZONE, frozenset({WWW}))
         finally:
             await bundle.aclose()
-        found += [one.values for one in reading.rrsets.values()]
-    return found
+        addresses += [rrset.values for rrset in reading.rrsets.values()]
+    return addresses
 
 
 def test_single_hosted_zone_needs_no_id(aws: MotoRoute53) -> None:
     add_zone(aws, AWS_HOST, "192.0.2.1")
-    assert generated().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
+    assert generate_config().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
 
 
 @pytest.mark.parametrize("private", [False, True])
@@ -172,9 +172,9 @@ def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
     aws: MotoRoute53, private: bool
 ) -> None:
     add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2", private=not private)
-    delegated = add_zone(aws, AWS_HOST, "192.0.2.1", private=private)
-    config = generated()
-    assert config["route53-zones"] == {ZONE: delegated}
+    delegated_zone_id = add_zone(aws, AWS_HOST, "192.0.2.1", private=private)
+    config = generate_config()
+    assert config["route53-zones"] == {ZONE: delegated_zone_id}
     assert config.get("verify-servers") == ("off" if private else None)
     assert "192.0.2.1" in str(config["lb"])
 
@@ -183,7 +183,9 @@ def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(aws: MotoRo
     zone_id = add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2")
     with pytest.raises(DnslbError, match=f"clients would not see .* add --route53-zones {ZONE}=ID"):
         look_up()
-    assert generated({"route53-zones": f"{ZONE}={zone_id}"})["route53-zones"] == {ZONE: zone_id}
+    assert generate_config({"route53-zones": f"{ZONE}={zone_id}"})["route53-zones"] == {
+        ZONE: zone_id
+    }
 
 
 def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -> None:
@@ -195,7 +197,7 @@ def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -
 def test_policy_without_the_zone_list_gets_a_hint_about_the_zone_id_flag(
     aws: MotoRoute53,
 ) -> None:
-    aws.denied.add("ListHostedZones")
+    aws.denied_actions.add("ListHostedZones")
     with pytest.raises(DnslbError, match="--route53-zones ZONE=ID"):
         look_up()
 
@@ -226,28 +228,28 @@ def test_temporary_aws_credentials_are_not_copied_for_the_service(
 
 
 def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> None:
-    other = MotoRoute53(keys={"AKIDOTHER": ("another-secret", "")})
+    other_account = MotoRoute53(keys={"AKIDOTHER": ("another-secret", "")})
     text = 'election = "singleton"\nowner-id = "tests"\n'
-    with other.serving():
-        for number, api in enumerate((aws, other), 1):
-            add_zone(api, AWS_HOST, f"192.0.2.{number}")
+    with other_account.serving():
+        for index, api in enumerate((aws, other_account), 1):
+            add_zone(api, AWS_HOST, f"192.0.2.{index}")
             ((key_id, (secret, _)),) = api.keys.items()
-            Path(f"key{number}").write_text(
+            Path(f"key{index}").write_text(
                 f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}\n"
             )
             text += (
-                f'[provider.aws{number}]\ntype = "route53"\nroute53-url = "{api.url}"\n'
-                f'route53-credentials-file = "key{number}"\n'
+                f'[provider.aws{index}]\ntype = "route53"\nroute53-url = "{api.url}"\n'
+                f'route53-credentials-file = "key{index}"\n'
             )
         Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
-        assert trio.run(published, "dnslb.toml") == [("192.0.2.1",), ("192.0.2.2",)]
+        assert trio.run(published_addresses, "dnslb.toml") == [("192.0.2.1",), ("192.0.2.2",)]
         for content, error in (
             (f"{SECRET}\n", "is not a valid AWS"),
             ("", r"no section \[default"),
         ):
             Path("key1").write_text(content)
             with pytest.raises(DnslbError, match=error) as raised:
-                trio.run(published, "dnslb.toml")
+                trio.run(published_addresses, "dnslb.toml")
             assert SECRET not in str(raised.value)
 
 
@@ -262,6 +264,6 @@ def test_two_cloudflare_accounts_at_one_url_use_their_own_tokens(cloudflare: Clo
     Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
     cloudflare.token = "token-of-first"
     with pytest.raises(DnslbError, match="Invalid access token"):
-        trio.run(published, "dnslb.toml")
+        trio.run(published_addresses, "dnslb.toml")
     tokens = dict.fromkeys(call.headers["Authorization"] for call in cloudflare.calls)
     assert list(tokens) == ["Bearer token-of-first", "Bearer token-of-second"]

@@ -27,13 +27,13 @@ from dnslb.errors import DnslbError
 from dnslb.model.balancers.auto_checks import DetectionResult, detect_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
-from tests.cli.init.sample_data import BIND, LOCATION
+from tests.cli.init.sample_data import BIND_SETTINGS, LOCATION
 
 A, B = "192.0.2.1", "192.0.2.2"
 
 
 @pytest.mark.parametrize(
-    ("argv", "told"),
+    ("argv", "message"),
     [
         ([], "expected at least one name"),
         (["https://www.example.org:80/x"], "is a URL: give only the DNS name, www.example.org"),
@@ -61,22 +61,24 @@ A, B = "192.0.2.1", "192.0.2.2"
         ),
     ],
 )
-def test_invalid_input_gives_a_clear_error(argv: list[str], told: str) -> None:
+def test_invalid_input_gives_a_clear_error(argv: list[str], message: str) -> None:
     with pytest.raises(DnslbError) as raised:
         run(argv)
-    assert told in str(raised.value)
+    assert message in str(raised.value)
 
 
 # ------------------------------------------------------------------------------- what it writes
 
 
-def visited(name: str, *seen: DetectionResult, lost: tuple[str, ...] = ()) -> SurveyedName:
-    addresses = tuple(dict.fromkeys(one.host for one in seen))
-    visit = WebProbeResult(seen, detect_check(seen), lost)
-    return SurveyedName(name, LOCATION, ExistingRecords(addresses), web=visit)
+def surveyed_name(
+    name: str, *detections: DetectionResult, lost: tuple[str, ...] = ()
+) -> SurveyedName:
+    addresses = tuple(dict.fromkeys(result.host for result in detections))
+    probe_result = WebProbeResult(detections, detect_check(detections), lost)
+    return SurveyedName(name, LOCATION, ExistingRecords(addresses), web=probe_result)
 
 
-def text_of(*sites: SurveyedName) -> str:
+def config_text(*sites: SurveyedName) -> str:
     text = render_config(sites)
     tomllib.loads(text)
     assert max(map(len, text.splitlines())) <= 100
@@ -84,29 +86,29 @@ def text_of(*sites: SurveyedName) -> str:
 
 
 def test_generated_file_reports_server_health_for_each_name() -> None:
-    site = visited(
+    site = surveyed_name(
         "www.example.org",
         DetectionResult("http", A, 200),
         DetectionResult("http", B, problem=Reason("timeout")),
     )
-    text = text_of(site)
+    text = config_text(site)
     assert f"http://www.example.org/: 1 of 2 servers healthy; {B} failed" in text
     assert f'"www.example.org" = ["{A}", "{B}"]' in text
 
 
 def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
-    plain = visited("www.example.org", DetectionResult("http", A, 200))
-    assert plain.web is not None
-    found = ApplicationCheck(
+    plain_site = surveyed_name("www.example.org", DetectionResult("http", A, 200))
+    assert plain_site.web is not None
+    check = ApplicationCheck(
         Evidence("GET", "/up", ClientResponse(200, {}, b"")),
         Evidence("OPTIONS", "/", ClientResponse(405, {}, b"")),
         limits_rate=True,
     )
     sites = [
-        replace(plain, name="app.example.org", web=replace(plain.web, application=found)),
-        replace(plain, name="api.example.org", path="/ready"),
+        replace(plain_site, name="app.example.org", web=replace(plain_site.web, application=check)),
+        replace(plain_site, name="api.example.org", path="/ready"),
         SurveyedName("new.example.org", LOCATION, ExistingRecords(), path="/ready"),
-        plain,
+        plain_site,
     ]
     assert tomllib.loads(render_config(sites))["lb"] == {
         "app.example.org": {
@@ -119,14 +121,14 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         "api.example.org": {"endpoints": [A], "path": "/ready"},
         "www.example.org": [A],
     }
-    assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in text_of(*sites)
+    assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in config_text(*sites)
 
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:
-    text = text_of(
+    text = config_text(
         SurveyedName("old.example.org", LOCATION, ExistingRecords(alias="www.example.org")),
         SurveyedName("new.example.org", LOCATION, ExistingRecords()),
-        visited("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
+        surveyed_name("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet; add its servers' addresses" in text
@@ -134,60 +136,65 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
 
 
 def test_website_without_any_working_check_is_not_a_success() -> None:
-    assert visited("www.example.org", DetectionResult("http", A, 400)).is_uncheckable
-    assert not visited("www.example.org", DetectionResult("http", A, 404)).is_uncheckable
+    assert surveyed_name("www.example.org", DetectionResult("http", A, 400)).is_uncheckable
+    assert not surveyed_name("www.example.org", DetectionResult("http", A, 404)).is_uncheckable
 
 
 def test_non_http_service_gets_the_check_for_its_port() -> None:
     site = SurveyedName("db.example.org", LOCATION, ExistingRecords((A, "2001:db8::1")), 5432)
-    assert f'["postgres://{A}:5432", "postgres://[2001:db8::1]:5432"]' in text_of(site)
+    assert f'["postgres://{A}:5432", "postgres://[2001:db8::1]:5432"]' in config_text(site)
 
 
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
-    site = replace(visited("www.example.org", DetectionResult("http", A, 200)), owner_id="Others")
-    text = text_of(site)
+    site = replace(
+        surveyed_name("www.example.org", DetectionResult("http", A, 200)), owner_id="Others"
+    )
+    text = config_text(site)
     assert "example.org is or was managed by a dnslb with owner id 'Others" in text
     assert 'owner-id = "Others"' in text
     assert 'owner-id = "mine"' in render_config([site], "mine")
 
 
 def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def find(name: str, *arguments: object) -> ZoneLocation:
+    async def fake_find_location(name: str, *arguments: object) -> ZoneLocation:
         zone = name.partition(".")[2]
-        settings = {**BIND, "bind-key-file": f"/{zone}"}
-        keeper = LOCATION.hosted_by if zone == "a.example" else "Cloudflare"
-        return ZoneLocation(zone, keeper, settings=settings)
+        settings = {**BIND_SETTINGS, "bind-key-file": f"/{zone}"}
+        hosted_by = LOCATION.hosted_by if zone == "a.example" else "Cloudflare"
+        return ZoneLocation(zone, hosted_by, settings=settings)
 
-    monkeypatch.setattr(survey, "find_location", find)
-    wanted = [survey.RequestedName("www.a.example"), survey.RequestedName("www.b.example")]
+    monkeypatch.setattr(survey, "find_location", fake_find_location)
+    requested_names = [survey.RequestedName("www.a.example"), survey.RequestedName("www.b.example")]
     with pytest.raises(DnslbError) as raised:
-        trio.run(survey.look_up_names, wanted, LocalNameServers(), None)
-    told = (
+        trio.run(survey.look_up_names, requested_names, LocalNameServers(), None)
+    message = (
         "a.example is hosted by named on this machine, and b.example by Cloudflare: run dnslb init"
     )
-    assert told in str(raised.value)
+    assert message in str(raised.value)
 
 
 def test_autodns_needs_a_user() -> None:
-    place = hosted_service_location(
+    location = hosted_service_location(
         "example.org", (), detect_hosted_service(["a.ns14.net"]) or SERVICES[0]
     )
-    text = text_of(SurveyedName("www.example.org", place, ExistingRecords((A,)), 443))
+    text = config_text(SurveyedName("www.example.org", location, ExistingRecords((A,)), 443))
     assert "enter your user name below, and put the password in the environment" in text
     assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
 
 
 def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) -> None:
-    def kept(zone: str, file: str) -> SurveyedName:
-        place = replace(LOCATION, zone=zone, settings={"provider": "file"}, file=tmp_path / file)
-        return SurveyedName(f"www.{zone}", place, ExistingRecords((A,)), 443)
+    def site_in_file(zone: str, file: str) -> SurveyedName:
+        location = replace(LOCATION, zone=zone, settings={"provider": "file"}, file=tmp_path / file)
+        return SurveyedName(f"www.{zone}", location, ExistingRecords((A,)), 443)
 
     text = render_config(
-        [kept("a.example", "db.a.example"), kept("b.example", "more/b.example.zone")]
+        [
+            site_in_file("a.example", "db.a.example"),
+            site_in_file("b.example", "more/b.example.zone"),
+        ]
     )
-    given = tomllib.loads(text)
-    assert given["file-dir"] == str(tmp_path)
-    assert given["file-zones"] == {"b.example": str(tmp_path / "more/b.example.zone")}
+    document = tomllib.loads(text)
+    assert document["file-dir"] == str(tmp_path)
+    assert document["file-zones"] == {"b.example": str(tmp_path / "more/b.example.zone")}
 
 
 @pytest.mark.parametrize(
@@ -205,22 +212,24 @@ def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) 
 def test_dns_service_is_identified_by_its_name_servers(
     hosts: tuple[str, ...], title: str | None
 ) -> None:
-    found = detect_hosted_service(hosts)
-    assert (found and found.title) == title
+    service = detect_hosted_service(hosts)
+    assert (service and service.title) == title
 
 
 def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
     by_title = {service.title: service for service in SERVICES}
     assert by_title["DigitalOcean"].unsafe_write_behaviour == "gap"
     assert by_title["Hetzner"].unsafe_write_behaviour is None
-    place = replace(
+    location = replace(
         LOCATION,
         octodns={"token": "env:T"},
         service=by_title["DigitalOcean"],
         settings={"provider": "octodns"},
     )
-    site = replace(visited("www.example.org", DetectionResult("http", A, 200)), location=place)
-    assert 'dnslb-accept-writes = "gap"' in text_of(site)
+    site = replace(
+        surveyed_name("www.example.org", DetectionResult("http", A, 200)), location=location
+    )
+    assert 'dnslb-accept-writes = "gap"' in config_text(site)
     assert "dnslb-accept-writes" not in tomllib.loads(render_config([site]))["octodns"]
 
 
@@ -228,50 +237,52 @@ def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
 
 
 @pytest.fixture
-def types(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
-    def types(*lines: str) -> None:
+def type_lines(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    def type_lines(*lines: str) -> None:
         monkeypatch.setattr(sys, "stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
 
-    return types
+    return type_lines
 
 
-Types = Callable[..., None]
+TypeLines = Callable[..., None]
 
 
 def test_prompt_for_addresses_repeats_after_invalid_input(
-    types: Types, capsys: pytest.CaptureFixture[str]
+    type_lines: TypeLines, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    types("192.0.2.300", f"{A}, {B}")
+    type_lines("192.0.2.300", f"{A}, {B}")
     site = prompts.prompt_for_addresses(
         SurveyedName("new.example.org", LOCATION, ExistingRecords())
     )
     assert site.records.addresses == (A, B)
-    shown = capsys.readouterr()
-    assert shown.out == ""
-    assert "192.0.2.300" in shown.err
+    output = capsys.readouterr()
+    assert output.out == ""
+    assert "192.0.2.300" in output.err
 
 
-def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(types: Types) -> None:
-    seen = (DetectionResult("http", A, 200), DetectionResult("http", B, 200))
-    site = visited("www.example.org", *seen, lost=(B,))
-    assert "this site may no longer be hosted there" in text_of(site)
-    types("")
+def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(
+    type_lines: TypeLines,
+) -> None:
+    detections = (DetectionResult("http", A, 200), DetectionResult("http", B, 200))
+    site = surveyed_name("www.example.org", *detections, lost=(B,))
+    assert "this site may no longer be hosted there" in config_text(site)
+    type_lines("")
     assert prompts.confirm_probe_findings(site) == site
-    types("y")
-    text = text_of(prompts.confirm_probe_findings(site))
+    type_lines("y")
+    text = config_text(prompts.confirm_probe_findings(site))
     assert f'"www.example.org" = ["{A}"]' in text
     assert "1 of 1 server healthy" in text
 
 
-def test_port_prompt_validates_input_and_has_a_default(types: Types) -> None:
+def test_port_prompt_validates_input_and_has_a_default(type_lines: TypeLines) -> None:
     site: Any = SurveyedName("db.example.org", LOCATION, ExistingRecords((A,)), 22, "open")
-    types("http", "5432")
+    type_lines("http", "5432")
     assert prompts.confirm_probe_findings(site).port == 5432
-    types("")
+    type_lines("")
     assert prompts.confirm_probe_findings(site).port == 22
 
 
-def test_eof_at_a_prompt_writes_no_configuration(types: Types, tmp_path: Path) -> None:
-    types()
+def test_eof_at_a_prompt_writes_no_configuration(type_lines: TypeLines, tmp_path: Path) -> None:
+    type_lines()
     with pytest.raises(DnslbError, match="no configuration was written"):
         prompts.prompt_for_addresses(SurveyedName("new.example.org", LOCATION, ExistingRecords()))

@@ -18,7 +18,7 @@ from dnslb.election.raft.consensus.log import (
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 
 Captured = pytest.CaptureFixture[str]
-BOTH = ("--dead", "b", "--dead=c")
+BOTH_DEAD_FLAGS = ("--dead", "b", "--dead=c")
 
 
 @pytest.fixture
@@ -36,11 +36,11 @@ def raft_dir(tmp_path: Path) -> Path:
     store = SqliteStore(tmp_path / "raft" / "a")
     log = RaftLog(store)
     members = [
-        RaftServer(one, f"127.0.0.1:{port}", "voter", incarnation)
-        for one, port, incarnation in (("b", 3650, "bb"), ("c", 3652, "cc"))
+        RaftServer(member_id, f"127.0.0.1:{port}", "voter", incarnation)
+        for member_id, port, incarnation in (("b", 3650, "bb"), ("c", 3652, "cc"))
     ]
-    us = RaftServer("a", "127.0.0.1:3648", "voter", log.incarnation)
-    log.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (us, *members))))
+    local_member = RaftServer("a", "127.0.0.1:3648", "voter", log.incarnation)
+    log.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (local_member, *members))))
     log.append(*(RaftEntry(regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8)))
     log.set_term(6, "b")
     log.set_commit(5)
@@ -57,9 +57,9 @@ class RaftCli:
 
     def run(self, *argv: str, one: str = "a", port: int = 3648) -> int:
         self._capsys.readouterr()
-        where = ["-election", "raft", "-instance-id", one, "-raft-dir", str(self.raft_dir)]
+        member_flags = ["-election", "raft", "-instance-id", one, "-raft-dir", str(self.raft_dir)]
         address = ["-raft-address", f"127.0.0.1:{port}"]
-        code = run(["raft", "recover", *where, *address, *argv])
+        code = run(["raft", "recover", *member_flags, *address, *argv])
         self.out, self.err = self._capsys.readouterr()
         return code
 

@@ -23,22 +23,22 @@ def kill() -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-def recover_and_die(raft_dir: Path, cut: int) -> int:
+def recover_and_die(raft_dir: Path, kill_step: int) -> int:
     """Recover, and kill the process before that statement, or after the last if there are fewer."""
     commit = SqliteStore.commit
 
     def commit_and_die(self: SqliteStore, batch: WriteBatch) -> None:
-        seen = 0
+        statement_count = 0
 
         def count(_: str) -> None:
-            nonlocal seen
-            seen += 1
-            if seen == cut:
+            nonlocal statement_count
+            statement_count += 1
+            if statement_count == kill_step:
                 kill()
 
         self._database.set_trace_callback(count)
         commit(self, batch)
-        if seen == cut - 1:
+        if statement_count == kill_step - 1:
             kill()
 
     SqliteStore.commit = commit_and_die  # type: ignore[method-assign]
@@ -48,15 +48,15 @@ def recover_and_die(raft_dir: Path, cut: int) -> int:
 
 
 def main(raft_dir: Path) -> None:
-    for cut in range(1, STATEMENTS_MAX):
-        copy = raft_dir.with_name(f"{raft_dir.name}-{cut}")
-        shutil.copytree(raft_dir, copy)
-        child = os.fork()
-        if child == 0:
+    for kill_step in range(1, STATEMENTS_MAX):
+        copy_dir = raft_dir.with_name(f"{raft_dir.name}-{kill_step}")
+        shutil.copytree(raft_dir, copy_dir)
+        child_pid = os.fork()
+        if child_pid == 0:
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-            os._exit(recover_and_die(copy, cut))
-        _, status = os.waitpid(child, 0)
-        print(cut, "killed" if os.WIFSIGNALED(status) else os.waitstatus_to_exitcode(status))
+            os._exit(recover_and_die(copy_dir, kill_step))
+        _, status = os.waitpid(child_pid, 0)
+        print(kill_step, "killed" if os.WIFSIGNALED(status) else os.waitstatus_to_exitcode(status))
         if not os.WIFSIGNALED(status):
             return
 

@@ -13,12 +13,12 @@ from dnslb.election.raft.consensus.log import RaftLog
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.election.lease import FencingToken, Takeover
-from tests.cli.raft.harness import BOTH, RaftCli, bare_environment, raft_cli, raft_dir
+from tests.cli.raft.harness import BOTH_DEAD_FLAGS, RaftCli, bare_environment, raft_cli, raft_dir
 from tests.doubles.memory_provider import MemoryProvider
 
 __all__ = ["bare_environment", "raft_cli", "raft_dir"]
 pytestmark = pytest.mark.usefixtures("bare_environment")
-AHEAD = 4_102_444_800
+FUTURE_EPOCH = 4_102_444_800
 
 
 class Zones:
@@ -29,7 +29,7 @@ class Zones:
         self.markers, self.error = markers, error
         self.reads: list[str] = []
 
-    def make(self, *_: object, **__: object) -> ProviderBundle:
+    def make_bundle(self, *_: object, **__: object) -> ProviderBundle:
         return ProviderBundle(self.provider, self)
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -59,19 +59,19 @@ def test_the_epoch_is_above_every_marker_that_can_be_read(
     )
     (tmp_path / "c.toml").write_text(f'provider = "file"\nfile-dir = "{tmp_path}"\n{lbs}')
     markers = {
-        "example.org": FencingToken("a", AHEAD, 3, "n1"),
-        "example.net": FencingToken("them", AHEAD + 7, 3, "n1"),
+        "example.org": FencingToken("a", FUTURE_EPOCH, 3, "n1"),
+        "example.net": FencingToken("them", FUTURE_EPOCH + 7, 3, "n1"),
     }
     zones = Zones(markers, error)
-    monkeypatch.setattr(factory, "make_provider_bundle", zones.make)
+    monkeypatch.setattr(factory, "make_provider_bundle", zones.make_bundle)
     cfg = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
     assert raft_cli.run("-dry-run", *cfg) == 0
     assert ("markers cannot be read: the server is away" in raft_cli.out) is (error is not None)
     assert ("restart dnslb with --raft-new-epoch" in raft_cli.out) is (error is not None)
     assert zones.reads == ["example.org", "example.net"]
-    assert raft_cli.run(*BOTH, *cfg) == 0
+    assert raft_cli.run(*BOTH_DEAD_FLAGS, *cfg) == 0
     log = RaftLog(SqliteStore(raft_cli.raft_dir / "a"))
-    assert log.configuration.epoch == AHEAD + 1
+    assert log.configuration.epoch == FUTURE_EPOCH + 1
     log.close()
 
 
@@ -81,7 +81,7 @@ def test_marker_of_a_discover_tables_zone_is_read(
     table = '[discover."apps.example.org"]\nfrom = "/names.json"\n'
     (tmp_path / "c.toml").write_text(f'provider = "file"\nfile-dir = "{tmp_path}"\n{table}')
     zones = Zones({}, None)
-    monkeypatch.setattr(factory, "make_provider_bundle", zones.make)
+    monkeypatch.setattr(factory, "make_provider_bundle", zones.make_bundle)
     cfg = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
     assert raft_cli.run("-dry-run", *cfg) == 0
     assert zones.reads == ["example.org"]

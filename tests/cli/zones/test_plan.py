@@ -13,16 +13,16 @@ from dnslb.model.views.status import Status
 from tests.doubles.operations import ep, lb, make_status
 
 
-def seen(*states: str) -> Status:
+def status_with(*states: str) -> Status:
     """Build a status with one healthy endpoint, and another that is up and counts as given."""
-    others = [ep("tcp://192.0.2.2:80", counts_as=state) for state in states]
-    return make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), *others))
+    other_endpoints = [ep("tcp://192.0.2.2:80", counts_as=state) for state in states]
+    return make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), *other_endpoints))
 
 
 def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
-    assert is_settled(seen("living"))
-    assert not is_settled(seen("dead"))
-    assert not is_settled(seen("unknown"))
+    assert is_settled(status_with("living"))
+    assert not is_settled(status_with("dead"))
+    assert not is_settled(status_with("unknown"))
 
 
 def test_plan_waits_while_a_new_name_waits_for_its_primary() -> None:
@@ -32,7 +32,7 @@ def test_plan_waits_while_a_new_name_waits_for_its_primary() -> None:
 
 
 def test_plan_waits_while_the_write_gate_is_closed() -> None:
-    assert not is_settled(replace(seen("living"), gate="after a stall"))
+    assert not is_settled(replace(status_with("living"), gate="after a stall"))
 
 
 def test_loopback_address_is_warned_about_once(
@@ -42,8 +42,8 @@ def test_loopback_address_is_warned_about_once(
         "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 192.0.2.53\nwww A 127.0.0.1\n"
     )
     settings = ["--election=singleton", "--provider=file", "--verify-servers=off"]
-    places = [f"--file-dir={tmp_path}", f"--state-dir={tmp_path}"]
-    assert run([*settings, *places, "--lb=www.example.org=none://127.0.0.1:80"]) == 0
+    dir_flags = [f"--file-dir={tmp_path}", f"--state-dir={tmp_path}"]
+    assert run([*settings, *dir_flags, "--lb=www.example.org=none://127.0.0.1:80"]) == 0
     assert "".join(capsys.readouterr()).count("which clients cannot reach") == 1
 
 

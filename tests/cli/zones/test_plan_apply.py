@@ -33,16 +33,24 @@ from dnslb.model.operator_commands import Approval, Command, CommandReply, Opera
 from dnslb.model.views.status import ChangeView, Status
 from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix
-from tests.doubles.operations import INFO, WALL, FakeOperations, change, ep, lb, make_status
-from tests.patience import PATIENCE_S
+from tests.doubles.operations import (
+    INSTANCE_INFO,
+    NOW_WALL,
+    FakeOperations,
+    change,
+    ep,
+    lb,
+    make_status,
+)
+from tests.patience import WAIT_TIMEOUT_S
 
 WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-HELD = change(state="held")
+HELD_CHANGE = change(state="held")
 
 
 @pytest.fixture(autouse=True)
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plan_apply, "ADVICE_S_MAX", PATIENCE_S)
+def long_advice_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_apply, "ADVICE_S_MAX", WAIT_TIMEOUT_S)
 
 
 class Daemon(FakeOperations):
@@ -50,10 +58,10 @@ class Daemon(FakeOperations):
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         changes = tuple(
-            replace(c, state="applied", applied_wall=WALL) if c.id in command.subjects else c
+            replace(c, state="applied", applied_wall=NOW_WALL) if c.id in command.subjects else c
             for c in self.status.value.changes
         )
-        self.show(replace(self.status.value, changes=changes))
+        self.set_status(replace(self.status.value, changes=changes))
         return await super().perform(command, timeout_s)
 
 
@@ -66,94 +74,112 @@ def flags_of(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> list[str]:
         "file-dir": str(socket.parent),
         "lb": f"www.example.org={endpoint}",
     }
-    return [word for name, value in flags.items() for word in (f"-{name}", value)]
+    return [arg for name, value in flags.items() for arg in (f"-{name}", value)]
 
 
-def configured(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> Config:
+def make_config(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> Config:
     return load_config(flags_of(socket, endpoint), {"HOME": str(socket.parent)})
 
 
 @asynccontextmanager
-async def running(directory: Path, status: Status, **given: object) -> AsyncIterator[Daemon]:
-    daemon = Daemon(status, **given)  # type: ignore[arg-type]
+async def running_daemon(
+    directory: Path, status: Status, **kwargs: object
+) -> AsyncIterator[Daemon]:
+    daemon = Daemon(status, **kwargs)  # type: ignore[arg-type]
     errors: list[Exception] = []
     server = ControlServer(
-        ControlHandlers(daemon, daemon, INFO, FakeClock()), on_error=errors.append
+        ControlHandlers(daemon, daemon, INSTANCE_INFO, FakeClock()), on_error=errors.append
     )
     listener = await open_unix(directory / "s")
     async with trio.open_nursery() as nursery:
-        await nursery.start(lambda **more: server.serve([listener], **more))
+        await nursery.start(lambda **kwargs: server.serve([listener], **kwargs))
         yield daemon
         server.shutdown()
     assert errors == []
 
 
-def id_of(*changes: ChangeView) -> str:
+def plan_id_of(*changes: ChangeView) -> str:
     return plan_id(net_changes(map(change_message, changes)))
 
 
 async def test_held_changes_are_approved_in_batches(tmp_path: Path) -> None:
-    names = [f"w{number:03}.example.org" for number in range(150)]
-    held = [replace(HELD, id=f"{i:08x}", key=RRsetKey(n, "A")) for i, n in enumerate(names)]
-    async with running(tmp_path, make_status(WWW, changes=tuple(held))) as daemon:
-        assert await apply_plan(configured(tmp_path / "s"), id_of(*held)) is None
+    names = [f"w{index:03}.example.org" for index in range(150)]
+    held_changes = [
+        replace(HELD_CHANGE, id=f"{i:08x}", key=RRsetKey(n, "A")) for i, n in enumerate(names)
+    ]
+    async with running_daemon(tmp_path, make_status(WWW, changes=tuple(held_changes))) as daemon:
+        assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None
     assert [command.kind for command, _ in daemon.commands] == ["approve", "approve"]
     assert [id_ for command, _ in daemon.commands for id_ in command.subjects] == [
-        view.id for view in held
+        view.id for view in held_changes
     ]
 
 
 async def test_mismatched_plan_id_changes_nothing(tmp_path: Path) -> None:
-    other = replace(HELD, after=("192.0.2.3",))
-    async with running(tmp_path, make_status(WWW, changes=(HELD,))) as daemon:
-        theirs = await apply_plan(configured(tmp_path / "s"), id_of(other))
-        assert theirs == net_changes([change_message(HELD)])
+    other_change = replace(HELD_CHANGE, after=("192.0.2.3",))
+    async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))) as daemon:
+        daemon_changes = await apply_plan(make_config(tmp_path / "s"), plan_id_of(other_change))
+        assert daemon_changes == net_changes([change_message(HELD_CHANGE)])
     assert daemon.commands == []
 
 
 def test_plan_id_is_the_same_when_a_change_is_split_into_steps() -> None:
     """The daemon applies the additions, and holds the withdrawals."""
-    whole = change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
-    first = replace(whole, after=("192.0.2.1", "192.0.2.2", "192.0.2.3"))
-    held = replace(whole, state="held", before=first.after)
-    assert id_of(first, held) == id_of(held, first) == id_of(whole)
-    assert id_of(first) != id_of(whole)
-    assert id_of(whole, replace(whole, state="applied")) == id_of(whole)
+    full_change = change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
+    first_step = replace(full_change, after=("192.0.2.1", "192.0.2.2", "192.0.2.3"))
+    held_step = replace(full_change, state="held", before=first_step.after)
+    assert (
+        plan_id_of(first_step, held_step)
+        == plan_id_of(held_step, first_step)
+        == plan_id_of(full_change)
+    )
+    assert plan_id_of(first_step) != plan_id_of(full_change)
+    assert plan_id_of(full_change, replace(full_change, state="applied")) == plan_id_of(full_change)
 
 
 def test_held_configuration_change_has_the_id_of_its_a_and_aaaa_changes() -> None:
     key = RRsetKey("www.example.org", "A")
-    both = change(
+    combined_change = change(
         state="held",
         cause="configuration",
         key=key,
         before=("192.0.2.1", "2001:db8::1"),
         after=("192.0.2.2", "2001:db8::2"),
     )
-    four = change(before=("192.0.2.1",), after=("192.0.2.2",))
-    six = change(key=RRsetKey(key.name, "AAAA"), before=("2001:db8::1",), after=("2001:db8::2",))
-    assert id_of(both) == id_of(four, six)
+    ipv4_change = change(before=("192.0.2.1",), after=("192.0.2.2",))
+    ipv6_change = change(
+        key=RRsetKey(key.name, "AAAA"), before=("2001:db8::1",), after=("2001:db8::2",)
+    )
+    assert plan_id_of(combined_change) == plan_id_of(ipv4_change, ipv6_change)
 
 
-DROPPED = OperatorState(dropped={HELD.id: Approval(HELD.id, "kim", WALL)})
+REJECTED_STATE = OperatorState(dropped={HELD_CHANGE.id: Approval(HELD_CHANGE.id, "kim", NOW_WALL)})
 STANDBY = ClusterView("follower", 3, ("other", ""), ())
 LEADERLESS = ClusterView("candidate", 3, None, ())
 
 
-def paused(scope: str) -> OperatorState:
-    return OperatorState(pauses={scope: Pause(scope, "audit", "kim", WALL)})
+def paused_state(scope: str) -> OperatorState:
+    return OperatorState(pauses={scope: Pause(scope, "audit", "kim", NOW_WALL)})
 
 
 @pytest.mark.parametrize(
     ("status", "cluster", "sentence"),
     [
-        ({"operator": paused("")}, None, 'kim paused DNS updates for all names (reason "audit")'),
         (
-            {"operator": paused("example.org")},
+            {"operator": paused_state("")},
+            None,
+            'kim paused DNS updates for all names (reason "audit")',
+        ),
+        (
+            {"operator": paused_state("example.org")},
             None,
             "to resume them, run dnslbctl resume example.org",
         ),
-        ({"operator": DROPPED}, None, f"to apply it anyway, run dnslbctl approve {HELD.id}"),
+        (
+            {"operator": REJECTED_STATE},
+            None,
+            f"to apply it anyway, run dnslbctl approve {HELD_CHANGE.id}",
+        ),
         ({"dry_run": True}, None, "restart it without --dry-run"),
         ({}, LEADERLESS, "there is no leader"),
         ({}, STANDBY, "apply the plan on the leader, other"),
@@ -162,88 +188,102 @@ def paused(scope: str) -> OperatorState:
 async def test_apply_is_refused_when_the_leader_cannot_write(
     tmp_path: Path, status: dict[str, object], cluster: ClusterView | None, sentence: str
 ) -> None:
-    given = {} if cluster is None else {"members": cluster}
-    async with running(tmp_path, make_status(WWW, changes=(HELD,), **status), **given) as daemon:
-        with pytest.raises(CommandRefused) as refused:
-            await apply_plan(configured(tmp_path / "s"), id_of(HELD))
-    assert sentence in str(refused.value)
+    kwargs = {} if cluster is None else {"members": cluster}
+    async with running_daemon(
+        tmp_path, make_status(WWW, changes=(HELD_CHANGE,), **status), **kwargs
+    ) as daemon:
+        with pytest.raises(CommandRefused) as raised:
+            await apply_plan(make_config(tmp_path / "s"), plan_id_of(HELD_CHANGE))
+    assert sentence in str(raised.value)
     assert daemon.commands == []
 
 
 async def test_pause_of_another_zone_does_not_block_apply(tmp_path: Path) -> None:
-    status = make_status(WWW, changes=(HELD,), operator=paused("example.net"))
-    async with running(tmp_path, status):
-        assert await apply_plan(configured(tmp_path / "s"), id_of(HELD)) is None
+    status = make_status(WWW, changes=(HELD_CHANGE,), operator=paused_state("example.net"))
+    async with running_daemon(tmp_path, status):
+        assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(HELD_CHANGE)) is None
 
 
 async def test_failing_change_is_reported(tmp_path: Path) -> None:
-    failing = change(error="the server refused it")
-    async with running(tmp_path, make_status(WWW, changes=(failing,))):
+    failing_change = change(error="the server refused it")
+    async with running_daemon(tmp_path, make_status(WWW, changes=(failing_change,))):
         with pytest.raises(CommandRefused, match=r"www\.example\.org A .*\(the server refused it"):
-            await apply_plan(configured(tmp_path / "s"), id_of(failing))
+            await apply_plan(make_config(tmp_path / "s"), plan_id_of(failing_change))
 
 
 async def test_apply_without_a_running_daemon_is_an_error(tmp_path: Path) -> None:
-    config = configured(tmp_path / "s")
+    config = make_config(tmp_path / "s")
     with pytest.raises(LocalError, match=r"dnslb is not running \(.* socket .*\); start it"):
-        await apply_plan(config, id_of(HELD))
-    assert await apply_advice(config, net_changes([change_message(HELD)])) is None
+        await apply_plan(config, plan_id_of(HELD_CHANGE))
+    assert await apply_advice(config, net_changes([change_message(HELD_CHANGE)])) is None
 
 
 @pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
 def test_invalid_plan_id_is_refused(text: str) -> None:
-    with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as refused:
+    with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as raised:
         validate_plan_id(text)
-    assert ("dnslbctl approve c0ffee01" in str(refused.value)) == (text == "c0ffee01")
+    assert ("dnslbctl approve c0ffee01" in str(raised.value)) == (text == "c0ffee01")
 
 
 async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None:
-    ours = net_changes([change_message(HELD)])
-    same, other = (configured(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2))
-    async with running(tmp_path, make_status(WWW, changes=(HELD,))) as daemon:
-        assert f"with --apply {plan_id(ours)}" in (await apply_advice(same, ours) or "")
-        daemon.show(replace(daemon.status.value, operator=paused("")))
-        assert "to resume them, run dnslbctl resume" in (await apply_advice(same, ours) or "")
-        pending = replace(HELD, state="pending")
-        daemon.show(make_status(WWW, changes=(pending,)))
-        assert "applies these changes automatically" in (await apply_advice(same, ours) or "")
-        daemon.show(replace(daemon.status.value, changes=()))
-        assert "dnslbctl reload" in (await apply_advice(other, ours) or "")
-        assert "dnslbctl why www.example.org" in await explain_plan_difference(same, ours, ())
-        daemon.show(replace(daemon.status.value, gate="2 agents have not reported"))
-        assert "2 agents have not reported" in await explain_plan_difference(same, ours, ())
+    local_changes = net_changes([change_message(HELD_CHANGE)])
+    same_config, other_config = (
+        make_config(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2)
+    )
+    async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))) as daemon:
+        assert f"with --apply {plan_id(local_changes)}" in (
+            await apply_advice(same_config, local_changes) or ""
+        )
+        daemon.set_status(replace(daemon.status.value, operator=paused_state("")))
+        assert "to resume them, run dnslbctl resume" in (
+            await apply_advice(same_config, local_changes) or ""
+        )
+        pending_change = replace(HELD_CHANGE, state="pending")
+        daemon.set_status(make_status(WWW, changes=(pending_change,)))
+        assert "applies these changes automatically" in (
+            await apply_advice(same_config, local_changes) or ""
+        )
+        daemon.set_status(replace(daemon.status.value, changes=()))
+        assert "dnslbctl reload" in (await apply_advice(other_config, local_changes) or "")
+        assert "dnslbctl why www.example.org" in await explain_plan_difference(
+            same_config, local_changes, ()
+        )
+        daemon.set_status(replace(daemon.status.value, gate="2 agents have not reported"))
+        assert "2 agents have not reported" in await explain_plan_difference(
+            same_config, local_changes, ()
+        )
 
 
 def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """This is the case when the Go program's health agents report to etcd."""
-    began, ended = threading.Event(), threading.Event()
+    started_event, stop_event = threading.Event(), threading.Event()
 
     async def serve() -> None:
-        async with running(tmp_path, make_status(WWW, changes=(HELD,))):
-            began.set()
-            await trio.to_thread.run_sync(ended.wait)
+        async with running_daemon(tmp_path, make_status(WWW, changes=(HELD_CHANGE,))):
+            started_event.set()
+            await trio.to_thread.run_sync(stop_event.wait)
 
     thread = threading.Thread(target=trio.run, args=(serve,))
     thread.start()
     flags = [*flags_of(tmp_path / "s"), "-agent", "fra-1", "-etcd", "http://127.0.0.1:1"]
     try:
-        assert began.wait(PATIENCE_S)
+        assert started_event.wait(WAIT_TIMEOUT_S)
         assert plan.run(flags) == 2
-        shown = capsys.readouterr().out
-        assert shown.startswith(
+        output = capsys.readouterr().out
+        assert output.startswith(
             "www.example.org A  (zone example.org)\n    192.0.2.1\n  - 192.0.2.2\n"
         )
-        assert shown.endswith(f"with --apply {id_of(HELD)}\n")
+        assert output.endswith(f"with --apply {plan_id_of(HELD_CHANGE)}\n")
         with pytest.raises(DnslbError, match="0123456789ab is not the ID of the current plan"):
             plan.run([*flags, "--apply", "0123456789ab"])
-        assert plan.run([*flags, "--apply", id_of(HELD)]) == 0
+        assert plan.run([*flags, "--apply", plan_id_of(HELD_CHANGE)]) == 0
         capsys.readouterr()
         assert plan.run([*flags, "--json"]) == 0
         assert json.loads(capsys.readouterr().out)["changes"] == []
     finally:
-        ended.set()
+        stop_event.set()
         thread.join()
 
 
@@ -253,22 +293,26 @@ async def test_discovered_name_that_the_daemon_lacks_is_a_configuration_differen
     file = tmp_path / "dnslb.toml"
     file.write_text(f'[lb."www.example.org"]\nendpoints-from = "{tmp_path}/web.json"\n')
     config = load_config([f"-cfg={file}", *flags_of(tmp_path / "s")[:-2]], {"HOME": str(tmp_path)})
-    ours = net_changes([change_message(HELD)])
-    async with running(tmp_path, make_status(lb("api.example.org", ep("tcp://192.0.2.1:80")))):
-        why = await explain_plan_difference(config, ours, ())
-    assert "a different configuration for www.example.org" in why
+    local_changes = net_changes([change_message(HELD_CHANGE)])
+    async with running_daemon(
+        tmp_path, make_status(lb("api.example.org", ep("tcp://192.0.2.1:80")))
+    ):
+        explanation = await explain_plan_difference(config, local_changes, ())
+    assert "a different configuration for www.example.org" in explanation
 
 
 async def test_changes_that_an_earlier_batch_released_are_not_approved_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One approval activates a [discover] table for all of its names."""
-    held = [replace(HELD, id=f"{i:08x}", key=RRsetKey(f"w{i}.example.org", "A")) for i in (1, 2)]
+    held_changes = [
+        replace(HELD_CHANGE, id=f"{i:08x}", key=RRsetKey(f"w{i}.example.org", "A")) for i in (1, 2)
+    ]
     monkeypatch.setattr(plan_apply, "APPROVALS_MAX", 1)
-    perform, ids = Daemon.perform, tuple(one.id for one in held)
+    perform, ids = Daemon.perform, tuple(view.id for view in held_changes)
     monkeypatch.setattr(
-        Daemon, "perform", lambda self, one, limit: perform(self, replace(one, subjects=ids), limit)
+        Daemon, "perform", lambda self, cmd, limit: perform(self, replace(cmd, subjects=ids), limit)
     )
-    async with running(tmp_path, make_status(WWW, changes=tuple(held))) as daemon:
-        assert await apply_plan(configured(tmp_path / "s"), id_of(*held)) is None
+    async with running_daemon(tmp_path, make_status(WWW, changes=tuple(held_changes))) as daemon:
+        assert await apply_plan(make_config(tmp_path / "s"), plan_id_of(*held_changes)) is None
     assert len(daemon.commands) == 1

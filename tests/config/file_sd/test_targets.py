@@ -11,14 +11,17 @@ from dnslb.config.file_sd.targets import parse_targets, read_targets
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 
-PLAIN = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
+PLAIN_TARGET = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
 
 
 @pytest.mark.parametrize(
-    ("text", "listed"),
+    ("text", "targets"),
     [
-        ('[\n\t{"targets": ["10.1.0.2:8081"], "labels": {"env": "prod", "__x": "y"}}\n]', [PLAIN]),
-        ("- targets: ['10.1.0.2:8081', 10.1.0.2:8081]", [PLAIN]),
+        (
+            '[\n\t{"targets": ["10.1.0.2:8081"], "labels": {"env": "prod", "__x": "y"}}\n]',
+            [PLAIN_TARGET],
+        ),
+        ("- targets: ['10.1.0.2:8081', 10.1.0.2:8081]", [PLAIN_TARGET]),
         (
             "- targets: ['https://[2001:DB8::1]']\n  labels: {address: 192.0.2.1, site: FRA}",
             [ListedTarget("", Target("2001:db8::1", 443, "https", "", "", "192.0.2.1", 0, "fra"))],
@@ -29,31 +32,34 @@ PLAIN = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
         ),
         (
             "- {targets: ['10.1.0.2:8081'], labels: {priority: '2'}}",
-            [PLAIN._replace(target=PLAIN.target._replace(priority=2))],
+            [PLAIN_TARGET._replace(target=PLAIN_TARGET.target._replace(priority=2))],
         ),
         ("[]", []),
-        ('[{"targets": null}, {"targets": ["10.1.0.2:8081"], "labels": null}]', [PLAIN]),
+        ('[{"targets": null}, {"targets": ["10.1.0.2:8081"], "labels": null}]', [PLAIN_TARGET]),
         (
             '[{"targets": ["10.1.0.2:8081"], "labels": {"site": null, "address": "", "x": 1}}]',
-            [PLAIN],
+            [PLAIN_TARGET],
         ),
         (
             "- targets: ['10.1.0.2:8081']\n  labels:\n    site:\n    address: ~\n    env: [a]",
-            [PLAIN],
+            [PLAIN_TARGET],
         ),
-        ('[{"targets": ["10.1.0.2:8081"], "labels": {"site": "fra", "site": null}}]', [PLAIN]),
+        (
+            '[{"targets": ["10.1.0.2:8081"], "labels": {"site": "fra", "site": null}}]',
+            [PLAIN_TARGET],
+        ),
         (
             "---\n- {labels: &a {site: no}, targets: }\n- {targets: ['10.1.0.2:8081'], labels: *a}",
-            [PLAIN._replace(target=PLAIN.target._replace(site="no"))],
+            [PLAIN_TARGET._replace(target=PLAIN_TARGET.target._replace(site="no"))],
         ),
         (
             '[{"targets": ["10.1.0.2:8081"], "labels": {"site": "null"}}]',
-            [PLAIN._replace(target=PLAIN.target._replace(site="null"))],
+            [PLAIN_TARGET._replace(target=PLAIN_TARGET.target._replace(site="null"))],
         ),
     ],
 )
-def test_valid_target_lists_are_parsed(text: str, listed: list[ListedTarget]) -> None:
-    assert list(parse_targets("f", text)) == listed
+def test_valid_target_lists_are_parsed(text: str, targets: list[ListedTarget]) -> None:
+    assert list(parse_targets("f", text)) == targets
 
 
 @pytest.mark.parametrize(
@@ -88,7 +94,7 @@ def test_valid_target_lists_are_parsed(text: str, listed: list[ListedTarget]) ->
 def test_invalid_target_list_gives_one_error_with_its_line(text: str, sentence: str) -> None:
     with pytest.raises(InvalidValue) as raised:
         parse_targets("f", text)
-    assert any(str(raised.value).startswith(one) for one in sentence.split("|"))
+    assert any(str(raised.value).startswith(prefix) for prefix in sentence.split("|"))
 
 
 @pytest.mark.parametrize(
@@ -117,9 +123,9 @@ def test_ignored_keys_and_converted_sites_warn_and_keep_the_targets(
 ) -> None:
     texts: list[str] = []
     text = f"- targets: ['10.1.0.2:8081']\n  {lines}"
-    [listed] = parse_targets("f", text, lambda one: texts.append(one.text))
-    assert listed.target == PLAIN.target._replace(site=site)
-    assert [one[: len(warning)] for one in texts] == ([warning] if warning else [])
+    [listed_target] = parse_targets("f", text, lambda w: texts.append(w.text))
+    assert listed_target.target == PLAIN_TARGET.target._replace(site=site)
+    assert [message[: len(warning)] for message in texts] == ([warning] if warning else [])
 
 
 def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> None:
@@ -127,7 +133,7 @@ def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> Non
     text = "- targets: ['10.1.0.2:8081']\r\n  labels: {site: Zürich}\r\n"
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         path.write_bytes(text.encode(encoding))
-        assert [one.target.site for one in read_targets(str(path))] == ["zurich"]
+        assert [entry.target.site for entry in read_targets(str(path))] == ["zurich"]
     path.write_bytes(text.encode("cp1252"))
     with pytest.raises(InvalidValue, match=r"web\.yml:2: invalid UTF-8"):
         read_targets(str(path))
@@ -142,6 +148,6 @@ def test_check_lists_a_limited_number_of_warnings(
         f'[lb."www.example.org"]\nendpoints-from = "{tmp_path}/web.yml"\n'
     )
     assert main_run(["check", "--offline", "-cfg", str(tmp_path / "dnslb.toml")]) == 0
-    printed = capsys.readouterr().err
-    assert "web.yml:20: key 'address' is ignored" in printed
-    assert "web.yml: 5 more warnings" in printed
+    stderr = capsys.readouterr().err
+    assert "web.yml:20: key 'address' is ignored" in stderr
+    assert "web.yml: 5 more warnings" in stderr

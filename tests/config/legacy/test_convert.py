@@ -27,17 +27,17 @@ from dnslb.config.syntax.yaml_nodes import parse_yaml
 Captured = pytest.CaptureFixture[str]
 GOLDEN = Path(__file__).parent / "converted"
 SECRET = "hunter2secret"
-NOTHING: dict[str, str] = {}
+EMPTY_ENVIRON: dict[str, str] = {}
 
 
-def converted(text: str, owner_id: str | None = None) -> Conversion:
+def convert_text(text: str, owner_id: str | None = None) -> Conversion:
     file = parse_yaml("dnslb.yaml", text)
     assert not isinstance(file, Problem), file
     return convert(file, owner_id)
 
 
 def values(text: str, owner_id: str | None = None) -> dict[str, Any]:
-    return tomllib.loads(converted(text, owner_id).toml)
+    return tomllib.loads(convert_text(text, owner_id).toml)
 
 
 # ------------------------------------------------------------------------------ what comes out
@@ -49,15 +49,21 @@ def test_converted_file_and_warnings_match_the_golden_files(
     """Regenerate the files with WRITE_GOLDEN=1, and review the diff."""
     monkeypatch.chdir(GOLDEN)
     assert run(["config", "convert", "dnslb.yaml"]) == 0
-    shown = capsys.readouterr()
+    output = capsys.readouterr()
     if os.environ.get("WRITE_GOLDEN"):
-        Path("dnslb.toml").write_text(shown.out)
-    assert shown.out == Path("dnslb.toml").read_text()
-    told = [line.removeprefix("dnslb: warning: dnslb.yaml:") for line in shown.err.splitlines()]
-    kept, twice, empty = told
-    assert kept == "25: loglevel: unknown key, which the Go program ignored; kept as a comment"
-    assert twice.startswith("32: Shop.example.org: http://192.0.2.2:80 was listed twice")
-    assert empty.startswith("34: old.example.org: has no endpoints; kept as a comment")
+        Path("dnslb.toml").write_text(output.out)
+    assert output.out == Path("dnslb.toml").read_text()
+    warnings = [
+        line.removeprefix("dnslb: warning: dnslb.yaml:") for line in output.err.splitlines()
+    ]
+    key_warning, duplicate_warning, empty_warning = warnings
+    assert (
+        key_warning == "25: loglevel: unknown key, which the Go program ignored; kept as a comment"
+    )
+    assert duplicate_warning.startswith(
+        "32: Shop.example.org: http://192.0.2.2:80 was listed twice"
+    )
+    assert empty_warning.startswith("34: old.example.org: has no endpoints; kept as a comment")
 
 
 ELECTIONS = {
@@ -103,7 +109,7 @@ LISTS = {
         "lb:\n  www.example.org: *shared\n  api.example.org: [none://192.0.2.3:1]\n"
     ),
 }
-GENERAL = {
+GENERAL_SETTINGS = {
     "plain": ("agents: [ams-1, fra-1, waw-1]\netcEndpoint:\n- http://10.0.0.1:2379\nport: 8080\n"),
     "as the old reader takes it": (
         "AGENTS: ams-1 fra-1 waw-1\netcendpoint: http://10.0.0.1:2379\nPort: '8080'\n"
@@ -124,25 +130,34 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 # The choice of writer is independent of how lists are written.
 ROUND_TRIPS = [
-    *((who, where, "in blocks", "plain") for who in ELECTIONS for where in PROVIDERS),
+    *(
+        (election, provider, "in blocks", "plain")
+        for election in ELECTIONS
+        for provider in PROVIDERS
+    ),
     *(("singleton", "autodns", lists, "as the old reader takes it") for lists in LISTS),
 ]
 
 
-@pytest.mark.parametrize(("election", "provider", "lists", "general"), ROUND_TRIPS)
+@pytest.mark.parametrize(("election", "provider", "list_style", "general_style"), ROUND_TRIPS)
 def test_converted_file_passes_dnslb_check(
     tmp_path: Path,
     capsys: Captured,
     monkeypatch: pytest.MonkeyPatch,
     election: str,
     provider: str,
-    lists: str,
-    general: str,
+    list_style: str,
+    general_style: str,
 ) -> None:
     # The addresses and the kubeconfig are those of other machines.
     monkeypatch.setattr(main, "find_startup_problems", lambda config: ())
     (tmp_path / "kubeconfig").touch(0o600)
-    text = GENERAL[general] + ELECTIONS[election] + LISTS[lists] + PROVIDERS[provider]
+    text = (
+        GENERAL_SETTINGS[general_style]
+        + ELECTIONS[election]
+        + LISTS[list_style]
+        + PROVIDERS[provider]
+    )
     (tmp_path / "f.yaml").write_text(text.replace("KUBECONFIG", str(tmp_path / "kubeconfig")))
     target = tmp_path / "f.toml"
     assert run(["config", "convert", str(tmp_path / "f.yaml"), "-o", str(target)]) == 0
@@ -151,12 +166,14 @@ def test_converted_file_passes_dnslb_check(
     if not ELECTIONS[election]:
         arguments.append("-election=singleton")
     assert main.run([*arguments, "--offline"], environment(tmp_path)) == 0
-    shown = capsys.readouterr()
-    assert "chmod" not in shown.err  # it is written for its owner alone
-    assert SECRET not in shown.out + shown.err
+    output = capsys.readouterr()
+    assert "chmod" not in output.err  # it is written for its owner alone
+    assert SECRET not in output.out + output.err
     config = load_config(arguments, environment(tmp_path))
-    found = {lb.name: [e.monitor.plain_url for e in lb.endpoints] for lb in config.loadbalancers}
-    assert found == {
+    urls_by_name = {
+        lb.name: [e.monitor.plain_url for e in lb.endpoints] for lb in config.loadbalancers
+    }
+    assert urls_by_name == {
         "www.example.org": ["http://192.0.2.1:80", "tcp://192.0.2.2:443"],
         "api.example.org": ["none://192.0.2.3:1"],
     }
@@ -164,7 +181,7 @@ def test_converted_file_passes_dnslb_check(
     assert config.etcd is not None
     assert config.etcd.urls == ("http://10.0.0.1:2379",)
     assert config.port == 8080
-    assert config.debug is (general != "plain")
+    assert config.debug is (general_style != "plain")
     check_parts(config, election, provider)
 
 
@@ -188,7 +205,7 @@ def check_parts(config: Config, election: str, provider: str) -> None:
 
 
 def test_changed_defaults_are_written_as_comments() -> None:
-    toml = converted("agents: [a]\n").toml
+    toml = convert_text("agents: [a]\n").toml
     for line in (
         '# listen = "0.0.0.0"',
         "# zone-sync-interval-upload = 1",
@@ -201,7 +218,7 @@ def test_changed_defaults_are_written_as_comments() -> None:
 
 
 def test_commented_example_shows_how_to_keep_the_old_ttl() -> None:
-    toml = converted("port: 1\n").toml.replace('# "www', '"www')
+    toml = convert_text("port: 1\n").toml.replace('# "www', '"www')
     assert tomllib.loads(toml)["lb"]["www.example.org"]["ttl"] == 300
 
 
@@ -210,15 +227,15 @@ def test_instance_id_that_equals_an_agent_name_is_renamed() -> None:
     that name.
     """
     for agents in ("[a, fra-1]", "a fra-1", "fra-1"):
-        done = converted(f"instance-identifier: fra-1 # here\nAgents: {agents}\n")
-        assert tomllib.loads(done.toml)["instance-identifier"] == "dnslb-fra-1"
-        assert "# here" in done.toml
-        (warning,) = done.warnings
+        conversion = convert_text(f"instance-identifier: fra-1 # here\nAgents: {agents}\n")
+        assert tomllib.loads(conversion.toml)["instance-identifier"] == "dnslb-fra-1"
+        assert "# here" in conversion.toml
+        (warning,) = conversion.warnings
         assert warning.startswith(
             "dnslb.yaml:1: instance-identifier: 'fra-1' is also an agent name"
         )
-    done = converted("instance-identifier: fra-1\nagents: [fra-10]\n")
-    assert tomllib.loads(done.toml)["instance-identifier"] == "fra-1"
+    conversion = convert_text("instance-identifier: fra-1\nagents: [fra-10]\n")
+    assert tomllib.loads(conversion.toml)["instance-identifier"] == "fra-1"
 
 
 @pytest.mark.parametrize(
@@ -270,14 +287,14 @@ def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Pa
 
 
 def test_comments_stay_next_to_their_keys() -> None:
-    toml = converted(
+    toml = convert_text(
         "# top\nport: 1 # the port\nagents: # who\n  # first\n  - a # A\n  - b\n# last of agents\n"
         'dnsProvider: mock # not "live"\nlb: # names\n  # one\n  a.example.org: # A\n'
         "  - tcp://192.0.2.1:1#nocomment:1\n".replace("#nocomment:1", "")
         + "    # dead\n  - tcp://192.0.2.2:1 # two\n# end\n"
     ).toml
     lines = [line.strip() for line in toml.splitlines()]
-    for pair in (
+    for ordered_lines in (
         ("# top", "# the port", "port = 1"),
         ("# who", "# first", '"a",  # A'),
         ("# names",),
@@ -286,8 +303,8 @@ def test_comments_stay_next_to_their_keys() -> None:
         ('#   dnsProvider: mock # not "live"',),
         ("# end",),
     ):
-        at = [lines.index(line) for line in pair]
-        assert at == sorted(at), pair
+        positions = [lines.index(line) for line in ordered_lines]
+        assert positions == sorted(positions), ordered_lines
     for comment in ("# top", "# the port", "# dead", "# two", "# end"):
         assert toml.count(comment) == 1
 
@@ -329,34 +346,34 @@ def test_any_yaml_is_converted_or_rejected_with_a_printable_error(
         assert str(file).isprintable()
         return
     try:
-        done = convert(file)
+        conversion = convert(file)
     except ConfigProblems as problems:
         for problem in problems.problems:
             assert str(problem).isprintable()
             assert problem.place.startswith("f:")
         return
-    tomllib.loads(done.toml)
-    assert all(warning.isprintable() for warning in done.warnings)
+    tomllib.loads(conversion.toml)
+    assert all(warning.isprintable() for warning in conversion.warnings)
     for key in tree if isinstance(tree, dict) else ():
-        shown = "".join(c if c.isprintable() else "?" for c in key)
-        known = key.lower() in {"port", "agents", "lb", "election", "debug"}
-        assert known or not shown.isalnum() or shown in done.toml
+        printable_key = "".join(c if c.isprintable() else "?" for c in key)
+        is_known = key.lower() in {"port", "agents", "lb", "election", "debug"}
+        assert is_known or not printable_key.isalnum() or printable_key in conversion.toml
 
 
 def test_unquoted_numeric_value_is_kept_verbatim_with_a_warning() -> None:
-    done = converted("autodns-password: 0123\nagents: [1, 2]\nautodns-username: 1.0\n")
-    found = tomllib.loads(done.toml)
-    assert (found["autodns-password"], found["autodns-username"]) == ("0123", "1.0")
-    assert found["agents"] == ["1", "2"]
-    assert [warning.rpartition(":")[0] for warning in done.warnings] == [
+    conversion = convert_text("autodns-password: 0123\nagents: [1, 2]\nautodns-username: 1.0\n")
+    document = tomllib.loads(conversion.toml)
+    assert (document["autodns-password"], document["autodns-username"]) == ("0123", "1.0")
+    assert document["agents"] == ["1", "2"]
+    assert [warning.rpartition(":")[0] for warning in conversion.warnings] == [
         "dnslb.yaml:1: autodns-password",
         "dnslb.yaml:3: autodns-username",
     ]
-    assert "0123" not in "".join(done.warnings)
+    assert "0123" not in "".join(conversion.warnings)
 
 
 def test_misspelled_key_gets_a_suggestion() -> None:
-    (warning,) = converted("autodns-pasword: x\n").warnings
+    (warning,) = convert_text("autodns-pasword: x\n").warnings
     assert warning.endswith("did you mean autodns-password?")
 
 
@@ -366,17 +383,17 @@ def test_misspelled_key_gets_a_suggestion() -> None:
 def test_output_file_is_private_and_never_overwritten(tmp_path: Path, capsys: Captured) -> None:
     source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
     source.write_text("dnsProvider: autodns\n")
-    old = os.umask(0)
+    old_umask = os.umask(0)
     try:
         assert run(["config", "convert", str(source), f"--o={target}", "-owner-id", "me"]) == 0
     finally:
-        os.umask(old)
+        os.umask(old_umask)
     assert stat.S_IMODE(target.stat().st_mode) == 0o600
     assert f"dnslb check --config {target}" in capsys.readouterr().out
-    before = target.read_text()
+    old_text = target.read_text()
     assert run(["config", "convert", str(source), "-o", str(target)]) == 1
     assert "already exists; refusing to overwrite it" in capsys.readouterr().err
-    assert target.read_text() == before
+    assert target.read_text() == old_text
     assert run(["config", "convert", str(source), "-o", str(tmp_path / "no" / "f")]) == 1
     assert "cannot be written: No such file" in capsys.readouterr().err
 
@@ -390,7 +407,7 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("args", "message"),
     [
         ((), "of 'dnslb config' is convert\nusage"),
         (("show",), "of 'dnslb config' is convert, not 'show'"),
@@ -405,13 +422,13 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
     ],
 )
 def test_invalid_usage_exits_with_an_error(
-    words: tuple[str, ...], told: str, capsys: Captured
+    args: tuple[str, ...], message: str, capsys: Captured
 ) -> None:
-    assert run(["config", *words]) == 1
-    assert told in capsys.readouterr().err
+    assert run(["config", *args]) == 1
+    assert message in capsys.readouterr().err
 
 
 def test_help_prints_usage() -> None:
-    with contextlib.redirect_stdout(io.StringIO()) as shown:
+    with contextlib.redirect_stdout(io.StringIO()) as stdout:
         assert run(["config", "convert", "--help"]) == 0
-    assert "usage: dnslb config convert FILE.yaml" in shown.getvalue()
+    assert "usage: dnslb config convert FILE.yaml" in stdout.getvalue()

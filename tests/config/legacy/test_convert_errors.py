@@ -17,7 +17,7 @@ Captured = pytest.CaptureFixture[str]
 SECRET = "hunter2secret"
 
 
-def mistakes(text: str) -> list[str]:
+def conversion_errors(text: str) -> list[str]:
     file = parse_yaml("dnslb.yaml", text)
     if isinstance(file, Problem):
         return [str(file)]
@@ -27,7 +27,7 @@ def mistakes(text: str) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ("port: 70000", "dnslb.yaml:1: port: expected a whole number from 0 to 65535, "),
         ("a: 1\nport: [1]", "dnslb.yaml:2: port: expected a whole number from 0 to 65535"),
@@ -74,27 +74,29 @@ def mistakes(text: str) -> list[str]:
         ("- " * 5000 + "x", "dnslb.yaml:1: lists or mappings are nested more than 20 levels deep"),
     ],
 )
-def test_error_includes_its_line_number(text: str, told: str) -> None:
-    (mistake,) = mistakes(text)
-    assert mistake.startswith(told)
+def test_error_includes_its_line_number(text: str, message: str) -> None:
+    (error,) = conversion_errors(text)
+    assert error.startswith(message)
 
 
 def test_pasted_no_break_space_is_named_in_the_error() -> None:
-    (mistake,) = mistakes("a:\u00a01\nb: 2")
-    assert "; the text contains a no-break space (U+00A0)" in mistake
+    (error,) = conversion_errors("a:\u00a01\nb: 2")
+    assert "; the text contains a no-break space (U+00A0)" in error
 
 
 def test_all_errors_are_reported_at_once() -> None:
-    found = mistakes("port: x\nlb:\n  a.org: [x, tcp://192.0.2.1:1, y]\n  b..: [z]\nelection: q\n")
-    assert [mistake.split(": ")[0] for mistake in found] == [
+    errors = conversion_errors(
+        "port: x\nlb:\n  a.org: [x, tcp://192.0.2.1:1, y]\n  b..: [z]\nelection: q\n"
+    )
+    assert [error.split(": ")[0] for error in errors] == [
         *("dnslb.yaml:1", "dnslb.yaml:3", "dnslb.yaml:3", "dnslb.yaml:4", "dnslb.yaml:5")
     ]
 
 
 def test_aliases_of_aliases_are_bounded() -> None:
-    rows = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
-    rows += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 30)]
-    assert mistakes("\n".join(rows)) == [
+    lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
+    lines += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 30)]
+    assert conversion_errors("\n".join(lines)) == [
         "dnslb.yaml:5: contains more than 100000 values after expanding aliases"
     ]
 
@@ -127,4 +129,4 @@ def test_a_large_file_is_not_read(tmp_path: Path, capsys: Captured) -> None:
     ],
 )
 def test_errors_never_show_secrets(text: str) -> None:
-    assert SECRET not in "".join(mistakes(text))
+    assert SECRET not in "".join(conversion_errors(text))

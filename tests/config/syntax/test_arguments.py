@@ -12,11 +12,11 @@ from dnslb.config.precedence import gather_values
 from dnslb.config.syntax.errors import ConfigProblems, ProblemCollector
 from dnslb.config.syntax.flag_types import Address
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 from tests.tidy import ROOT
 
 
-def read(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:
+def parse_argv(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:
     findings = ProblemCollector()
     values = gather_values(argv, {}, findings)
     return values, [str(problem) for problem in findings.problems], findings.warnings
@@ -28,9 +28,9 @@ def read(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:
 def test_value_is_accepted_with_one_or_two_dashes_and_space_or_equals(
     argv: tuple[str, ...],
 ) -> None:
-    values, told, _ = read(*argv)
+    values, problems, _ = parse_argv(*argv)
     assert values[Config.port] == 9
-    assert told == []
+    assert problems == []
 
 
 @pytest.mark.parametrize(
@@ -40,30 +40,30 @@ def test_value_is_accepted_with_one_or_two_dashes_and_space_or_equals(
     + [(f"-debug={word}", False) for word in ("0", "f", "F", "false", "FALSE", "False")],
 )
 def test_boolean_flags_do_not_consume_the_next_argument(argument: str, value: bool) -> None:
-    values, told, _ = read(argument, "-port=9")
+    values, problems, _ = parse_argv(argument, "-port=9")
     assert values[Config.debug] is value
     assert values[Config.port] == 9
-    assert told == []
+    assert problems == []
 
 
 def test_value_after_equals_sign_may_contain_equals_signs() -> None:
-    values, _, _ = read("-lb=x.example=http://192.0.2.1:80/a=b")
+    values, _, _ = parse_argv("-lb=x.example=http://192.0.2.1:80/a=b")
     assert values[Config.lb] == ("x.example=http://192.0.2.1:80/a=b",)
 
 
 def test_repeated_list_flag_accumulates_values() -> None:
-    values, told, warnings = read("-agent", "a", "-agent=b,c", "--agent", "d")
+    values, problems, warnings = parse_argv("-agent", "a", "-agent=b,c", "--agent", "d")
     assert values[Config.agents] == ("a", "b", "c", "d")
-    assert (told, warnings) == ([], ())
+    assert (problems, warnings) == ([], ())
 
 
 def test_repeated_single_value_flag_warns() -> None:
-    _, _, warnings = read("-port=1", "-port=2")
+    _, _, warnings = parse_argv("-port=1", "-port=2")
     assert warnings == ("--port: given more than once; the last value is used",)
 
 
 @pytest.mark.parametrize(
-    ("argv", "told"),
+    ("argv", "message"),
     [
         (
             ("-debug", "false"),
@@ -84,13 +84,13 @@ def test_repeated_single_value_flag_warns() -> None:
         (("-Port=1",), "unknown flag '-Port'; did you mean --port?"),
     ],
 )
-def test_parsing_continues_after_an_invalid_argument(argv: tuple[str, ...], told: str) -> None:
-    values, problems, _ = read(*argv, "-listen=127.0.0.9")
-    assert problems == [told]
+def test_parsing_continues_after_an_invalid_argument(argv: tuple[str, ...], message: str) -> None:
+    values, problems, _ = parse_argv(*argv, "-listen=127.0.0.9")
+    assert problems == [message]
     assert values[Config.listen] == "127.0.0.9"
 
 
-GOOD: list[tuple[str, str, object]] = [
+VALID_VALUES: list[tuple[str, str, object]] = [
     ("port", "0", 0),
     ("port", "65535", 65535),
     ("report-max-age", "1m30s", 90.0),
@@ -130,14 +130,14 @@ GOOD: list[tuple[str, str, object]] = [
 ]
 
 
-@pytest.mark.parametrize(("name", "text", "value"), GOOD)
+@pytest.mark.parametrize(("name", "text", "value"), VALID_VALUES)
 def test_valid_values_are_parsed(name: str, text: str, value: object) -> None:
-    values, told, _ = read(f"-{name}", text)
+    values, problems, _ = parse_argv(f"-{name}", text)
     assert values[FLAGS_BY_NAME[name]] == value
-    assert told == []
+    assert problems == []
 
 
-BAD = [
+INVALID_VALUES = [
     ("port", "65536"),
     ("port", "-1"),
     ("port", "8_0"),
@@ -181,10 +181,10 @@ BAD = [
 ]
 
 
-@pytest.mark.parametrize(("name", "text"), BAD)
+@pytest.mark.parametrize(("name", "text"), INVALID_VALUES)
 def test_invalid_value_error_names_what_was_expected_and_found(name: str, text: str) -> None:
-    values, told, _ = read(f"-{name}={text}")
-    (problem,) = told
+    values, problems, _ = parse_argv(f"-{name}={text}")
+    (problem,) = problems
     assert problem.startswith(f"--{name}: expected ")
     assert ", found " in problem
     assert not values.is_valid(FLAGS_BY_NAME[name])
@@ -193,8 +193,8 @@ def test_invalid_value_error_names_what_was_expected_and_found(name: str, text: 
 
 def test_a_password_in_a_url_is_not_shown() -> None:
     for url in ("http://me:geheim@192.0.2.1:2379", "htp:/me:geheim@x"):
-        _, told, _ = read("-etcd", url)
-        assert told == [
+        _, problems, _ = parse_argv("-etcd", url)
+        assert problems == [
             (
                 "--etcd: expected a URL without credentials; set the user "
                 "name and password with their own flags"
@@ -203,13 +203,13 @@ def test_a_password_in_a_url_is_not_shown() -> None:
 
 
 def test_long_value_is_truncated_in_the_error() -> None:
-    _, told, _ = read("-port", "x" * 10_000)
-    assert len(told[0]) < 200
+    _, problems, _ = parse_argv("-port", "x" * 10_000)
+    assert len(problems[0]) < 200
 
 
 def test_list_with_more_than_1000_entries_is_rejected() -> None:
-    _, told, _ = read("-agent", ",".join(f"a{i}" for i in range(1001)))
-    assert told == ["--agent: has more than 1000 entries"]
+    _, problems, _ = parse_argv("-agent", ",".join(f"a{i}" for i in range(1001)))
+    assert problems == ["--agent: has more than 1000 entries"]
 
 
 def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
@@ -224,14 +224,23 @@ def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
 
 def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
     """The chart's probe requests the pod's own address at port 8080."""
-    added = ("--listen 0.0.0.0", "--election k8s", "--owner-id")
+    added_flags = ("--listen 0.0.0.0", "--election k8s", "--owner-id")
     guide = (ROOT / "docs/migrating-from-go.md").read_text()
-    assert [flag for flag in added if f"`{flag}`" not in guide] == []
+    assert [flag for flag in added_flags if f"`{flag}`" not in guide] == []
     etcd = ("-etcd", "http://etcd-0:2379", "-etcd", "http://etcd-1:2379")
     agents = ("-agent", "foo", "-agent", "bar", "-agent", "baz")
     lb = ("-lb", "www.example.org=http://192.0.2.1:80,tcp://192.0.2.2:81")
     config = load_config(
-        ("-debug", *etcd, *agents, "-provider", "autodns", *lb, *" ".join(added).split(), "us"),
+        (
+            "-debug",
+            *etcd,
+            *agents,
+            "-provider",
+            "autodns",
+            *lb,
+            *" ".join(added_flags).split(),
+            "us",
+        ),
         {
             "AUTODNS_USERNAME": "robot",
             "AUTODNS_PASSWORD": "secret",
@@ -249,11 +258,12 @@ def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
 
 
 def test_error_in_a_pod_warns_that_kubectl_exec_does_not_inherit_arguments() -> None:
-    for environ, warned in (({}, False), ({POD_MARKER_VARIABLE: "10.0.0.1"}, True)):
+    for environ, should_warn in (({}, False), ({POD_MARKER_VARIABLE: "10.0.0.1"}, True)):
         with pytest.raises(ConfigProblems) as raised:
             load_config(["-lb=x.example=http://192.0.2.1:80"], environ)
         assert (
-            any("flags are not visible" in warning for warning in raised.value.warnings) is warned
+            any("flags are not visible" in warning for warning in raised.value.warnings)
+            is should_warn
         )
 
 
@@ -263,5 +273,5 @@ def test_whitespace_around_values_is_stripped(loader: Loader) -> None:
 
 
 def test_pasted_en_dash_is_named_in_the_error(loader: Loader) -> None:
-    (problem,) = loader.problems(argv=[*MINIMAL, "\u2013port=80"])
+    (problem,) = loader.problems(argv=[*MINIMAL_ARGV, "\u2013port=80"])
     assert "the text contains an en dash (U+2013), probably from copy and paste" in problem

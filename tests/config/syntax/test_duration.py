@@ -54,10 +54,10 @@ def test_durations_are_written_short(seconds: float, text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "share"), [("0%", 0), ("50%", 0.5), ("12.5%", 0.125), ("100%", 1)]
+    ("text", "fraction"), [("0%", 0), ("50%", 0.5), ("12.5%", 0.125), ("100%", 1)]
 )
-def test_valid_percentages_are_parsed(text: str, share: float) -> None:
-    assert parse_percentage(text) == share
+def test_valid_percentages_are_parsed(text: str, fraction: float) -> None:
+    assert parse_percentage(text) == fraction
 
 
 @pytest.mark.parametrize("text", ["", "%", "50", "0.5", "101%", "-1%", "50 %", "nan%", "50%%"])

@@ -67,23 +67,23 @@ LINES: dict[KeyPath, int] = {
 def paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
     """Every key and index of a document as tomllib reads it."""
     if isinstance(value, dict):
-        below = [paths(inner, (*path, key)) for key, inner in value.items()]
+        child_paths = [paths(child, (*path, key)) for key, child in value.items()]
     elif isinstance(value, list):
-        below = [paths(inner, (*path, i)) for i, inner in enumerate(value)]
+        child_paths = [paths(child, (*path, i)) for i, child in enumerate(value)]
     else:
-        below = []
-    return [path, *(inner for several in below for inner in several)]
+        child_paths = []
+    return [path, *(subpath for group in child_paths for subpath in group)]
 
 
 def test_keys_are_located_at_their_lines() -> None:
-    located = locate_keys(DOCUMENT)
-    assert {path: located.get(path) for path in LINES} == LINES
-    assert set(paths(tomllib.loads(DOCUMENT))) - set(located) == {()}
+    key_lines = locate_keys(DOCUMENT)
+    assert {path: key_lines.get(path) for path in LINES} == LINES
+    assert set(paths(tomllib.loads(DOCUMENT))) - set(key_lines) == {()}
 
 
 def test_keys_are_located_with_crlf_line_endings() -> None:
-    located = locate_keys(DOCUMENT.replace("\n", "\r\n"))
-    assert {path: located.get(path) for path in LINES} == LINES
+    key_lines = locate_keys(DOCUMENT.replace("\n", "\r\n"))
+    assert {path: key_lines.get(path) for path in LINES} == LINES
 
 
 KEYS = st.one_of(
@@ -119,36 +119,36 @@ VALUES = st.recursive(
     ),
     max_leaves=6,
 )
-DOTTED = st.lists(KEYS, min_size=1, max_size=3).map(".".join)
+DOTTED_KEYS = st.lists(KEYS, min_size=1, max_size=3).map(".".join)
 STATEMENTS = st.one_of(
-    st.tuples(DOTTED, VALUES).map(lambda pair: f"{pair[0]} = {pair[1]} # = ["),
-    DOTTED.map(lambda key: f"[{key}]"),
-    DOTTED.map(lambda key: f"[[ {key} ]]"),
+    st.tuples(DOTTED_KEYS, VALUES).map(lambda pair: f"{pair[0]} = {pair[1]} # = ["),
+    DOTTED_KEYS.map(lambda key: f"[{key}]"),
+    DOTTED_KEYS.map(lambda key: f"[[ {key} ]]"),
     st.sampled_from(["", "# [comment]", "\t"]),
 )
 
 
 @given(st.lists(STATEMENTS, max_size=8))
 def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
-    accepted: list[str] = []
+    valid_statements: list[str] = []
     for statement in statements:
         # Only what TOML allows after the statements before it.
         try:
-            tomllib.loads("\n".join([*accepted, statement]))
+            tomllib.loads("\n".join([*valid_statements, statement]))
         except tomllib.TOMLDecodeError:
             continue
-        accepted.append(statement)
-    text = "\n".join(accepted)
-    located = locate_keys(text)
-    known: set[KeyPath] = {()}
-    above = 0
-    for i, statement in enumerate(accepted):
-        now = set(paths(tomllib.loads("\n".join(accepted[: i + 1]))))
-        height = statement.count("\n") + 1
-        for path in now - known:
-            assert above < located[path] <= above + height, (text, path)
-        known |= now
-        above += height
+        valid_statements.append(statement)
+    text = "\n".join(valid_statements)
+    key_lines = locate_keys(text)
+    known_paths: set[KeyPath] = {()}
+    lines_above = 0
+    for i, statement in enumerate(valid_statements):
+        now = set(paths(tomllib.loads("\n".join(valid_statements[: i + 1]))))
+        line_count = statement.count("\n") + 1
+        for path in now - known_paths:
+            assert lines_above < key_lines[path] <= lines_above + line_count, (text, path)
+        known_paths |= now
+        lines_above += line_count
 
 
 @given(st.text("[]{}=\"'.,# \nab\\", max_size=60))

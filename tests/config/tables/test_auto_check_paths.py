@@ -14,10 +14,10 @@ WWW = "www.example.org"
 LB = f'[lb."{WWW}"]\nendpoints = ["192.0.2.1"]\n'
 
 
-def monitors(loader: Loader, keys: str, way: AutoCheck) -> list[Monitor]:
+def monitors(loader: Loader, keys: str, auto_check: AutoCheck) -> list[Monitor]:
     lbs = loader.load(LB + keys).loadbalancers
-    (lb,) = with_auto_checks(lbs, {WWW: StoredAutoCheck(way)}, {})
-    return [one.monitor for one in lb.endpoints]
+    (lb,) = with_auto_checks(lbs, {WWW: StoredAutoCheck(auto_check)}, {})
+    return [endpoint.monitor for endpoint in lb.endpoints]
 
 
 def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
@@ -27,8 +27,8 @@ def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
 
 
 def test_path_does_not_inherit_what_was_accepted_for_the_front_page(loader: Loader) -> None:
-    way = AutoCheck("https", 443, 404, "https://login.example.org")
-    assert monitors(loader, 'path = "/health"', way)[0].expect == PAGE
+    auto_check = AutoCheck("https", 443, 404, "https://login.example.org")
+    assert monitors(loader, 'path = "/health"', auto_check)[0].expect == PAGE
 
 
 def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(loader: Loader) -> None:
@@ -44,7 +44,7 @@ def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(load
 
 def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader: Loader) -> None:
     config = loader.load(LB)
-    assert [one.monitor.id for one in config.loadbalancers[0].endpoints] == [
+    assert [endpoint.monitor.id for endpoint in config.loadbalancers[0].endpoints] == [
         "4773ead54363",
         "8119e72ce7ed",
     ]
@@ -54,9 +54,9 @@ def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader
 def test_each_key_changes_the_digests_that_members_compare(loader: Loader) -> None:
     variants = ("", 'path = "/a"', 'options-path = "/a"', 'options-path = "/b"')
     configs = [loader.load(LB + keys) for keys in variants]
-    assert len({one.digest for one in configs}) == len(variants)
-    assert len({digest_parts(one)[WWW]["192.0.2.1"] for one in configs}) == len(variants)
-    assert len({load_balancer_digests(one.loadbalancers[0]) for one in configs}) == len(variants)
+    assert len({config.digest for config in configs}) == len(variants)
+    assert len({digest_parts(config)[WWW]["192.0.2.1"] for config in configs}) == len(variants)
+    assert len({load_balancer_digests(cfg.loadbalancers[0]) for cfg in configs}) == len(variants)
 
 
 @pytest.mark.parametrize("key", ["path", "options-path"])
@@ -68,4 +68,4 @@ def test_invalid_path_is_one_error_at_its_key(loader: Loader, key: str, path: st
 
 def test_path_without_a_bare_address_is_a_warning(loader: Loader) -> None:
     toml = f'[lb."{WWW}"]\nendpoints = ["http://192.0.2.1"]\npath = "/health"'
-    assert any("no effect without an auto-detected check" in one for one in loader.warnings(toml))
+    assert any("no effect without an auto-detected check" in text for text in loader.warnings(toml))

@@ -6,10 +6,10 @@ import re
 
 import pytest
 
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 from tests.tidy import ROOT
 
-PLACE = 'dnslb.toml:2: lb."a.example"[0]: '
+ERROR_PREFIX = 'dnslb.toml:2: lb."a.example"[0]: '
 
 
 def lb_of(endpoint: str) -> str:
@@ -20,12 +20,12 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
     guide = (ROOT / "docs/guides/health-checks.md").read_text()
     examples = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     (example,) = (text for text in examples if "check_smtp" in text)
-    first, second = loader.load(example).loadbalancers[0].endpoints
-    assert first.address == "192.0.2.1"
-    assert first.monitor.arguments[1:] == ("-H", "192.0.2.1", "-p", "25")
-    assert second.address == "192.0.2.2"
-    assert second.monitor.arguments == ("/usr/local/bin/check_queue", "192.0.2.2")
-    assert second.label == "exec://192.0.2.2/usr/local/bin/check_queue {host}"
+    first_endpoint, second_endpoint = loader.load(example).loadbalancers[0].endpoints
+    assert first_endpoint.address == "192.0.2.1"
+    assert first_endpoint.monitor.arguments[1:] == ("-H", "192.0.2.1", "-p", "25")
+    assert second_endpoint.address == "192.0.2.2"
+    assert second_endpoint.monitor.arguments == ("/usr/local/bin/check_queue", "192.0.2.2")
+    assert second_endpoint.label == "exec://192.0.2.2/usr/local/bin/check_queue {host}"
 
 
 @pytest.mark.parametrize(
@@ -54,18 +54,20 @@ def test_invalid_exec_endpoint_gives_one_error(
     loader: Loader, endpoint: str, sentence: str
 ) -> None:
     (problem,) = loader.problems(lb_of(endpoint))
-    assert problem.startswith(f"{PLACE}{sentence}")
+    assert problem.startswith(f"{ERROR_PREFIX}{sentence}")
 
 
 def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
     toml = lb_of('"exec://192.0.2.1/none/check", "exec://192.0.2.1/etc/passwd"')
-    told = loader.warnings(toml, argv=[*MINIMAL, "-agent", "one", "-agent", "a", "-agent", "b"])
+    warnings = loader.warnings(
+        toml, argv=[*MINIMAL_ARGV, "-agent", "one", "-agent", "a", "-agent", "b"]
+    )
     for sentence in (
         "'/none/check' cannot be run: no such file",
         "'/etc/passwd' cannot be run: permission denied",
         "endpoints with exec checks will not fail over: their health will stay unknown",
     ):
-        assert any(sentence in line for line in told), told
+        assert any(sentence in line for line in warnings), warnings
     assert not any("exec" in line for line in loader.warnings(lb_of('"exec://192.0.2.1/bin/true"')))
 
 
@@ -84,9 +86,13 @@ def test_dead_codes_apply_only_to_exec_checks(loader: Loader) -> None:
     dead-codes = [1, 3]
     """
     endpoints = loader.load(toml).loadbalancers[0].endpoints
-    assert [one.monitor.dead_codes for one in endpoints] == [(1, 3), (), ()]
-    useless = loader.warnings(toml.replace("exec://192.0.2.1/bin/true", "tcp://192.0.2.1:80"))
-    assert any("dead-codes: has no effect without an exec check" in line for line in useless)
+    assert [endpoint.monitor.dead_codes for endpoint in endpoints] == [(1, 3), (), ()]
+    no_effect_warnings = loader.warnings(
+        toml.replace("exec://192.0.2.1/bin/true", "tcp://192.0.2.1:80")
+    )
+    assert any(
+        "dead-codes: has no effect without an exec check" in line for line in no_effect_warnings
+    )
     assert any(
         "0 to" in line or "1 to 255" in line for line in loader.problems(toml.replace("3", "0"))
     )

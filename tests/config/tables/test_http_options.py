@@ -13,7 +13,7 @@ from tests.config.loading import Loader
 from tests.tidy import ROOT
 
 LB = '[lb."www.example.org"]\nendpoints = ["https://192.0.2.1"]\n'
-PLACE = 'dnslb.toml:3: lb."www.example.org"'
+ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org"'
 TOKEN = {"TOKEN": "Bearer 1234"}
 
 
@@ -38,7 +38,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("written", "sentence"),
+    ("toml", "sentence"),
     [
         ('method = "PUT"', ".method: expected GET, HEAD, OPTIONS or POST, found 'PUT'"),
         (
@@ -91,13 +91,13 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ),
     ],
 )
-def test_invalid_http_option_gives_one_error(loader: Loader, written: str, sentence: str) -> None:
-    (problem,) = loader.problems(f"{LB}{written}", environ=TOKEN)
-    assert problem.replace("toml:1: ", "toml:3: ") == f"{PLACE}{sentence}"
+def test_invalid_http_option_gives_one_error(loader: Loader, toml: str, sentence: str) -> None:
+    (problem,) = loader.problems(f"{LB}{toml}", environ=TOKEN)
+    assert problem.replace("toml:1: ", "toml:3: ") == f"{ERROR_PREFIX}{sentence}"
 
 
 @pytest.mark.parametrize(
-    ("written", "header"),
+    ("toml", "header"),
     [
         ('user = "kim"\npassword = "env:PASSWORD"', "Basic a2ltOmNhZsOpOjE="),
         ('user = "env:NAME"\npassword = "café:1"', "Basic a2ltOmNhZsOpOjE="),
@@ -106,10 +106,10 @@ def test_invalid_http_option_gives_one_error(loader: Loader, written: str, sente
     ],
 )
 def test_credentials_become_a_secret_authorization_header(
-    loader: Loader, written: str, header: str
+    loader: Loader, toml: str, header: str
 ) -> None:
     environ = {"PASSWORD": "café:1", "NAME": "kim"}
-    config = loader.load(f'{LB}headers = {{ X = "y" }}\n{written}', environ=environ)
+    config = loader.load(f'{LB}headers = {{ X = "y" }}\n{toml}', environ=environ)
     monitor = config.loadbalancers[0].endpoints[0].monitor
     assert monitor.http is not None
     assert {name: value.value for name, value in monitor.http.headers} == {
@@ -123,7 +123,7 @@ def test_credentials_become_a_secret_authorization_header(
 
 
 @pytest.mark.parametrize(
-    ("written", "sentence"),
+    ("toml", "sentence"),
     [
         ('user = "kim"', "user and password must be set together, but password is missing"),
         ('password = "s3cret"', "user and password must be set together, but user is missing"),
@@ -139,12 +139,12 @@ def test_credentials_become_a_secret_authorization_header(
     ],
 )
 def test_incomplete_or_conflicting_credentials_are_rejected(
-    loader: Loader, written: str, sentence: str
+    loader: Loader, toml: str, sentence: str
 ) -> None:
-    [problem] = loader.problems(f"{LB}{written}", environ=TOKEN)
+    [problem] = loader.problems(f"{LB}{toml}", environ=TOKEN)
     assert problem.endswith(f': lb."www.example.org": {sentence}')
     [problem] = loader.problems(
-        f'[notify]\nwebhook = "https://a"\n{written}'.replace("headers", "webhook-headers"),
+        f'[notify]\nwebhook = "https://a"\n{toml}'.replace("headers", "webhook-headers"),
         environ=TOKEN,
     )
     assert problem == f"dnslb.toml:1: notify: {sentence}"
@@ -157,23 +157,23 @@ def test_checks_are_shared_only_if_their_passwords_match(
         '[lb."{}.example.org"]\nendpoints = ["https://192.0.2.1"]\nuser = "kim"\npassword = "{}"\n'
     )
     config = loader.load("".join(map(table.format, "abc", ("s3cret-1", "s3cret-2", "s3cret-1"))))
-    one, two, three = (lb.endpoints[0].monitor for lb in config.loadbalancers)
-    assert one == three
-    assert one.id != two.id
+    monitor_a, monitor_b, monitor_c = (lb.endpoints[0].monitor for lb in config.loadbalancers)
+    assert monitor_a == monitor_c
+    assert monitor_a.id != monitor_b.id
 
 
 def test_world_readable_secret_file_gives_a_warning(loader: Loader) -> None:
     token = loader.directory / "token"
     token.write_text("Bearer 1234")
-    for mode, is_open in ((0o644, True), (0o600, False)):
+    for mode, is_world_readable in ((0o644, True), (0o600, False)):
         token.chmod(mode)
-        told = loader.warnings(f'{LB}headers = {{ A = "file:{token}" }}')
-        assert any("is world-readable" in line for line in told) is is_open
+        warnings = loader.warnings(f'{LB}headers = {{ A = "file:{token}" }}')
+        assert any("is world-readable" in line for line in warnings) is is_world_readable
 
 
 def test_http_options_without_an_http_check_are_ignored_with_a_warning(loader: Loader) -> None:
     toml = LB.replace("https://192.0.2.1", "tcp://192.0.2.1:1") + 'headers = { A = "env:TOKEN" }'
-    assert f"{PLACE}.headers: has no effect without an HTTP check" in loader.warnings(
+    assert f"{ERROR_PREFIX}.headers: has no effect without an HTTP check" in loader.warnings(
         toml, environ=TOKEN
     )
     assert loader.load(toml, environ=TOKEN).loadbalancers[0].endpoints[0].monitor.http is None
@@ -187,5 +187,5 @@ def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: Loader) -> N
     monitor = loader.load(toml).loadbalancers[0].endpoints[0].monitor
     assert monitor.http is not None
     assert monitor.http.ca == SourcedValue(str(file), pem.strip())
-    [told] = [text for text in loader.warnings(toml) if "ca.pem" in text]
-    assert f"line {pem.count(chr(10)) + 1}: the certificate" in told
+    [warning] = [text for text in loader.warnings(toml) if "ca.pem" in text]
+    assert f"line {pem.count(chr(10)) + 1}: the certificate" in warning

@@ -50,20 +50,20 @@ SECRET = "eyJhbGciOiJSUzI1NiJ9"
 def test_url_gives_the_objects_and_the_check(
     url: str, source: KubernetesSource, monitor: str
 ) -> None:
-    (read,) = read_sources(url, {}, {})
-    assert read_place(read.place) == source
-    assert [pattern.monitor.url for pattern in read.patterns] == [monitor]
+    (parsed_source,) = read_sources(url, {}, {})
+    assert read_place(parsed_source.place) == source
+    assert [pattern.monitor.url for pattern in parsed_source.patterns] == [monitor]
 
 
 def test_priority_applies_to_the_endpoints_and_keeps_what_was_discovered() -> None:
-    (read,) = read_sources("k8s://nodes?check=tcp:80&priority=2", {}, {})
-    assert (read.place, read.patterns[0].priority) == ("k8s://nodes", 2)
+    (source,) = read_sources("k8s://nodes?check=tcp:80&priority=2", {}, {})
+    assert (source.place, source.patterns[0].priority) == ("k8s://nodes", 2)
 
 
 def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
     urls = ("selector=edge=yes&check=tcp:80", "check=https&publish=external&selector=edge%3dyes")
-    places = {read_url(f"k8s://nodes?{query}")[0].place for query in urls}
-    assert places == {"k8s://nodes?selector=edge%3Dyes"}
+    source_keys = {read_url(f"k8s://nodes?{query}")[0].place for query in urls}
+    assert source_keys == {"k8s://nodes?selector=edge%3Dyes"}
 
 
 @pytest.mark.parametrize(
@@ -101,10 +101,10 @@ def test_spelling_and_check_do_not_change_which_watch_a_source_uses() -> None:
     ],
 )
 def test_invalid_url_is_refused_with_its_reason_and_without_a_secret(url: str, error: str) -> None:
-    with pytest.raises(InvalidValue) as refused:
+    with pytest.raises(InvalidValue) as raised:
         read_sources(f"k8s://{url}", {}, {})
-    assert error in str(refused.value)
-    assert SECRET not in str(refused.value)
+    assert error in str(raised.value)
+    assert SECRET not in str(raised.value)
 
 
 def test_cname_accepts_objects_with_host_names_but_not_nodes() -> None:

@@ -29,12 +29,12 @@ from dnslb.model.balancers.auto_checks import (
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.checks.monitor import Monitor
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
 LB = '[lb."www.example.org"]\n'
-ONE = 'endpoints = ["tcp://192.0.2.1:80"]\n'
+ONE_ENDPOINT = 'endpoints = ["tcp://192.0.2.1:80"]\n'
 TTL = 'whole seconds from 1 to 86400, such as 60, "30s" or "5m"'
-PLACE = 'dnslb.toml:3: lb."www.example.org".'
+ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org".'
 
 
 def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
@@ -43,39 +43,39 @@ def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoin
 
 
 def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
-    wanted = LoadBalancer(
+    expected_lb = LoadBalancer(
         "www.example.org",
         (endpoint("http://192.0.2.1:80"), endpoint("tcp://[2001:db8::1]:443")),
         Policy(returns_at_once=True, keeps_ttl=True),
     )
     urls = '["http://192.0.2.1:80", "tcp://[2001:db8:0::1]:443"]'
-    texts = "www.example.org=http://192.0.2.1:80,tcp://[2001:db8:0::1]:443"
+    flag_value = "www.example.org=http://192.0.2.1:80,tcp://[2001:db8:0::1]:443"
     for config in (
         loader.load(f'[lb]\n"www.example.org" = {urls}'),
         loader.load(f'[lb."WWW.example.org."]\nendpoints = {urls}'),
-        loader.load(argv=[*MINIMAL, "-lb", texts]),
-        loader.load(environ={"LB": texts}),
+        loader.load(argv=[*MINIMAL_ARGV, "-lb", flag_value]),
+        loader.load(environ={"LB": flag_value}),
     ):
-        assert config.loadbalancers == (wanted,)
+        assert config.loadbalancers == (expected_lb,)
 
 
 def test_bare_address_gets_an_auto_detected_check(loader: Loader) -> None:
-    servers = [template_endpoint("www.example.org", one) for one in ("192.0.2.1", "2001:db8::1")]
-    wanted = LoadBalancer(
+    servers = [template_endpoint("www.example.org", ip) for ip in ("192.0.2.1", "2001:db8::1")]
+    expected_lb = LoadBalancer(
         "www.example.org",
         detection_checks(servers),
         Policy(returns_at_once=True, keeps_ttl=True),
         visits=checks_before_detection(servers),
     )
-    plain = '["192.0.2.1", "[2001:DB8::1]"]'
+    bare_addresses = '["192.0.2.1", "[2001:DB8::1]"]'
     tables = '[{ address = "192.0.2.1" }, "2001:db8::1"]'
     for config in (
-        loader.load(f'[lb]\n"www.example.org" = {plain}'),
+        loader.load(f'[lb]\n"www.example.org" = {bare_addresses}'),
         loader.load('[lb]\n"www.example.org" = "192.0.2.1,2001:db8::1"'),
         loader.load(f"{LB}endpoints = {tables}"),
-        loader.load(argv=[*MINIMAL, "-lb", "www.example.org=192.0.2.1,2001:db8::1"]),
+        loader.load(argv=[*MINIMAL_ARGV, "-lb", "www.example.org=192.0.2.1,2001:db8::1"]),
     ):
-        assert config.loadbalancers == (wanted,)
+        assert config.loadbalancers == (expected_lb,)
 
 
 def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Loader) -> None:
@@ -92,12 +92,12 @@ def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Loa
     assert "timeout" not in "".join(config.warnings)
     (problem,) = loader.problems(toml.replace("tcp://192.0.2.2:25", "192.0.2.1"))
     assert problem.endswith("192.0.2.1 is listed twice")
-    other = loader.load(toml.replace("204", "205"))
-    assert other.digest != config.digest
+    other_config = loader.load(toml.replace("204", "205"))
+    assert other_config.digest != config.digest
 
 
 @pytest.mark.parametrize(
-    ("written", "meant"),
+    ("url", "expected_id"),
     [
         ("smtp://192.0.2.1", "tcp://192.0.2.1:25"),
         ("SSH://[2001:db8::1]", "tcp://[2001:db8::1]:22"),
@@ -105,10 +105,10 @@ def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Loa
     ],
 )
 def test_well_known_protocols_become_tcp_checks_on_their_default_port(
-    loader: Loader, written: str, meant: str
+    loader: Loader, url: str, expected_id: str
 ) -> None:
-    (lb,) = loader.load(f'{LB}endpoints = ["{written}"]').loadbalancers
-    assert [one.id for one in lb.endpoints] == [meant]
+    (lb,) = loader.load(f'{LB}endpoints = ["{url}"]').loadbalancers
+    assert [endpoint.id for endpoint in lb.endpoints] == [expected_id]
 
 
 def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loader) -> None:
@@ -118,14 +118,14 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
         'endpoints-from = ["/etc/web.json", "srv://_https._tcp.a.example/up"]\nsite = "fra"\n'
     )
     (lb,) = loader.load(toml).loadbalancers
-    assert [one.address for one in lb.endpoints] == ["192.0.2.9"]
-    found = {
+    assert [endpoint.address for endpoint in lb.endpoints] == ["192.0.2.9"]
+    targets = {
         "lb.example": (Target("192.0.2.1", name="lb.example"),),
         "/etc/web.json": (Target("192.0.2.2", 82, "http", "/x"), Target("192.0.2.3", 83, "tcp")),
         "srv://_https._tcp.a.example": (Target("192.0.2.4", 84, name="b.example"),),
     }
-    (whole,) = with_discovered_endpoints((lb,), found)
-    assert {(one.label, one.monitor.host_header, one.site) for one in whole.found} == {
+    (merged_lb,) = with_discovered_endpoints((lb,), targets)
+    assert {(e.label, e.monitor.host_header, e.site) for e in merged_lb.found} == {
         ("https://192.0.2.1:443", "lb.example", "fra"),
         ("http://192.0.2.1:81", "lb.example:81", "fra"),
         ("exec://192.0.2.1/bin/true {host}", None, "fra"),
@@ -136,7 +136,7 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
 
 
 @pytest.mark.parametrize(
-    ("written", "sentence"),
+    ("value", "sentence"),
     [
         ('"web.json"', "expected the absolute path of a file"),
         ("[]", "found an empty list"),
@@ -145,10 +145,8 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
         ("7", "found 7"),
     ],
 )
-def test_invalid_endpoints_from_gives_one_error(
-    loader: Loader, written: str, sentence: str
-) -> None:
-    (problem,) = loader.problems(f"{LB}endpoints-from = {written}")
+def test_invalid_endpoints_from_gives_one_error(loader: Loader, value: str, sentence: str) -> None:
+    (problem,) = loader.problems(f"{LB}endpoints-from = {value}")
     assert "endpoints-from" in problem
     assert sentence in problem
 
@@ -159,7 +157,7 @@ def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("written", "meant"),
+    ("spelling", "expected_url"),
     [
         ('"HTTP://192.0.2.1:80"', "http://192.0.2.1:80"),
         ('" https://192.0.2.1/ready\t"', "https://192.0.2.1:443/ready"),
@@ -168,20 +166,20 @@ def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
     ],
 )
 def test_alternative_endpoint_spellings_are_normalized(
-    loader: Loader, written: str, meant: str
+    loader: Loader, spelling: str, expected_url: str
 ) -> None:
-    toml = f'{LB}endpoints = [{written}]\nhost-header = "x"\nfallback = ["[2001:DB8::1]"]'
+    toml = f'{LB}endpoints = [{spelling}]\nhost-header = "x"\nfallback = ["[2001:DB8::1]"]'
     (lb,) = loader.load(toml).loadbalancers
-    (found,) = lb.endpoints
-    is_http = meant.startswith("http")
-    assert found.monitor == Monitor.from_url(meant, host_header="x" if is_http else None)
-    assert found.address == (found.monitor.host if is_http else "2001:db8::1")
+    (endpoint,) = lb.endpoints
+    is_http = expected_url.startswith("http")
+    assert endpoint.monitor == Monitor.from_url(expected_url, host_header="x" if is_http else None)
+    assert endpoint.address == (endpoint.monitor.host if is_http else "2001:db8::1")
     assert lb.policy.fallback == ("2001:db8::1",)
 
 
 def test_whitespace_in_the_lb_flag_is_accepted(loader: Loader) -> None:
-    texts = " a.example = HTTP://192.0.2.1, tcp://192.0.2.2:1 b.example=tcp://192.0.2.3:1"
-    config = loader.load(argv=[*MINIMAL, "-lb", texts])
+    flag_value = " a.example = HTTP://192.0.2.1, tcp://192.0.2.2:1 b.example=tcp://192.0.2.3:1"
+    config = loader.load(argv=[*MINIMAL_ARGV, "-lb", flag_value])
     assert {lb.name: [e.label for e in lb.endpoints] for lb in config.loadbalancers} == {
         "a.example": ["http://192.0.2.1:80", "tcp://192.0.2.2:1"],
         "b.example": ["tcp://192.0.2.3:1"],
@@ -189,7 +187,9 @@ def test_whitespace_in_the_lb_flag_is_accepted(loader: Loader) -> None:
 
 
 def test_load_balancers_keep_their_file_order(loader: Loader) -> None:
-    config = loader.load('[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE)
+    config = loader.load(
+        '[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE_ENDPOINT
+    )
     assert [lb.name for lb in config.loadbalancers] == ["b.example", "a.example"]
 
 
@@ -201,10 +201,10 @@ def test_international_names_are_converted_to_punycode(loader: Loader) -> None:
         [lb."www.strasse.example"]
         endpoints = ["http://192.0.2.1:80"]
     """
-    one, other = loader.load(toml).loadbalancers
-    assert one.name == "www.xn--strae-oqa.example"
-    assert one.endpoints[0].monitor.host_header == "xn--strae-oqa.example:81"
-    assert other.name == "www.strasse.example"
+    punycode_lb, ascii_lb = loader.load(toml).loadbalancers
+    assert punycode_lb.name == "www.xn--strae-oqa.example"
+    assert punycode_lb.endpoints[0].monitor.host_header == "xn--strae-oqa.example:81"
+    assert ascii_lb.name == "www.strasse.example"
 
 
 def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
@@ -231,11 +231,11 @@ def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
         max-withdraw = "40%"
     """
     (lb,) = loader.load(toml).loadbalancers
-    times = {"interval_s": 0.5, "timeout_s": 0.25, "rise": 3, "fall": 4, "hold": False}
+    timing = {"interval_s": 0.5, "timeout_s": 0.25, "rise": 3, "fall": 4, "hold": False}
     https = Monitor.from_url(
-        "https://192.0.2.1:443/a,b", host_header="api.example.org", expect=(200, 204), **times
+        "https://192.0.2.1:443/a,b", host_header="api.example.org", expect=(200, 204), **timing
     )
-    tcp = Monitor.from_url("tcp://10.1.0.2:8081", **times)
+    tcp = Monitor.from_url("tcp://10.1.0.2:8081", **timing)
     assert lb.endpoints == (
         Endpoint(https, "192.0.2.1", site="fra"),
         Endpoint(tcp, "2001:db8::2", 7, "b"),
@@ -249,7 +249,7 @@ def test_proxy_protocol_applies_to_every_check_over_tcp(loader, value, version):
     urls = [f"{scheme}://192.0.2.{i}:81" for i, scheme in enumerate(schemes, 1)]
     toml = f"endpoints = {[*urls, '192.0.2.99']}\nproxy-protocol = {value}"
     (lb,) = loader.load(LB + toml).loadbalancers
-    versions = [one.monitor.proxy_protocol for one in lb.endpoints]
+    versions = [endpoint.monitor.proxy_protocol for endpoint in lb.endpoints]
     assert versions == [*[version] * 6, "", version, version]
 
 
@@ -259,7 +259,11 @@ def test_client_certificate_applies_to_https_and_tls_checks(loader, tmp_path):
     urls = ["https://192.0.2.1", "tls://192.0.2.2:443", "tcp://192.0.2.3:443"]
     (lb,) = loader.load(f'{LB}endpoints = {urls}\nclient-crt = "{pem}"').loadbalancers
     paths = (str(pem), str(pem))
-    assert [one.monitor.client_certificate for one in lb.endpoints] == [paths, paths, None]
+    assert [endpoint.monitor.client_certificate for endpoint in lb.endpoints] == [
+        paths,
+        paths,
+        None,
+    ]
 
 
 def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
@@ -270,7 +274,7 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    ("toml", "told"),
+    ("toml", "message"),
     [
         ('"ttl"= "soon"', f"ttl: expected {TTL}, found 'soon'"),
         ("ttl = true", f"ttl: expected {TTL}, found true"),
@@ -302,9 +306,9 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
         ("riese = 2", "riese: unknown load balancer key; did you mean rise?"),
     ],
 )
-def test_invalid_option_gives_one_error(loader: Loader, toml: str, told: str) -> None:
-    (problem,) = loader.problems(LB + ONE + toml)
-    assert problem.startswith(PLACE + told)
+def test_invalid_option_gives_one_error(loader: Loader, toml: str, message: str) -> None:
+    (problem,) = loader.problems(LB + ONE_ENDPOINT + toml)
+    assert problem.startswith(ERROR_PREFIX + message)
 
 
 @pytest.mark.parametrize(
@@ -324,17 +328,17 @@ def test_a_path_may_have_an_at_sign(loader: Loader) -> None:
 
 
 def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
-    def least(text: str) -> object:
-        (lb,) = loader.load(LB + ONE + text).loadbalancers
+    def min_published(text: str) -> object:
+        (lb,) = loader.load(LB + ONE_ENDPOINT + text).loadbalancers
         return lb.policy.min_published
 
-    assert repr(least("min-published = 1")) == "1"
-    assert repr(least('min-published = "50%"')) == "0.5"
-    assert repr(least('min-published = "100%"')) == "1.0"
+    assert repr(min_published("min-published = 1")) == "1"
+    assert repr(min_published('min-published = "50%"')) == "0.5"
+    assert repr(min_published('min-published = "100%"')) == "1.0"
 
 
 @pytest.mark.parametrize(
-    ("item", "told"),
+    ("item", "message"),
     [
         ('""', "invalid endpoint '': expected protocol://address:port"),
         ('"192.0.2.1:80"', "'192.0.2.1:80' has no protocol; write tcp://192.0.2.1:80"),
@@ -368,16 +372,16 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
     ],
 )
 def test_invalid_endpoint_gives_one_error_with_its_index(
-    loader: Loader, item: str, told: str
+    loader: Loader, item: str, message: str
 ) -> None:
     toml = f'{LB}endpoints = ["tcp://192.0.2.9:1",\n{item}\n]\n'
     (problem,) = loader.problems(toml)
-    assert problem.startswith(f"{PLACE}endpoints[1]: {told}")
+    assert problem.startswith(f"{ERROR_PREFIX}endpoints[1]: {message}")
     assert len(problem) < 400
 
 
 @pytest.mark.parametrize(
-    ("toml", "told"),
+    ("toml", "message"),
     [
         (LB, 'dnslb.toml:1: lb."www.example.org": has no endpoints; set endpoints or'),
         (LB + "endpoints = []", "dnslb.toml:2: lb."),
@@ -390,12 +394,15 @@ def test_invalid_endpoint_gives_one_error_with_its_index(
         ('[lb]\n"" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."": expected a DNS name'),
         (f'[lb]\n{"x" * 2000} = ["tcp://192.0.2.1:1"]', "dnslb.toml:2: lb.xxx"),
         ('[lb]\n"_dnslb.example" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."_dnslb.example": _d'),
-        (LB + ONE + "when-all-down = 'fallback'", 'dnslb.toml:1: lb."www.example.org": when-all-d'),
+        (
+            LB + ONE_ENDPOINT + "when-all-down = 'fallback'",
+            'dnslb.toml:1: lb."www.example.org": when-all-d',
+        ),
     ],
 )
-def test_invalid_load_balancer_gives_one_error(loader: Loader, toml: str, told: str) -> None:
+def test_invalid_load_balancer_gives_one_error(loader: Loader, toml: str, message: str) -> None:
     (problem,) = loader.problems(toml)
-    assert problem.startswith(told)
+    assert problem.startswith(message)
 
 
 @pytest.mark.parametrize(
@@ -426,25 +433,27 @@ def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize(
-    "second", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
+    "duplicate", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
 )
-def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, second: str) -> None:
-    told = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{second}')
-    assert told[0].endswith(
+def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, duplicate: str) -> None:
+    problems = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{duplicate}')
+    assert problems[0].endswith(
         'load balancer x.example is configured twice; first defined at dnslb.toml:2: lb."x.example"'
     )
 
 
 @pytest.mark.parametrize("text", ["", "x", "x.example", "x.example=", "http://192.0.2.1:80"])
 def test_malformed_lb_flag_is_rejected(loader: Loader, text: str) -> None:
-    (problem,) = loader.problems(argv=[*MINIMAL, f"-lb={text}"])
+    (problem,) = loader.problems(argv=[*MINIMAL_ARGV, f"-lb={text}"])
     assert problem.startswith("--lb: expected ")
 
 
 def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
-    argv = [*MINIMAL, "-lb=x.example=tcp://192.0.2.1", "-lb=y.example=none://192.0.2.1:1"]
-    told = loader.problems(argv=[*argv, "-lb=Y.example=none://192.0.2.2:1", "-lb=\x1b=tcp://::1"])
-    assert [problem.partition(": ")[0] for problem in told] == [
+    argv = [*MINIMAL_ARGV, "-lb=x.example=tcp://192.0.2.1", "-lb=y.example=none://192.0.2.1:1"]
+    problems = loader.problems(
+        argv=[*argv, "-lb=Y.example=none://192.0.2.2:1", "-lb=\x1b=tcp://::1"]
+    )
+    assert [problem.partition(": ")[0] for problem in problems] == [
         '--lb "x.example"',
         '--lb "Y.example"',
         '--lb "\\u001b"',
@@ -464,7 +473,7 @@ def test_invalid_name_causes_no_error_about_the_host_header(loader: Loader) -> N
 
 
 def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None:
-    argv = [*MINIMAL, "-lb", "y.example=tcp://192.0.2.1:1"]
+    argv = [*MINIMAL_ARGV, "-lb", "y.example=tcp://192.0.2.1:1"]
     toml = '\n[lb]\n"x.example" = ["tcp://192.0.2.2:1"]'
     assert [lb.name for lb in loader.load(toml, argv).loadbalancers] == ["y.example"]
     assert "--lb: replaces all load balancers in dnslb.toml" in loader.warnings(toml, argv)
@@ -472,7 +481,7 @@ def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None
 
 
 @pytest.mark.parametrize(
-    ("toml", "told"),
+    ("toml", "message"),
     [
         ("timeout = 2", "timeout: the timeout (2s) is longer than the interval (1s), so an"),
         ("interval = 0.5", "interval: the timeout (1s) is longer than the interval (500ms)"),
@@ -481,9 +490,9 @@ def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None
         ("expect = [200, 200]", "expect: has no effect without an HTTP check"),
     ],
 )
-def test_questionable_options_give_warnings(loader: Loader, toml: str, told: str) -> None:
-    warnings = loader.warnings(LB + ONE + toml)
-    assert [text for text in warnings if text.startswith(PLACE + told)]
+def test_questionable_options_give_warnings(loader: Loader, toml: str, message: str) -> None:
+    warnings = loader.warnings(LB + ONE_ENDPOINT + toml)
+    assert [text for text in warnings if text.startswith(ERROR_PREFIX + message)]
 
 
 def test_total_number_of_endpoints_is_limited(
@@ -515,9 +524,9 @@ def test_flags_after_the_endpoint_limit_are_not_parsed(
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
     flags = [f"--lb=x{i}.example=tcp://192.0.2.1:1" for i in range(3)]
-    with pytest.raises(ConfigProblems) as refused:
+    with pytest.raises(ConfigProblems) as raised:
         load_config(["--election=singleton", *flags, "--lb=invalid"], {}, at_start=at_start)
-    assert str(refused.value) == "more than 2 endpoints are configured"
+    assert str(raised.value) == "more than 2 endpoints are configured"
 
 
 SAMPLES = [0, 1, 2, 59, 60, 61, 99, 100, 101, 1000, 1001, 3600, 3601, 86400, 86401]
@@ -537,7 +546,7 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
 def test_option_bounds_match_those_of_the_model(key: str) -> None:
     """The table and the model accept exactly the same values."""
     samples: list[tuple[str, object]] = [(str(n), n) for n in SAMPLES]
-    if LB_KEYS[key].kind.word == "D":
+    if LB_KEYS[key].kind.placeholder == "D":
         samples = [(f"{s:.3f}", s) for s in SAMPLES_S]
     elif key in ("when-all-down", "failback"):
         samples = [(word, word) for word in ("keep", "all", "none", "auto", "manual", "panic", "")]
@@ -547,9 +556,9 @@ def test_option_bounds_match_those_of_the_model(key: str) -> None:
         samples = [(text, text) for text in ("x" * 1000, "x" * 1001)]
     elif key == "max-withdraw":
         samples = [("0%", 0.0), ("50%", 0.5), ("100%", 1.0), ("100.5%", 1.005)]
-    answers = {text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples}
-    assert all(table == model for table, model in answers.values()), answers
-    assert {table for table, _ in answers.values()} == {True, False}, answers
+    acceptance = {text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples}
+    assert all(table == model for table, model in acceptance.values()), acceptance
+    assert {table for table, _ in acceptance.values()} == {True, False}, acceptance
 
 
 def table_accepts(key: str, text: str) -> bool:
@@ -573,21 +582,21 @@ def model_accepts(key: str, value: object) -> bool:
 
 
 def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) -> None:
-    good = '[lb."www.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\n'
-    bad = (
+    valid_table = '[lb."www.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\n'
+    invalid_tables = (
         '[lb."a.example.org"]\nendpoints = ["tcp://192.0.2.1:99999"]\nttl = 0\n',
         '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\nmin-published = 2\n',
         '[lb."c.example.org"]\nendpoints = ["http://192.0.2.1"]\ntoken = "env:NONE"\n',
         '[lb]\n"d.example.org" = 80\n',
     )
-    loader.file.write_text("".join((bad[0], good, *bad[1:])))
-    argv = ["-cfg", str(loader.file), *MINIMAL]
+    loader.file.write_text("".join((invalid_tables[0], valid_table, *invalid_tables[1:])))
+    argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
     config = load_config(argv, {}, at_start=True)
     faults = {lb.name: lb.fault for lb in config.loadbalancers if lb.fault}
     assert list(faults) == [f"{name}.example.org" for name in "abcd"]
     assert [lb.name for lb in config.loadbalancers if lb.endpoints] == ["www.example.org"]
     assert faults["a.example.org"].endswith(f"ttl: expected {TTL}, found 0")
-    assert len(config.faults) == len(loader.problems(argv=argv)) == 5
+    assert len(config.lb_errors) == len(loader.problems(argv=argv)) == 5
 
 
 @pytest.mark.parametrize(
@@ -602,7 +611,7 @@ def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) ->
 )
 def test_errors_outside_load_balancers_prevent_startup(loader: Loader, toml: str) -> None:
     loader.file.write_text(toml)
-    argv = ["-cfg", str(loader.file), *MINIMAL]
+    argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
     assert loader.problems(argv=argv)
     with pytest.raises(ConfigProblems):
         load_config(argv, {}, at_start=True)
@@ -614,21 +623,21 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
         '[lb."api.example.org"]\n'
         'endpoints = [{ monitor = "http://www.example.org", address = "192.0.2.1" }]\n'
     )
-    follows = '[lb."shop.example.org"]\nendpoints = ["https://www.example.org"]\n'
-    warnings = loader.warnings(www + api + follows)
-    found = sorted(line for line in warnings if "example.org" in line)
-    assert len(found) == 2
-    assert found[0].startswith("the health check of 192.0.2.1 for api.example.org")
-    assert "instead of www.example.org" in found[0]
-    assert found[1].startswith("www.example.org is configured to publish 127.0.0.1")
-    assert 'address = "PUBLIC_IP"' in found[1]
+    dependent_table = '[lb."shop.example.org"]\nendpoints = ["https://www.example.org"]\n'
+    warnings = loader.warnings(www + api + dependent_table)
+    name_warnings = sorted(line for line in warnings if "example.org" in line)
+    assert len(name_warnings) == 2
+    assert name_warnings[0].startswith("the health check of 192.0.2.1 for api.example.org")
+    assert "instead of www.example.org" in name_warnings[0]
+    assert name_warnings[1].startswith("www.example.org is configured to publish 127.0.0.1")
+    assert 'address = "PUBLIC_IP"' in name_warnings[1]
 
 
 def test_only_the_first_names_with_a_loopback_address_are_listed(loader: Loader) -> None:
     names = "".join(f'"n{i}.example.org" = ["http://127.0.0.1:80"]\n' for i in range(26))
-    found = [one for one in loader.warnings(f"[lb]\n{names}") if "configured to publish" in one]
-    assert len(found) == 4
-    assert found[-1].startswith("23 more names are configured to publish")
+    warnings = [w for w in loader.warnings(f"[lb]\n{names}") if "configured to publish" in w]
+    assert len(warnings) == 4
+    assert warnings[-1].startswith("23 more names are configured to publish")
 
 
 def test_listen_address_with_a_port_points_to_the_port_setting(loader: Loader) -> None:

@@ -7,10 +7,10 @@ import pytest
 from dnslb.config.digests import digest_parts
 from dnslb.config.load import load_config
 from dnslb.journal.codec.redaction import redact_settings
-from tests.config.loading import MINIMAL
+from tests.config.loading import MINIMAL_ARGV
 
-HEAD = '[discover."apps.example.org"]\n'
-FROM = 'from = ["k8s://shop/ingresses?selector=dnslb%3Dyes&check=https:443/&site=fra"]\n'
+TABLE_HEADER = '[discover."apps.example.org"]\n'
+FROM_LINE = 'from = ["k8s://shop/ingresses?selector=dnslb%3Dyes&check=https:443/&site=fra"]\n'
 
 
 def test_table_gives_a_template_and_its_limits(loader):
@@ -24,26 +24,35 @@ def test_table_gives_a_template_and_its_limits(loader):
     assert table.places == ("k8s://*/httproutes?selector=a%3Db&site=ams", "/names.json")
     assert (template.policy.ttl, template.sources[0].patterns[0].priority) == (30, 1)
     assert config.loadbalancers == ()
-    assert not any("no load balancer" in one for one in config.warnings)
+    assert not any("no load balancer" in warning for warning in config.warnings)
 
 
 @pytest.mark.parametrize(
     ("toml", "error"),
     [
         ("discover = 1", 'expected a table such as [discover."apps.example.org"]'),
-        (f"[discover]\n{FROM}", "expected a table such as"),
-        (f"[discover.apps.example.org]\n{FROM}", 'write [discover."apps.example.org"]'),
-        (f'[discover."*.example.org"]\n{FROM}', 'write [discover."example.org"]'),
-        (HEAD, "has no sources; set from"),
-        (f"{HEAD}from = []", "from: expected the absolute path of a file"),
-        (f'{HEAD}from = "srv://_http._tcp.example.org"', "k8s://shop/ingresses"),
-        (f'{HEAD}from = "k8s://nodes?check=tcp:80"', "expected k8s://NAMESPACE/ingresses or"),
-        (f'{HEAD}from = "k8s://shop/ingress?check=tcp:80"', "did you mean ingresses"),
-        (f'{HEAD}from = "k8s://shop/ingresses"', "has no health check"),
-        (f'{HEAD}{FROM}endpoints = ["exec://192.0.2.1/bin/true"]', "is not valid here"),
-        (f"{HEAD}{FROM}max-name = 3", "did you mean max-names"),
-        (f"{HEAD}{FROM}max-names = 0", "max-names"),
-        (f'{HEAD}{FROM}[discover."APPS.example.org"]\n{FROM}', "is configured twice"),
+        (f"[discover]\n{FROM_LINE}", "expected a table such as"),
+        (f"[discover.apps.example.org]\n{FROM_LINE}", 'write [discover."apps.example.org"]'),
+        (f'[discover."*.example.org"]\n{FROM_LINE}', 'write [discover."example.org"]'),
+        (TABLE_HEADER, "has no sources; set from"),
+        (f"{TABLE_HEADER}from = []", "from: expected the absolute path of a file"),
+        (f'{TABLE_HEADER}from = "srv://_http._tcp.example.org"', "k8s://shop/ingresses"),
+        (
+            f'{TABLE_HEADER}from = "k8s://nodes?check=tcp:80"',
+            "expected k8s://NAMESPACE/ingresses or",
+        ),
+        (f'{TABLE_HEADER}from = "k8s://shop/ingress?check=tcp:80"', "did you mean ingresses"),
+        (f'{TABLE_HEADER}from = "k8s://shop/ingresses"', "has no health check"),
+        (
+            f'{TABLE_HEADER}{FROM_LINE}endpoints = ["exec://192.0.2.1/bin/true"]',
+            "is not valid here",
+        ),
+        (f"{TABLE_HEADER}{FROM_LINE}max-name = 3", "did you mean max-names"),
+        (f"{TABLE_HEADER}{FROM_LINE}max-names = 0", "max-names"),
+        (
+            f'{TABLE_HEADER}{FROM_LINE}[discover."APPS.example.org"]\n{FROM_LINE}',
+            "is configured twice",
+        ),
         ('[lb."a.org"]\nendpoints-from = "k8s://a/ingresses?check=tcp:80"', "to discover names"),
         ('[lb."a.org"]\nendpoints-from = "k8s://*/ingresses/a?check=tcp:80"', "invalid namespace"),
     ],
@@ -54,21 +63,25 @@ def test_invalid_table_gets_one_error(loader, toml, error):
 
 
 def test_error_at_startup_marks_only_its_table_as_faulty(loader):
-    loader.file.write_text(f'{HEAD}{FROM}max-names = 0\n[lb]\n"www.example.org" = ["192.0.2.1"]')
-    config = load_config(["-cfg", str(loader.file), *MINIMAL], {}, at_start=True)
+    loader.file.write_text(
+        f'{TABLE_HEADER}{FROM_LINE}max-names = 0\n[lb]\n"www.example.org" = ["192.0.2.1"]'
+    )
+    config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, at_start=True)
     assert [bool(lb.fault) for lb in config.with_templates] == [False, True]
 
 
 def test_members_compare_the_table(loader):
-    one, other = (loader.load(f"{HEAD}{FROM}{more}") for more in ("", "max-names = 9"))
-    assert one.digest != other.digest
-    assert digest_parts(one).keys() == digest_parts(other).keys()
-    assert digest_parts(one) != digest_parts(other)
+    config, other_config = (
+        loader.load(f"{TABLE_HEADER}{FROM_LINE}{extra}") for extra in ("", "max-names = 9")
+    )
+    assert config.digest != other_config.digest
+    assert digest_parts(config).keys() == digest_parts(other_config).keys()
+    assert digest_parts(config) != digest_parts(other_config)
 
 
 def test_credentials_are_masked_and_stay_out_of_the_journal(loader):
-    config = loader.load(f'{HEAD}{FROM}token = "hunter2hunter2"')
-    assert any("hunter2hunter2" in one.reveal() for one in config.secrets)
+    config = loader.load(f'{TABLE_HEADER}{FROM_LINE}token = "hunter2hunter2"')
+    assert any("hunter2hunter2" in secret.reveal() for secret in config.secrets)
     (template,) = redact_settings(config.to_settings()).templates
     assert [value.value for _, value in template.sources[0].patterns[0].monitor.http.headers] == [
         ""

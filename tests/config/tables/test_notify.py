@@ -51,7 +51,7 @@ def test_invalid_setting_is_reported_without_secrets(
 ) -> None:
     problems = loader.problems(table)
     assert problem in problems
-    assert not any("s3cret" in one for one in problems)
+    assert not any("s3cret" in text for text in problems)
 
 
 def test_header_error_does_not_show_its_value(loader: Loader) -> None:
@@ -65,8 +65,10 @@ def test_header_error_does_not_show_its_value(loader: Loader) -> None:
         ('{ Authorization = "env:TOKEN" }', "must be printable ASCII"),
     ):
         problems = loader.problems(table + value, environ={"TOKEN": "s3cret\x01"})
-        assert any("notify.webhook-headers: " in one and sentence in one for one in problems)
-        assert not any("s3cret" in one for one in problems)
+        assert any(
+            "notify.webhook-headers: " in problem and sentence in problem for problem in problems
+        )
+        assert not any("s3cret" in problem for problem in problems)
 
 
 @pytest.mark.parametrize(
@@ -129,8 +131,8 @@ def test_unusable_notification_target_is_only_a_warning(
 ) -> None:
     loader.file.touch()
     os.chmod(loader.file, 0o600)
-    (found,) = (one for one in loader.warnings(f"[notify]\n{table}") if "notify" in one)
-    assert found.endswith(warning)
+    (message,) = (text for text in loader.warnings(f"[notify]\n{table}") if "notify" in text)
+    assert message.endswith(warning)
 
 
 def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
@@ -142,8 +144,8 @@ def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
 
 def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
     text = '[notify]\ncommand = "sh"\n'
-    plain = loader.load(text).notify
-    assert (plain.remind_every_s, plain.failovers, plain.manual_url) == (None, False, None)
+    defaults = loader.load(text).notify
+    assert (defaults.remind_every_s, defaults.failovers, defaults.manual_url) == (None, False, None)
     text += 'remind-every = "4h"\nfailovers = true\nmanual-url = "https://example.org/docs/"\n'
     notify = loader.load(f'{text}installation = "prod eu"').notify
     assert (notify.remind_every_s, notify.failovers) == (4 * 3600, True)
@@ -152,4 +154,4 @@ def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
 
 def test_message_settings_without_a_receiver_cause_a_warning(loader: Loader) -> None:
     warnings = loader.warnings('[notify]\nheartbeat = "https://example.org/"\nfailovers = true')
-    assert any(one.endswith("has no effect without command or webhook") for one in warnings)
+    assert any(text.endswith("has no effect without command or webhook") for text in warnings)

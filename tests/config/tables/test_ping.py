@@ -8,8 +8,8 @@ from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from tests.config.loading import Loader
 
 
-def lb(endpoint: str, more: str = "") -> str:
-    return f'[lb."nas.example.org"]\nendpoints = ["{endpoint}"]\n{more}'
+def lb(endpoint: str, extra_toml: str = "") -> str:
+    return f'[lb."nas.example.org"]\nendpoints = ["{endpoint}"]\n{extra_toml}'
 
 
 @pytest.mark.parametrize("url", ["ping://192.0.2.1", "ping://[2001:db8::1]"])
@@ -39,7 +39,7 @@ def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: s
 
 
 @pytest.mark.parametrize(
-    ("command", "more", "is_warned"),
+    ("command", "extra_toml", "is_warned"),
     [
         ("/bin/ping -c 1 {host}", "", True),
         ("/usr/bin/fping {host}", "dead-codes = [3]", True),
@@ -48,7 +48,7 @@ def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: s
     ],
 )
 def test_exec_check_that_misreads_ping_is_a_warning(
-    loader: Loader, command: str, more: str, is_warned: bool
+    loader: Loader, command: str, extra_toml: str, is_warned: bool
 ) -> None:
-    warnings = loader.warnings(lb(f"exec://192.0.2.1{command}", more))
-    assert any("ping://" in one and "dead-codes" in one for one in warnings) == is_warned
+    warnings = loader.warnings(lb(f"exec://192.0.2.1{command}", extra_toml))
+    assert any("ping://" in text and "dead-codes" in text for text in warnings) == is_warned

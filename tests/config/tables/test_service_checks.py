@@ -19,34 +19,44 @@ from tests.config.loading import Loader
 LB = '[lb."db.example.org"]\n'
 
 
-def wire(loader: Loader, toml: str) -> WireMonitors:
+def wire_monitors(loader: Loader, toml: str) -> WireMonitors:
     return WireMonitors(MonitorList.of(loader.load(LB + toml).loadbalancers))
 
 
 @pytest.mark.parametrize("service", SERVICES)
 def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, service: str) -> None:
-    new, old = (
+    service_config, tcp_config = (
         loader.load(f'{LB}endpoints = ["{scheme}://192.0.2.1:9"]') for scheme in (service, "tcp")
     )
-    (ours,), (theirs,) = new.loadbalancers[0].endpoints, old.loadbalancers[0].endpoints
-    assert (ours.monitor.service, theirs.monitor.service) == (service, None)
-    assert (ours.id, ours.monitor.id, new.digest) == (theirs.id, theirs.monitor.id, old.digest)
+    (service_endpoint,), (tcp_endpoint,) = (
+        service_config.loadbalancers[0].endpoints,
+        tcp_config.loadbalancers[0].endpoints,
+    )
+    assert (service_endpoint.monitor.service, tcp_endpoint.monitor.service) == (service, None)
+    assert (service_endpoint.id, service_endpoint.monitor.id, service_config.digest) == (
+        tcp_endpoint.id,
+        tcp_endpoint.monitor.id,
+        tcp_config.digest,
+    )
 
 
 def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None:
-    new, old = (wire(loader, f'endpoints = ["{one}://192.0.2.1:25"]') for one in ("smtp", "tcp"))
-    assert new.legacy_body == old.legacy_body
-    assert json.loads(new.rich_body) == [
-        {**json.loads(old.rich_body)[0], "service": "smtp", "greeting": 10}
+    smtp, tcp = (
+        wire_monitors(loader, f'endpoints = ["{scheme}://192.0.2.1:25"]')
+        for scheme in ("smtp", "tcp")
+    )
+    assert smtp.legacy_body == tcp.legacy_body
+    assert json.loads(smtp.rich_body) == [
+        {**json.loads(tcp.rich_body)[0], "service": "smtp", "greeting": 10}
     ]
 
 
 def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
-    other = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
-    both = wire(loader, f'endpoints = ["redis://192.0.2.1"]\n{other}')
-    fetched, votes = read_monitors(both.rich_body, rich=True), bytes([DOWN, UP])
+    other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
+    monitors = wire_monitors(loader, f'endpoints = ["redis://192.0.2.1"]\n{other_table}')
+    fetched, votes = read_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
     assert len(set(fetched.ids)) == 2
-    assert both.match(write_statuses(fetched, votes, {}), rich=True).votes == votes
+    assert monitors.match(write_statuses(fetched, votes, {}), is_rich=True).votes == votes
 
 
 def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(loader: Loader) -> None:
@@ -55,20 +65,20 @@ def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(loader:
 
 
 def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: Loader) -> None:
-    sent = wire(loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"')
-    (entry,) = json.loads(sent.rich_body)
+    monitors = wire_monitors(loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"')
+    (entry,) = json.loads(monitors.rich_body)
     assert "url" not in entry
-    assert (entry["script"], sent.legacy_body) == (["version\r\n", ""], b"[]")
+    assert (entry["script"], monitors.legacy_body) == (["version\r\n", ""], b"[]")
 
 
 def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) -> None:
     toml = 'endpoints = ["dns://192.0.2.1/A.example.", "tls://192.0.2.1:993"]\n'
     toml += 'server-name = "a.example"'
-    sent = wire(loader, toml)
-    query, handshake = read_monitors(sent.rich_body, rich=True).monitors.monitors
+    monitors = wire_monitors(loader, toml)
+    query, handshake = read_monitors(monitors.rich_body, is_rich=True).monitors.monitors
     assert query.url == "dns://192.0.2.1:53/a.example"
     assert handshake.http is not None
-    assert (handshake.http.server_name, sent.legacy_body) == ("a.example", b"[]")
+    assert (handshake.http.server_name, monitors.legacy_body) == ("a.example", b"[]")
     assert "no effect" not in "".join(loader.load(LB + toml).warnings)
 
 
@@ -90,38 +100,45 @@ ROLE = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2
 
 
 def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -> None:
-    sent = wire(loader, ROLE)
-    (entry,) = json.loads(sent.rich_body)
+    monitors = wire_monitors(loader, ROLE)
+    (entry,) = json.loads(monitors.rich_body)
     assert "url" not in entry
-    assert (entry["role"], entry["password"], sent.legacy_body) == ("primary", "hunter2", b"[]")
-    redacted = redact_monitors(sent.monitors)
+    assert (entry["role"], entry["password"], monitors.legacy_body) == ("primary", "hunter2", b"[]")
+    redacted = redact_monitors(monitors.monitors)
     assert b"hunter2" not in msgspec.json.encode(redacted)
-    assert redacted.ids == sent.monitors.ids
+    assert redacted.ids == monitors.monitors.ids
 
 
 def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
-    both = 'endpoints = ["redis://192.0.2.1", "http://192.0.2.1"]\npassword = "hunter2"\n'
-    assert wire(loader, f'{both}user = "a"').monitors.monitors[0].password is None
-    (problem,) = loader.problems(f'{LB}{both}role = "primary"')
+    mixed_toml = 'endpoints = ["redis://192.0.2.1", "http://192.0.2.1"]\npassword = "hunter2"\n'
+    assert wire_monitors(loader, f'{mixed_toml}user = "a"').monitors.monitors[0].password is None
+    (problem,) = loader.problems(f'{LB}{mixed_toml}role = "primary"')
     assert problem.endswith("both a Redis role check and an HTTP check in the same load balancer")
 
 
 def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
-    sent = wire(loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"')
-    (entry,) = json.loads(sent.rich_body)
+    monitors = wire_monitors(
+        loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"'
+    )
+    (entry,) = json.loads(monitors.rich_body)
     assert (entry["check"], entry["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])
 
 
 def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loader) -> None:
     smtp = 'endpoints = ["smtp://192.0.2.1"]\n'
-    both = wire(loader, f'{smtp}[lb."b.example.org"]\n{smtp}timeout = 1').monitors
-    assert [(one.timeout_s, one.limit_s) for one in both.monitors] == [(1, 10), (1, 1)]
-    assert len(set(both.ids)) == 2
+    monitor_list = wire_monitors(loader, f'{smtp}[lb."b.example.org"]\n{smtp}timeout = 1').monitors
+    assert [(monitor.timeout_s, monitor.limit_s) for monitor in monitor_list.monitors] == [
+        (1, 10),
+        (1, 1),
+    ]
+    assert len(set(monitor_list.ids)) == 2
 
 
 def test_redis_login_needs_no_role(loader: Loader) -> None:
     toml = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"'
-    (monitor,) = read_monitors(wire(loader, toml).rich_body, rich=True).monitors.monitors
+    (monitor,) = read_monitors(
+        wire_monitors(loader, toml).rich_body, is_rich=True
+    ).monitors.monitors
     assert monitor.password is not None
     assert (monitor.user, monitor.password.value, monitor.role) == ("me", "hunter2", None)
     assert "no effect" not in "".join(loader.load(LB + toml).warnings)
@@ -138,10 +155,10 @@ def test_incomplete_redis_login_gets_one_error(loader: Loader, keys: str, error:
 
 def test_role_applies_to_discovered_targets_or_is_reported(loader: Loader) -> None:
     toml = 'endpoints = ["tcp://192.0.2.1:6379"]\nendpoints-from = "/a.json"\nrole = "primary"\n'
-    found = {"/a.json": (Target("192.0.2.2", 6379, "tcp"), Target("192.0.2.3", 80, "http"))}
-    configured = loader.load(f'{LB}{toml}password = "hunter2"').loadbalancers
-    (lb,) = with_discovered_endpoints(configured, found)
-    checks = [(one.monitor.role, bool(one.monitor.password)) for one in lb.endpoints]
+    targets = {"/a.json": (Target("192.0.2.2", 6379, "tcp"), Target("192.0.2.3", 80, "http"))}
+    lbs = loader.load(f'{LB}{toml}password = "hunter2"').loadbalancers
+    (lb,) = with_discovered_endpoints(lbs, targets)
+    checks = [(endpoint.monitor.role, bool(endpoint.monitor.password)) for endpoint in lb.endpoints]
     assert checks == [(None, False), ("primary", True), (None, False)]
     (warning,) = find_config_warnings(lb, (), ())
     assert "no check verifies the role of 192.0.2.1 and 1 more" in warning.sentence
@@ -178,22 +195,24 @@ def test_settings_that_the_previous_release_ignored_keep_its_digest(
 
 
 def test_monitor_ids_match_those_of_the_previous_release(loader: Loader) -> None:
-    assert wire(loader, REDIS_LOGIN).monitors.ids == ("8037ba3795ed",)
-    other = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
-    both = wire(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other}')
-    assert both.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
+    assert wire_monitors(loader, REDIS_LOGIN).monitors.ids == ("8037ba3795ed",)
+    other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
+    monitors = wire_monitors(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other_table}')
+    assert monitors.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
 
 
 def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader: Loader) -> None:
-    others = '[lb."b.example.org"]\nendpoints = ["redis://192.0.2.1"]\n[lb."c.example.org"]\n'
-    monitors = wire(loader, REDIS_LOGIN + others + REDIS_LOGIN.replace('"me"', '"you"')).monitors
+    other_tables = '[lb."b.example.org"]\nendpoints = ["redis://192.0.2.1"]\n[lb."c.example.org"]\n'
+    monitors = wire_monitors(
+        loader, REDIS_LOGIN + other_tables + REDIS_LOGIN.replace('"me"', '"you"')
+    ).monitors
     assert len(set(monitors.ids)) == 3
     assert redact_monitors(monitors).ids == monitors.ids
 
 
 def test_older_agents_get_no_password_without_a_role(loader: Loader) -> None:
     """They would reject the entry, and so stop voting on an endpoint that they used to check."""
-    (entry,) = json.loads(wire(loader, REDIS_LOGIN).rich_body)
+    (entry,) = json.loads(wire_monitors(loader, REDIS_LOGIN).rich_body)
     assert (entry["url"], "password" in entry) == ("tcp://192.0.2.1:6379", False)
 
 
@@ -206,5 +225,5 @@ def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader
 
 def test_journal_has_no_password_field_without_a_role(loader: Loader) -> None:
     """After a rollback, the previous release would reject the monitor, and so the settings."""
-    (monitor,) = redact_monitors(wire(loader, REDIS_LOGIN).monitors).monitors
+    (monitor,) = redact_monitors(wire_monitors(loader, REDIS_LOGIN).monitors).monitors
     assert monitor.password is None

@@ -11,7 +11,7 @@ from dnslb.config.file_sd.targets import parse_targets
 from dnslb.config.load import load_config
 from dnslb.errors import InvalidValue
 from dnslb.model.dns.records import Capabilities
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 
 TABLE = '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'
 
@@ -23,10 +23,10 @@ def tables(tmp_path: Path) -> str:
     return "".join(TABLE.format(name, tmp_path) for name in ("outside", "inside"))
 
 
-def published(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
+def published_addresses(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
     return {
-        one.provider_name: {lb.name: lb.addresses for lb in one.loadbalancers}
-        for one in config.provider_configs
+        provider.provider_name: {lb.name: lb.addresses for lb in provider.loadbalancers}
+        for provider in config.provider_configs
     }
 
 
@@ -43,22 +43,22 @@ def test_views_publish_different_addresses_but_share_health_checks(
         ]
         """
     )
-    assert published(config) == {
+    assert published_addresses(config) == {
         "outside": {"www.example.org@outside": ("::9", "192.0.2.3")},
         "inside": {"www.example.org@inside": ("10.0.0.1", "10.0.0.2", "192.0.2.3")},
     }
     settings = config.to_settings(
-        [one.to_provider_settings(Capabilities()) for one in config.provider_configs]
+        [provider.to_provider_settings(Capabilities()) for provider in config.provider_configs]
     )
     assert len(settings.monitors) == 3
-    places = {n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")}
-    assert places == {"example.org": "", "a.example.org@inside": "inside"}
+    providers = {n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")}
+    assert providers == {"example.org": "", "a.example.org@inside": "inside"}
 
 
 def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables: str) -> None:
     server = '{ monitor = "tcp://10.0.0.1:80", address = { inside = "10.0.0.1" } }'
     config = loader.load(f'{tables}[lb]\n"www.example.org" = [{server}]\n')
-    assert published(config) == {
+    assert published_addresses(config) == {
         "outside": {},
         "inside": {"www.example.org@inside": ("10.0.0.1",)},
     }
@@ -68,7 +68,7 @@ def test_two_services_without_zones_both_have_all_names(loader: Loader, tables: 
     config = loader.load(
         tables.replace("zones =", "# ") + '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     )
-    assert published(config) == {
+    assert published_addresses(config) == {
         "outside": {"www.example.org@outside": ("192.0.2.1",)},
         "inside": {"www.example.org@inside": ("192.0.2.1",)},
     }
@@ -84,7 +84,7 @@ def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tabl
 
 
 @pytest.mark.parametrize(
-    ("address", "told"),
+    ("address", "message"),
     [
         (
             '{ insid = "10.0.0.1" }',
@@ -95,11 +95,11 @@ def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tabl
     ],
 )
 def test_invalid_per_view_address_gives_one_error(
-    loader: Loader, tables: str, address: str, told: str
+    loader: Loader, tables: str, address: str, message: str
 ) -> None:
     lb = f'[lb]\n"www.example.org" = [{{ monitor = "tcp://10.0.0.1:80", address = {address} }}]\n'
     (problem,) = loader.problems(tables + lb)
-    assert told in problem
+    assert message in problem
 
 
 def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
@@ -112,10 +112,10 @@ def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
 def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables: str) -> None:
     lbs = '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
     loader.file.write_text(tables + lbs)
-    config = load_config(["-cfg", str(loader.file), *MINIMAL], {}, at_start=True)
-    faulty = [lb.name for lb in config.loadbalancers if lb.fault]
-    assert faulty == ["a.example.org@inside", "a.example.org@outside"]
-    assert len(config.faults) == 1
+    config = load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, at_start=True)
+    faulty_names = [lb.name for lb in config.loadbalancers if lb.fault]
+    assert faulty_names == ["a.example.org@inside", "a.example.org@outside"]
+    assert len(config.lb_errors) == 1
 
 
 def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, tables: str) -> None:
@@ -128,7 +128,7 @@ def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, t
         """
     )
     policies = [lb.policy for lb in config.loadbalancers]
-    assert [(one.fallback, one.fallback_names) for one in policies] == [
+    assert [(policy.fallback, policy.fallback_names) for policy in policies] == [
         (("10.0.0.9",), ("sorry.example",)),
         (("192.0.2.9",), ()),
     ]
@@ -136,15 +136,18 @@ def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, t
 
 def test_order_of_provider_tables_does_not_affect_the_digest(loader: Loader, tables: str) -> None:
     lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
-    outside, inside = (f"[provider.{one}" for one in tables.split("[provider.")[1:])
-    assert loader.load(outside + inside + lb).digest == loader.load(inside + outside + lb).digest
+    outside_table, inside_table = (f"[provider.{part}" for part in tables.split("[provider.")[1:])
+    assert (
+        loader.load(outside_table + inside_table + lb).digest
+        == loader.load(inside_table + outside_table + lb).digest
+    )
 
 
 def test_authenticated_check_is_not_duplicated_per_provider(loader: Loader, tables: str) -> None:
     lb = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1:80"]\ntoken = "secret"\n'
-    alone = loader.load(tables.partition("[provider.inside]")[0] + lb)
+    single_view_config = loader.load(tables.partition("[provider.inside]")[0] + lb)
     assert loader.load(tables + lb).to_settings().monitors.monitors == (
-        alone.to_settings().monitors.monitors
+        single_view_config.to_settings().monitors.monitors
     )
 
 
@@ -161,11 +164,11 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
         """
     )
     group = '[{"targets": ["10.0.0.1:80"], "labels": {"address": "%s"}}]'
-    found = {
-        file: tuple(one.target for one in parse_targets(file, group % address))
+    targets = {
+        file: tuple(entry.target for entry in parse_targets(file, group % address))
         for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
     }
-    settings = config.to_settings().with_discovered(found, {})
+    settings = config.to_settings().with_discovered(targets, {})
     assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
         "www.example.org@inside": ("10.0.0.1",),
         "www.example.org@outside": ("192.0.2.1",),
@@ -177,7 +180,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
 
 
 @pytest.mark.parametrize(
-    ("places", "told"),
+    ("sources", "message"),
     [
         ('{ insid = "/a.json" }', "did you mean inside?"),
         ("{}", "expected per-provider discovery sources (inside, outside), found none"),
@@ -185,10 +188,10 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
     ],
 )
 def test_invalid_per_view_endpoints_from_gives_one_error(
-    loader: Loader, tables: str, places: str, told: str
+    loader: Loader, tables: str, sources: str, message: str
 ) -> None:
-    (problem,) = loader.problems(f'{tables}[lb."www.example.org"]\nendpoints-from = {places}\n')
-    assert told in problem
+    (problem,) = loader.problems(f'{tables}[lb."www.example.org"]\nendpoints-from = {sources}\n')
+    assert message in problem
 
 
 def test_per_provider_addresses_in_a_target_file_are_rejected_with_advice() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
-from tests.config.loading import MINIMAL
+from tests.config.loading import MINIMAL_ARGV
 
 NAMES = """
 [lb]
@@ -20,7 +20,7 @@ NAMES = """
 def ttls(directory: Path, text: str, *flags: str, **environ: str) -> list[int | None]:
     """Return the TTL of each load balancer; None where an existing record keeps its own."""
     (directory / "dnslb.toml").write_text(text)
-    config = load_config([*MINIMAL, "-cfg", str(directory / "dnslb.toml"), *flags], environ)
+    config = load_config([*MINIMAL_ARGV, "-cfg", str(directory / "dnslb.toml"), *flags], environ)
     return [None if lb.policy.keeps_ttl else lb.policy.ttl for lb in config.loadbalancers]
 
 

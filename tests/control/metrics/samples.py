@@ -12,9 +12,9 @@ Samples = dict[str, dict[tuple[str, ...], float]]
 
 
 def samples_of(text: str) -> Samples:
-    found: Samples = {}
+    samples: Samples = {}
     # The parser appends _total to what is called a counter; it is names that are looked at here.
     for family in text_string_to_metric_families(text.replace(" counter\n", " gauge\n")):
         for sample in family.samples:
-            found.setdefault(sample.name, {})[tuple(sample.labels.values())] = sample.value
-    return found
+            samples.setdefault(sample.name, {})[tuple(sample.labels.values())] = sample.value
+    return samples

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
-from dnslb.control.metrics.exposition import Family, Histogram, number
+from dnslb.control.metrics.exposition import Family, Histogram, format_number
 
 TEXT = st.text()
 
@@ -16,16 +16,16 @@ TEXT = st.text()
 @given(st.dictionaries(TEXT, st.floats(allow_nan=False)), TEXT)
 def test_output_is_parsed_by_prometheus_client(samples: dict[str, float], help_: str) -> None:
     family = Family("some_name", "gauge", help_, ("label",), {(k,): v for k, v in samples.items()})
-    (found,) = text_string_to_metric_families(family.text())
-    assert (found.name, found.type) == ("some_name", "gauge")
-    assert {s.labels["label"]: s.value for s in found.samples} == samples
+    (parsed_family,) = text_string_to_metric_families(family.text())
+    assert (parsed_family.name, parsed_family.type) == ("some_name", "gauge")
+    assert {s.labels["label"]: s.value for s in parsed_family.samples} == samples
 
 
 @given(TEXT, TEXT)
 def test_two_labels_survive_round_trip(one: str, two: str) -> None:
     family = Family("some_name", "gauge", "", ("a", "b"), {(one, two): 1})
-    (found,) = text_string_to_metric_families(family.text())
-    assert found.samples[0].labels == {"a": one, "b": two}
+    (parsed_family,) = text_string_to_metric_families(family.text())
+    assert parsed_family.samples[0].labels == {"a": one, "b": two}
 
 
 def test_counter_is_rendered_with_help_type_and_sample() -> None:
@@ -48,11 +48,11 @@ def test_invalid_metric_or_label_name_is_rejected(name: str) -> None:
 
 
 def test_numbers_are_formatted_in_prometheus_syntax() -> None:
-    assert [number(v) for v in (0, 1.0, True, 1.5, 1e300, math.inf, -math.inf)] == [
+    assert [format_number(v) for v in (0, 1.0, True, 1.5, 1e300, math.inf, -math.inf)] == [
         *("0", "1", "1", "1.5", "1e+300", "+Inf", "-Inf"),
     ]
-    assert number(math.nan) == "NaN"
-    assert float(number(1767225600.123456)) == 1767225600.123456
+    assert format_number(math.nan) == "NaN"
+    assert float(format_number(1767225600.123456)) == 1767225600.123456
 
 
 @given(st.lists(st.floats(0, 20_000)))
@@ -61,17 +61,17 @@ def test_a_histogram_counts_up_to_each_bound(observed: list[float]) -> None:
     histogram = Histogram("time_ms", "Time.", bounds)
     for value in observed:
         histogram.observe(value)
-    (found,) = text_string_to_metric_families(histogram.text())
-    buckets = {s.labels["le"]: s.value for s in found.samples if s.name == "time_ms_bucket"}
+    (parsed_family,) = text_string_to_metric_families(histogram.text())
+    buckets = {s.labels["le"]: s.value for s in parsed_family.samples if s.name == "time_ms_bucket"}
     assert buckets == {
         "20": sum(v <= 20 for v in observed),
         "40": sum(v <= 40 for v in observed),
         "10240": sum(v <= 10_240 for v in observed),
         "+Inf": len(observed),
     }
-    rest = {s.name: s.value for s in found.samples if "le" not in s.labels}
-    assert rest["time_ms_count"] == histogram.count == len(observed)
-    assert rest["time_ms_sum"] == pytest.approx(sum(observed))
+    totals = {s.name: s.value for s in parsed_family.samples if "le" not in s.labels}
+    assert totals["time_ms_count"] == histogram.count == len(observed)
+    assert totals["time_ms_sum"] == pytest.approx(sum(observed))
 
 
 def test_bounds_must_ascend() -> None:

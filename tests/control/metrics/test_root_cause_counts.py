@@ -2,23 +2,25 @@
 
 from dnslb.control.metrics.alerts import INCIDENTS_MAX, incident_series, root_cause_counts
 from dnslb.model.state.notified_incidents import Incident
-from tests.dnslbctl.pages.alert_setup import WWW, healthy, linked, unmanaged
+from tests.dnslbctl.pages.alert_setup import WWW, healthy_sim, linked_status, unmanaged_sim
 
 
 def test_outage_hides_its_effects_and_names_the_load_balancer():
-    sim = healthy()
+    sim = healthy_sim()
     sim.vote_all("down")
-    assert root_cause_counts(linked(sim).attention) == {("outage", "critical", "outage", WWW): 1}
+    assert root_cause_counts(linked_status(sim).attention) == {
+        ("outage", "critical", "outage", WWW): 1
+    }
 
 
 def test_many_alerts_of_a_kind_are_one_series_with_their_number():
-    ((labels, count),) = root_cause_counts(linked(unmanaged(120)).attention).items()
+    ((labels, count),) = root_cause_counts(linked_status(unmanaged_sim(120)).attention).items()
     assert (labels[2], count) == ("unmanaged record", 120)
     assert labels[3].endswith(".example.org")
 
 
 def test_second_alert_of_a_kind_does_not_start_a_new_series():
-    alerts = linked(unmanaged(2)).attention
+    alerts = linked_status(unmanaged_sim(2)).attention
     assert root_cause_counts(alerts[:1]).keys() == root_cause_counts(alerts).keys()
 
 
@@ -27,7 +29,7 @@ def test_incident_series_are_bounded_and_only_a_critical_incident_displaces_anot
         return scope, Incident(id_, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="a")
 
     warnings = [incident(str(n), "warning") for n in range(INCIDENTS_MAX + 5)]
-    others = [incident("page", "critical"), incident("own", "warning", "instance")]
-    series = incident_series(warnings + others)
+    other_incidents = [incident("page", "critical"), incident("own", "warning", "instance")]
+    series = incident_series(warnings + other_incidents)
     assert {labels[0] for labels in series} == {"page", "own", *map(str, range(INCIDENTS_MAX - 1))}
     assert {len(labels[-1]) for labels in series} == {300}

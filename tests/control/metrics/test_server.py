@@ -17,7 +17,7 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import Handler, HttpError, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
-from tests.doubles.operations import ALONE, NOW, FakeOperations, ep, lb, make_status
+from tests.doubles.operations import NOW, SINGLETON_CLUSTER, FakeOperations, ep, lb, make_status
 
 STATUS = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")))
 
@@ -26,21 +26,21 @@ class Daemon:
     """The state that the handler reads, which the test changes."""
 
     def __init__(self) -> None:
-        self.why_not: str | None = "the state is being read"
-        self.shown = FakeOperations(STATUS)
+        self.not_ready_reason: str | None = "the state is being read"
+        self.operations = FakeOperations(STATUS)
         self.lease: Lease | None = None
         build = BuildInfo("0.1.0", "singleton", "file", "here", NOW)
         self.handler: Handler = make_handler(
-            self.shown.status,
+            self.operations.status,
             lambda: self.lease,
-            self.shown.view,
+            self.operations.view,
             Counters(),
             build,
             FakeClock(boot_at=0.0),
-            lambda: self.why_not,
+            lambda: self.not_ready_reason,
         )
 
-    async def ask(self, path: str) -> tuple[int, bytes]:
+    async def get(self, path: str) -> tuple[int, bytes]:
         response = await self.handler(ServerRequest("GET", path))
         assert isinstance(response.body, bytes)
         return response.status, response.body
@@ -48,17 +48,17 @@ class Daemon:
 
 async def test_ready_only_between_start_and_stop() -> None:
     daemon = Daemon()
-    assert await daemon.ask("/readyz") == (503, b"the state is being read\n")
-    daemon.why_not = None
-    assert await daemon.ask("/readyz") == (200, b"ready\n")
-    daemon.shown.members = ALONE.__class__("follower", 1, None, ())
-    assert await daemon.ask("/readyz") == (200, b"ready\n"), "whatever the role"
-    daemon.why_not = "stopping"
-    assert await daemon.ask("/readyz") == (503, b"stopping\n")
+    assert await daemon.get("/readyz") == (503, b"the state is being read\n")
+    daemon.not_ready_reason = None
+    assert await daemon.get("/readyz") == (200, b"ready\n")
+    daemon.operations.members = SINGLETON_CLUSTER.__class__("follower", 1, None, ())
+    assert await daemon.get("/readyz") == (200, b"ready\n"), "whatever the role"
+    daemon.not_ready_reason = "stopping"
+    assert await daemon.get("/readyz") == (503, b"stopping\n")
 
 
 async def test_healthz_returns_200_even_if_not_ready() -> None:
-    assert await Daemon().ask("/healthz") == (200, b"ok\n")
+    assert await Daemon().get("/healthz") == (200, b"ok\n")
 
 
 async def test_metrics_route_returns_prometheus_text() -> None:
@@ -74,14 +74,14 @@ async def test_lease_metrics_use_live_lease_instead_of_status_snapshot(
     daemon = Daemon()
     assert STATUS.lease is not None
     assert STATUS.lease.good_until_boot == math.inf
-    _, text = await daemon.ask("/metrics")
+    _, text = await daemon.get("/metrics")
     assert b"dnslb_lease_held 0\n" in text
     assert b"dnslb_lease_remaining_seconds" not in text
-    for left_s, held in ((7.5, 1), (0, 0)):
-        daemon.lease = replace(STATUS.lease, good_until_boot=left_s)
-        _, text = await daemon.ask("/metrics")
-        assert f"dnslb_lease_remaining_seconds {left_s:g}\n".encode() in text
-        assert f"dnslb_lease_held {held}\n".encode() in text
+    for remaining_s, lease_held in ((7.5, 1), (0, 0)):
+        daemon.lease = replace(STATUS.lease, good_until_boot=remaining_s)
+        _, text = await daemon.get("/metrics")
+        assert f"dnslb_lease_remaining_seconds {remaining_s:g}\n".encode() in text
+        assert f"dnslb_lease_held {lease_held}\n".encode() in text
 
 
 @pytest.mark.parametrize(
@@ -94,9 +94,9 @@ async def test_lease_metrics_use_live_lease_instead_of_status_snapshot(
     ],
 )
 async def test_other_paths_and_methods_are_rejected(method: str, path: str, status: int) -> None:
-    with pytest.raises(HttpError) as refused:
+    with pytest.raises(HttpError) as raised:
         await Daemon().handler(ServerRequest(method, path))
-    assert refused.value.status == status
+    assert raised.value.status == status
 
 
 async def test_metrics_and_healthz_are_served_over_tcp() -> None:
@@ -106,20 +106,22 @@ async def test_metrics_and_healthz_are_served_over_tcp() -> None:
     listeners = await open_tcp(0)
     port = bound_port(listeners[0])
 
-    async def ask(data: bytes) -> bytes:
+    async def send_request(data: bytes) -> bytes:
         stream = await trio.open_tcp_stream("127.0.0.1", port)
         async with stream:
             await stream.send_all(data)
             return b"".join([bytes(part) async for part in stream])
 
     async with trio.open_nursery() as nursery:
-        await nursery.start(lambda **given: server.serve(listeners, **given))
-        end = b"Host: x\r\nConnection: close\r\n\r\n"
-        assert b"# TYPE general_errors_total counter" in await ask(
-            b"GET /metrics HTTP/1.1\r\n" + end
+        await nursery.start(lambda **kwargs: server.serve(listeners, **kwargs))
+        headers = b"Host: x\r\nConnection: close\r\n\r\n"
+        assert b"# TYPE general_errors_total counter" in await send_request(
+            b"GET /metrics HTTP/1.1\r\n" + headers
         )
-        assert b" 200 " in await ask(b"HEAD /healthz HTTP/1.1\r\n" + end)
-        assert b" 413 " in await ask(b"GET /metrics HTTP/1.1\r\nContent-Length: 9\r\n" + end)
-        assert b" 200 " in await ask(b"GET /healthz HTTP/1.1\r\n" + end)
+        assert b" 200 " in await send_request(b"HEAD /healthz HTTP/1.1\r\n" + headers)
+        assert b" 413 " in await send_request(
+            b"GET /metrics HTTP/1.1\r\nContent-Length: 9\r\n" + headers
+        )
+        assert b" 200 " in await send_request(b"GET /healthz HTTP/1.1\r\n" + headers)
         server.shutdown()
     assert errors == []

@@ -11,7 +11,7 @@ MONITORS = MonitorList(tuple(Monitor("https", f"192.0.2.{i}", 443) for i in rang
 DAY_S = 86_400.0
 
 
-class Board:
+class FakeAlerts:
     """Implements `dnslb.ports.Alerts`."""
 
     def __init__(self) -> None:
@@ -30,30 +30,30 @@ def report(agent: str, expiring: dict[int, float], *, complete: bool = True) -> 
 
 
 def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
-    board = Board()
-    certificates = ExpiringCertificates(board)
+    alerts = FakeAlerts()
+    certificates = ExpiringCertificates(alerts)
     agents = ["a", "b"]
     certificates.add_report(report("a", {4: 2 * DAY_S, 0: DAY_S, 1: DAY_S + 9}), agents)
     certificates.add_report(report("b", {0: DAY_S, 2: DAY_S, 3: DAY_S}), agents)
     certificates.add_report(report("stranger", {0: 5 * DAY_S}), agents)
     urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4, 2)]
-    both = {
+    expected_alerts = {
         "1970-01-02": f"the certificate of {', '.join(urls)} expires on 1970-01-02",
         "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
-    assert board.sentences == both
+    assert alerts.sentences == expected_alerts
     certificates.add_report(report("a", {}, complete=False), agents)  # it has restarted
-    assert board.sentences == both
+    assert alerts.sentences == expected_alerts
     certificates.add_report(report("a", {}), agents)
-    assert list(board.sentences) == ["1970-01-02"]
+    assert list(alerts.sentences) == ["1970-01-02"]
     certificates.add_report(report("a", {}), ["a"])  # b has left the configuration
-    assert board.sentences == {}
+    assert alerts.sentences == {}
 
 
 def test_own_client_certificate_has_an_alert_until_it_is_renewed() -> None:
-    board = Board()
-    certificates = ExpiringCertificates(board)
-    certificates.set_own({"/a.pem": DAY_S})
-    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in board.sentences["/a.pem"]
-    certificates.set_own({})
-    assert board.sentences == {}
+    alerts = FakeAlerts()
+    certificates = ExpiringCertificates(alerts)
+    certificates.set_own_expiries({"/a.pem": DAY_S})
+    assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.sentences["/a.pem"]
+    certificates.set_own_expiries({})
+    assert alerts.sentences == {}

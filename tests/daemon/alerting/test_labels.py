@@ -11,14 +11,16 @@ WWW = "www.example.org"
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "shown"),
+    ("kind", "subject", "expected_label"),
     [
         ("failover-blocked", WWW, f"({WWW})"),
         ("held-withdrawal", "1a2b", f"(change 1a2b for {WWW})"),
     ],
 )
-def test_label_of_a_held_change_has_its_name_once(kind: str, subject: str, shown: str) -> None:
+def test_label_of_a_held_change_has_its_name_once(
+    kind: str, subject: str, expected_label: str
+) -> None:
     facts = AlertFacts(held=("1a2b",), shown_subject=WWW)
     assert label_of(StatusAlert("critical", kind, subject, 0.0, "", "", None, facts)).endswith(
-        shown
+        expected_label
     )

@@ -13,7 +13,13 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.alerting.log import AlertLog
-from dnslb.daemon.alerting.log_throttle import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
+from dnslb.daemon.alerting.log_throttle import (
+    BURST_LINES,
+    INFO_DELAY_S,
+    STABLE_S,
+    AlertChange,
+    AlertChanges,
+)
 from dnslb.daemon.notify.incidents import IncidentLog
 from dnslb.daemon.notify.problems import problems_in
 from dnslb.daemon.observe.event_log import EventLog
@@ -77,7 +83,7 @@ class AlertLogHarness:
         return [json.loads(line) for line in lines]
 
 
-def brief(lines: list[dict[str, Any]]) -> list[str]:
+def summaries(lines: list[dict[str, Any]]) -> list[str]:
     return [f"{line['level']} {line['msg']}" for line in lines]
 
 
@@ -85,15 +91,15 @@ def brief(lines: list[dict[str, Any]]) -> list[str]:
 def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     severity: Severity, level: str
 ) -> None:
-    alert_log, one = AlertLogHarness(), alert(severity, "raft-no-leader", "m1")
-    (fired,) = alert_log.show(one)
-    assert brief([fired]) == [f"{level} alert firing: it failed"]
+    alert_log, raft_alert = AlertLogHarness(), alert(severity, "raft-no-leader", "m1")
+    (firing_line,) = alert_log.show(raft_alert)
+    assert summaries([firing_line]) == [f"{level} alert firing: it failed"]
     identity = {"kind": "raft-no-leader", "subject": "m1", "severity": severity}
-    assert fired["fields"] == {**identity, "state": "firing", "next": "fix it"}
-    assert alert_log.show(one, after_s=86400) == []
-    (resolved,) = alert_log.show()
-    assert brief([resolved]) == ["info alert resolved: no leader"]
-    assert resolved["fields"] == {**identity, "state": "resolved"}
+    assert firing_line["fields"] == {**identity, "state": "firing", "next": "fix it"}
+    assert alert_log.show(raft_alert, after_s=86400) == []
+    (resolved_line,) = alert_log.show()
+    assert summaries([resolved_line]) == ["info alert resolved: no leader"]
+    assert resolved_line["fields"] == {**identity, "state": "resolved"}
 
 
 def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
@@ -101,16 +107,16 @@ def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
     alert_log.show(
         alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW,)))
     )
-    assert brief(alert_log.show()) == [f"info alert resolved: outage ({WWW})"]
+    assert summaries(alert_log.show()) == [f"info alert resolved: outage ({WWW})"]
 
 
-def failing(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalancerView:
-    deaths = tuple(DownAddress(address, "", 1, 0.0, False) for address in addresses)
-    return lb(name, state=state, down_addresses=deaths)
+def failing_lb(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalancerView:
+    down_addresses = tuple(DownAddress(address, "", 1, 0.0, False) for address in addresses)
+    return lb(name, state=state, down_addresses=down_addresses)
 
 
 @pytest.mark.parametrize(
-    ("in_www", "in_api", "shown"),
+    ("www_down", "api_down", "label"),
     [
         (["192.0.2.1"], ["192.0.2.1"], f"192.0.2.1 in {API} and {WWW}"),
         (["192.0.2.1", "192.0.2.2"], ["192.0.2.1", "192.0.2.2"], f"192.0.2.2 in {API} and {WWW}"),
@@ -118,36 +124,44 @@ def failing(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalance
     ],
 )
 def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
-    in_www: list[str], in_api: list[str], shown: str
+    www_down: list[str], api_down: list[str], label: str
 ) -> None:
-    views = {WWW: failing(WWW, "degraded", *in_www), API: failing(API, "degraded", *in_api)}
+    views = {
+        WWW: failing_lb(WWW, "degraded", *www_down),
+        API: failing_lb(API, "degraded", *api_down),
+    }
     alert_log = AlertLogHarness(loadbalancers=views)
     alert_log.show(
         alert("warning", "outage", "192.0.2.2")._replace(facts=AlertFacts(names=(API, WWW)))
     )
     alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
-    assert brief(alert_log.show()) == [f"info alert resolved: endpoint failure ({shown})"]
+    assert summaries(alert_log.show()) == [f"info alert resolved: endpoint failure ({label})"]
 
 
 def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
-    views = {WWW: failing(WWW, "down", "192.0.2.1"), API: failing(API, "degraded", "192.0.2.1")}
+    views = {
+        WWW: failing_lb(WWW, "down", "192.0.2.1"),
+        API: failing_lb(API, "degraded", "192.0.2.1"),
+    }
     alert_log = AlertLogHarness(loadbalancers=views)
     outage = alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW, API)))
     alert_log.show(outage)
-    rows = (outage, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
+    alerts = (outage, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
     incidents = IncidentLog((), Now(0, 0, 0))
     for second in range(10):
-        incidents.update(problems_in(replace(alert_log.status, attention=rows)), Now(second, 0, 0))
-    assert [one.title for one in incidents.incidents] == [f"outage ({WWW})"]
+        incidents.update(
+            problems_in(replace(alert_log.status, attention=alerts)), Now(second, 0, 0)
+        )
+    assert [incident.title for incident in incidents.incidents] == [f"outage ({WWW})"]
     alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
-    assert brief(alert_log.show()) == [f"info alert resolved: outage ({WWW})"]
+    assert summaries(alert_log.show()) == [f"info alert resolved: outage ({WWW})"]
 
 
 def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
     view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", unserved=True)
     alert_log = AlertLogHarness(loadbalancers={WWW: view})
     alert_log.show(alert("critical", "all-down"))
-    assert brief(alert_log.show()) == [f"info alert resolved: all endpoints down ({WWW})"]
+    assert summaries(alert_log.show()) == [f"info alert resolved: all endpoints down ({WWW})"]
 
 
 def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() -> None:
@@ -155,8 +169,8 @@ def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() ->
     operator = replace(alert_log.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
     alert_log.status = replace(alert_log.status, operator=operator)
     alert_log.show(alert("info", "dropped", "c1"))
-    alert_log.show(alert("info", "dropped", "c1"), after_s=INFO_S)
-    assert brief(alert_log.show()) == [
+    alert_log.show(alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
+    assert summaries(alert_log.show()) == [
         "info alert closed: change rejected (change c1); the change is not needed at the moment"
     ]
 
@@ -165,15 +179,15 @@ def test_resolved_line_reports_that_the_name_was_removed() -> None:
     alert_log = AlertLogHarness(loadbalancers={WWW: lb(WWW, ep("http://192.0.2.1:80"))})
     alert_log.show(alert("critical", "all-down"))
     alert_log.log.observe(replace(alert_log.status, loadbalancers={}, attention=()))
-    (ended,) = alert_log.lines()
-    assert ended["msg"].endswith(f"; {WWW} was removed from the configuration")
+    (end_line,) = alert_log.lines()
+    assert end_line["msg"].endswith(f"; {WWW} was removed from the configuration")
 
 
 def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
     alert_log = AlertLogHarness()
     alert_log.show(alert("critical", "held-withdrawal", "c1"))
-    _, ended = alert_log.show(alert("critical", "held-withdrawal", "c2", "it spread; see why"))
-    assert ended["msg"] == "alert replaced: held change c1 is now change c2"
+    _, end_line = alert_log.show(alert("critical", "held-withdrawal", "c2", "it spread; see why"))
+    assert end_line["msg"] == "alert replaced: held change c1 is now change c2"
 
 
 def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
@@ -184,7 +198,7 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "text"),
+    ("old_alert", "new_alert", "text"),
     [
         (("no-zone", WWW), ("zone-unknown", WWW), f"zone not found ({WWW})|zone lookup failed"),
         (("degraded", WWW), ("all-down", WWW), f"degraded ({WWW})|all endpoints down"),
@@ -206,22 +220,27 @@ def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
     ],
 )
 def test_alert_that_another_takes_over_is_logged_as_replaced(
-    before: tuple[str, str], after: tuple[str, str], text: str
+    old_alert: tuple[str, str], new_alert: tuple[str, str], text: str
 ) -> None:
     alert_log = AlertLogHarness(
         loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)}
     )
-    alert_log.show(alert("critical", *before))
-    _, ended = alert_log.show(alert("critical", *after, "it spread"))
-    assert ended["msg"] == "alert replaced: " + text.replace("|", ", now reported as: ")
+    alert_log.show(alert("critical", *old_alert))
+    _, end_line = alert_log.show(alert("critical", *new_alert, "it spread"))
+    assert end_line["msg"] == "alert replaced: " + text.replace("|", ", now reported as: ")
 
 
 def test_recovery_is_not_mistaken_for_a_replacement() -> None:
-    alert_log, degraded = AlertLogHarness(), alert("warning", "degraded")
+    alert_log, degraded_alert = AlertLogHarness(), alert("warning", "degraded")
     alert_log.show(alert("critical", "all-down"))
-    assert brief(alert_log.show(degraded))[-1] == f"info alert resolved: all endpoints down ({WWW})"
-    alert_log.show(degraded, alert("warning", "family-down"))
-    assert brief(alert_log.show(degraded)) == [f"info alert resolved: address family down ({WWW})"]
+    assert (
+        summaries(alert_log.show(degraded_alert))[-1]
+        == f"info alert resolved: all endpoints down ({WWW})"
+    )
+    alert_log.show(degraded_alert, alert("warning", "family-down"))
+    assert summaries(alert_log.show(degraded_alert)) == [
+        f"info alert resolved: address family down ({WWW})"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -241,19 +260,19 @@ def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
         AlertLogHarness(loadbalancers={WWW: view}),
         alert("warning", "zone-unknown", "a.org"),
     )
-    one = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
-    one = one._replace(facts=AlertFacts(names=(WWW,)))
-    alert_log.show(lookup, one)
-    (closed,) = alert_log.show(lookup)
-    assert closed["msg"].startswith("alert closed: ")
-    assert closed["msg"].endswith(f" ({WWW}); cannot be checked while {obstacle}")
-    assert closed["fields"]["state"] == "resolved"
+    critical_alert = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
+    critical_alert = critical_alert._replace(facts=AlertFacts(names=(WWW,)))
+    alert_log.show(lookup, critical_alert)
+    (closed_line,) = alert_log.show(lookup)
+    assert closed_line["msg"].startswith("alert closed: ")
+    assert closed_line["msg"].endswith(f" ({WWW}); cannot be checked while {obstacle}")
+    assert closed_line["fields"]["state"] == "resolved"
 
 
 def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
     alert_log = AlertLogHarness()
     alert_log.show(alert("warning", "unknown"))
-    assert brief(alert_log.show(alert("info", "unknown"))) == [
+    assert summaries(alert_log.show(alert("info", "unknown"))) == [
         "info alert updated: severity lowered from warning to info; it failed"
     ]
 
@@ -262,13 +281,13 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     alert_log, lease = AlertLogHarness(), Lease("here", FencingToken("owner", 1, 0, "n1"))
     zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
     alert_log.show(zone, agent, lease=lease)
-    (closed,) = alert_log.show(agent)
-    assert closed["msg"] == (
+    (closed_line,) = alert_log.show(agent)
+    assert closed_line["msg"] == (
         "alert closed: zone error (example.org); "
         "the next leader raises it again if it still applies"
     )
-    (resolved,) = alert_log.show(after_s=10)
-    assert resolved["msg"].startswith("alert resolved: ")
+    (resolved_line,) = alert_log.show(after_s=10)
+    assert resolved_line["msg"].startswith("alert resolved: ")
 
 
 def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None:
@@ -277,9 +296,9 @@ def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None
         lambda: alert_log.mono, lambda kind, _: "the leader changed" * (kind == zone.kind)
     )
     for _ in range(4):
-        assert brief(alert_log.show(zone, after_s=5)) == ["error alert firing: it failed"]
-        (closed,) = brief(alert_log.show())
-        assert closed == ("info alert closed: zone error (example.org); the leader changed")
+        assert summaries(alert_log.show(zone, after_s=5)) == ["error alert firing: it failed"]
+        (closed_line,) = summaries(alert_log.show())
+        assert closed_line == ("info alert closed: zone error (example.org); the leader changed")
     alert_log.show(alert("critical", "raft-no-leader"))
     assert alert_log.show()[0]["msg"].startswith("alert resolved: ")
 
@@ -291,7 +310,7 @@ def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
         alert_log.status.operator, dropped={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
     )
     alert_log.status = replace(alert_log.status, operator=operator)
-    assert brief(alert_log.show()) == [
+    assert summaries(alert_log.show()) == [
         "info alert closed: unmanaged record (change 4b3235b0); the change was rejected"
     ]
 
@@ -299,17 +318,19 @@ def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
 def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:
     alert_log = AlertLogHarness()
     assert alert_log.show(alert("info", "unknown")) + alert_log.show(after_s=1) == []
-    assert alert_log.show(alert("info", "unknown"), after_s=INFO_S) == []
-    assert brief(alert_log.show(alert("warning", "unknown"))) == ["warning alert firing: it failed"]
+    assert alert_log.show(alert("info", "unknown"), after_s=INFO_DELAY_S) == []
+    assert summaries(alert_log.show(alert("warning", "unknown"))) == [
+        "warning alert firing: it failed"
+    ]
 
 
 async def test_delayed_line_is_written_without_a_new_status(autojump_clock: MockClock) -> None:
     alert_log = AlertLogHarness()
     alert_log.show(alert("info", "paused"))
-    alert_log.mono += INFO_S
+    alert_log.mono += INFO_DELAY_S
     with trio.move_on_after(5):
         await alert_log.log.run()
-    assert brief(alert_log.lines()) == ["info alert firing: it failed"]
+    assert summaries(alert_log.lines()) == ["info alert firing: it failed"]
 
 
 def test_changed_text_is_logged_at_growing_intervals() -> None:
@@ -323,83 +344,87 @@ def test_changed_text_is_logged_at_growing_intervals() -> None:
 
 
 def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
-    alert_log, one = AlertLogHarness(), alert("warning", "agent-silent")
+    alert_log, agent_alert = AlertLogHarness(), alert("warning", "agent-silent")
     lines = []
     for _ in range(500):
-        lines += alert_log.show(one, after_s=2) + alert_log.show(after_s=2)
+        lines += alert_log.show(agent_alert, after_s=2) + alert_log.show(after_s=2)
     assert [line["fields"]["state"] for line in lines] == ["firing", "resolved"] * 2 + ["firing"]
     assert "flapping" in lines[-1]["msg"]
-    assert [line["level"] for line in alert_log.show(one._replace(severity="critical"))] == [
-        "error"
-    ]
-    other = alert("info", "paused")
-    assert alert_log.show(other) == []
-    resolved = f"info alert resolved: agent not reporting ({WWW})"
-    assert resolved in brief(alert_log.show(other, after_s=STABLE_S))
+    assert [
+        line["level"] for line in alert_log.show(agent_alert._replace(severity="critical"))
+    ] == ["error"]
+    pause_alert = alert("info", "paused")
+    assert alert_log.show(pause_alert) == []
+    resolved_line = f"info alert resolved: agent not reporting ({WWW})"
+    assert resolved_line in summaries(alert_log.show(pause_alert, after_s=STABLE_S))
 
 
 def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:
     alert_log = AlertLogHarness()
     flood = [alert("warning", "zone-error", f"zone{n}") for n in range(100)]
     lines = alert_log.show(*flood, alert("warning", "zone-error", "more"))
-    assert [line["fields"].get("subject") for line in lines[BURST:]] == ["more", None]
-    assert (lines[-1]["level"], lines[-1]["fields"]["delayed"]) == ("warning", 100 - BURST)
+    assert [line["fields"].get("subject") for line in lines[BURST_LINES:]] == ["more", None]
+    assert (lines[-1]["level"], lines[-1]["fields"]["delayed"]) == ("warning", 100 - BURST_LINES)
     flood += [alert("warning", "zone-error", "more")]
     flood += [alert("critical", "zone-error", "late"), alert("warning", "raft-silent", "m2")]
     assert [line["fields"]["subject"] for line in alert_log.show(*flood)] == ["late", "m2"]
-    later = [alert_log.show(*flood, after_s=1) for _ in range(100 - BURST)]
-    subjects = [line["fields"].get("subject") for lines in later for line in lines]
-    assert [one for one in subjects if one] == [f"zone{n}" for n in range(BURST, 100)]
+    later_lines = [alert_log.show(*flood, after_s=1) for _ in range(100 - BURST_LINES)]
+    subjects = [line["fields"].get("subject") for lines in later_lines for line in lines]
+    assert [subject for subject in subjects if subject] == [
+        f"zone{n}" for n in range(BURST_LINES, 100)
+    ]
 
 
 def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() -> None:
     # Held changes move to the end of their list whenever their zone is planned again.
-    held = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
+    held_alerts = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
     alert_log, alerts, history = AlertLogHarness(), AlertList(), ChangeHistory(lambda *_: None)
     lines = []
-    for rows in (held, held[10:] + held[:10]):
-        listed = alerts.update(rows, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False)
-        lines += alert_log.show(*listed, after_s=1)
+    for ordering in (held_alerts, held_alerts[10:] + held_alerts[:10]):
+        listed_alerts = alerts.update(
+            ordering, history, {}, Settings(), Now(0, 0, 0), waits_for_agents=False
+        )
+        lines += alert_log.show(*listed_alerts, after_s=1)
     assert lines
     assert [line for line in lines if line["fields"].get("state") == "resolved"] == []
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_log_converges_on_the_active_alerts_and_never_understates_one(seed: int) -> None:
-    chance, changes = random.Random(seed), AlertChanges()
+    rng, changes = random.Random(seed), AlertChanges()
     severities: list[Severity] = ["info", "warning", "critical"]
-    active: dict[str, StatusAlert] = {}
-    logged: dict[str, StatusAlert] = {}
+    active_alerts: dict[str, StatusAlert] = {}
+    logged_alerts: dict[str, StatusAlert] = {}
     for second in range(400):
-        subject = f"name{chance.randrange(6)}"
-        if second < 300 and active.pop(subject, None) is None:
-            active[subject] = alert("info", "kind", subject)
-        if second < 300 and subject in active:
-            active[subject] = alert(chance.choice(severities), "kind", subject)
-        for line in changes.advance(active.values(), second):
+        subject = f"name{rng.randrange(6)}"
+        if second < 300 and active_alerts.pop(subject, None) is None:
+            active_alerts[subject] = alert("info", "kind", subject)
+        if second < 300 and subject in active_alerts:
+            active_alerts[subject] = alert(rng.choice(severities), "kind", subject)
+        for line in changes.advance(active_alerts.values(), second):
             assert isinstance(line, AlertChange)
             if line.transition == "resolved":
-                del logged[line.alert.subject]
+                del logged_alerts[line.alert.subject]
             else:
-                logged[line.alert.subject] = line.alert
-        critical = {name for name, one in active.items() if one.severity == "critical"}
-        assert all(logged[name].severity == "critical" for name in critical)
-    assert logged == active
+                logged_alerts[line.alert.subject] = line.alert
+        critical_names = {name for name, a in active_alerts.items() if a.severity == "critical"}
+        assert all(logged_alerts[name].severity == "critical" for name in critical_names)
+    assert logged_alerts == active_alerts
 
 
 def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None:
-    before, after = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
-    held = ChangeView(
-        "c1", "example.org", RRsetKey(WWW, "A"), before, after, 60, "", "health", "held", 0.0
+    old_ips, new_ips = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
+    held_change = ChangeView(
+        "c1", "example.org", RRsetKey(WWW, "A"), old_ips, new_ips, 60, "", "health", "held", 0.0
     )
-    alert_log = AlertLogHarness(changes=(held,))
-    (fired,) = alert_log.show(alert("critical", "held-withdrawal", "c1"))
-    about = {"lb": WWW, "address": "192.0.2.2"}
+    alert_log = AlertLogHarness(changes=(held_change,))
+    (firing_line,) = alert_log.show(alert("critical", "held-withdrawal", "c1"))
+    subject_fields = {"lb": WWW, "address": "192.0.2.2"}
     event = {"event": "held", "id": "c1", "addresses": "192.0.2.2"}
-    assert fired["fields"].items() >= (about | event).items()
+    assert firing_line["fields"].items() >= (subject_fields | event).items()
     EventLog().append(LogEntry(0.0, "held", "held c1: it failed", {}))
-    (resolved,) = alert_log.show()
-    assert resolved["fields"].items() >= about.items()
+    (resolved_line,) = alert_log.show()
+    assert resolved_line["fields"].items() >= subject_fields.items()
 
 
 def test_zone_is_not_mistaken_for_the_load_balancer_at_its_apex() -> None:

@@ -48,17 +48,17 @@ def test_signs_of_a_failed_application_are_warnings_and_other_signs_are_info(
 
 
 @pytest.mark.parametrize(
-    ("last", "agents"),
+    ("last_report", "agents"),
     [(report("a", None), "ab"), (report("a", "stale", DOWN), "ab"), (report("b", None), "b")],
     ids=["recovered", "check-fails", "agent-removed"],
 )
-def test_warning_lasts_while_an_agent_reports_it(last: Report, agents: str) -> None:
+def test_warning_lasts_while_an_agent_reports_it(last_report: Report, agents: str) -> None:
     warnings = Warnings()
     alerts = ResponseOriginAlerts(warnings)
     alerts.add_report(report("a", "stale"), "ab")
     alerts.add_report(report("b", None), "ab")
     assert list(warnings) == ["response-stale"]
-    alerts.add_report(last, agents)
+    alerts.add_report(last_report, agents)
     assert not warnings
 
 
@@ -77,9 +77,9 @@ def test_no_alert_for_a_site_whose_options_check_is_not_passing_yet() -> None:
 def test_no_warning_while_another_check_reaches_the_application(
     host: str, vote: int, warns: bool
 ) -> None:
-    other = Monitor("http", "192.0.2.1", 80, "/health", host_header=host)
-    both = MonitorList((*MONITORS.monitors, other), (0, 1))
+    other_monitor = Monitor("http", "192.0.2.1", 80, "/health", host_header=host)
+    monitors = MonitorList((*MONITORS.monitors, other_monitor), (0, 1))
     warnings = Warnings()
-    stale = Report("a", both, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
+    stale = Report("a", monitors, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
     ResponseOriginAlerts(warnings).add_report(stale, ["a"])
     assert bool(warnings) == warns

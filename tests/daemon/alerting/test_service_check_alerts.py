@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from dnslb.advice.service_checks import POSTGRES_POOLER
+from dnslb.advice.service_checks import POSTGRES_POOLER_ADVICE
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckNotices
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
@@ -65,4 +65,4 @@ async def test_dnslb_check_warns_of_a_postgres_pooler(is_pooler: bool) -> None:
         monitor = Monitor("tcp", "127.0.0.1", port, service="postgres", timeout_s=9)
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         notices = (await check_endpoints_once([lb])).notices
-    assert [one.sentence for one in notices] == [POSTGRES_POOLER] * is_pooler
+    assert [notice.sentence for notice in notices] == [POSTGRES_POOLER_ADVICE] * is_pooler

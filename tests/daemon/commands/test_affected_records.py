@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.daemon.commands import propagation_wait as waiting
-from dnslb.daemon.commands.affected_records import followed
+from dnslb.daemon.commands.affected_records import with_wait_names
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     PublicationChecked,
@@ -22,8 +22,8 @@ from dnslb.model.operator_commands import Command
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 WWW, API, ONE, TWO = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
-BOTH, ALONE = balancer(WWW, ONE, TWO, ttl=300), balancer(WWW, ONE, ttl=300)
-SLOW = balancer(API, ONE, f"tcp://{TWO}:443", ttl=3600)
+TWO_ADDRESS_LB, ONE_ADDRESS_LB = balancer(WWW, ONE, TWO, ttl=300), balancer(WWW, ONE, ttl=300)
+LONG_TTL_LB = balancer(API, ONE, f"tcp://{TWO}:443", ttl=3600)
 
 
 class Waiter:
@@ -44,12 +44,12 @@ class Waiter:
         self.run()
 
     def restart(self) -> None:
-        old = self.sim
-        state = from_bytes(to_bytes(SavedState(old.state)), "the file").state
+        old_sim = self.sim
+        state = from_bytes(to_bytes(SavedState(old_sim.state)), "the file").state
         self.sim = ControllerSim(
-            old.settings, records=old.records, state=state, now=old.now
+            old_sim.settings, records=old_sim.records, state=state, now=old_sim.now
         ).start()
-        self.began_wall = old.now.wall
+        self.began_wall = old_sim.now.wall
         self.run()
 
     def drain(self, subject: str = TWO, lb: str | None = None) -> RespondToCommand:
@@ -67,17 +67,17 @@ class Waiter:
     def state(self) -> float | str | None:
         """Return why the wait fails, or else its remaining seconds if they are known."""
         status = self.sim.status
-        asked = (status, self.command, followed(status, self.command, self.answer))
-        done_wall = waiting.effective_wall(*asked, self.began_wall)
-        return waiting.why_blocked(*asked) or (done_wall and done_wall - self.sim.now.wall)
+        wait_args = (status, self.command, with_wait_names(status, self.command, self.answer))
+        done_wall = waiting.effective_wall(*wait_args, self.began_wall)
+        return waiting.why_blocked(*wait_args) or (done_wall and done_wall - self.sim.now.wall)
 
 
-@pytest.mark.parametrize("lbs", [[ALONE], []], ids=["address removed", "name removed"])
+@pytest.mark.parametrize("lbs", [[ONE_ADDRESS_LB], []], ids=["address removed", "name removed"])
 @pytest.mark.parametrize(("subject", "lb"), [(TWO, None), (f"{TWO}:80", None), (TWO, WWW)])
 def test_wait_continues_when_the_address_is_no_longer_configured(
     lbs: list[LoadBalancer], subject: str, lb: str | None
 ) -> None:
-    waiter = Waiter(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB)
     waiter.drain(subject, lb)
     waiter.reload(*lbs)
     assert waiter.state() == 299
@@ -85,9 +85,9 @@ def test_wait_continues_when_the_address_is_no_longer_configured(
 
 @pytest.mark.parametrize("subject", [TWO, f"{TWO}:80"])
 def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: str) -> None:
-    waiter = Waiter(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB)
     waiter.drain(subject)
-    waiter.reload(ALONE)
+    waiter.reload(ONE_ADDRESS_LB)
     waiter.restart()
     assert waiter.send().sentence == f"drain {subject} was applied"
     assert waiter.state() == 299
@@ -97,15 +97,15 @@ def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: s
 def test_retry_that_finds_no_address_fails() -> None:
     waiter = Waiter(balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")))
     waiter.drain("site:fra")
-    waiter.reload(ALONE)
+    waiter.reload(ONE_ADDRESS_LB)
     waiter.send()
     assert "cannot tell which addresses to wait for" in str(waiter.state())
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(restarts: bool) -> None:
-    waiter = Waiter(BOTH, SLOW)
-    waiter.reload(BOTH, balancer(API, ONE, ttl=3600))
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE, ttl=3600))
     if restarts:
         waiter.restart()
     waiter.drain()
@@ -113,8 +113,8 @@ def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(restarts
 
 
 def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart() -> None:
-    waiter = Waiter(BOTH, SLOW)
-    waiter.reload(BOTH, balancer(API, ONE, ttl=3600))
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE, ttl=3600))
     waiter.run(5000)
     waiter.restart()
     waiter.drain()
@@ -122,20 +122,22 @@ def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart(
 
 
 def test_ttl_under_a_new_leader_runs_from_when_a_lagging_name_server_catches_up() -> None:
-    waiter = Waiter(BOTH, unverified=None)
+    waiter = Waiter(TWO_ADDRESS_LB, unverified=None)
     waiter.drain()
     waiter.restart()
     waiter.run(100)
     assert waiter.state() is None
     sim = waiter.sim
-    seen = tuple(ConfirmedRRset(one, 100.0) for one in sim.expected["example.org"].values())
-    sim.feed(PublicationChecked(VerificationReport("example.org", seen, ())))
+    confirmations = tuple(
+        ConfirmedRRset(one, 100.0) for one in sim.expected["example.org"].values()
+    )
+    sim.feed(PublicationChecked(VerificationReport("example.org", confirmations, ())))
     assert waiter.state() == 300
 
 
 def test_released_name_fails_the_wait_until_its_records_are_deleted() -> None:
-    waiter = Waiter(BOTH, SLOW)
-    waiter.reload(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB)
     waiter.drain()
     assert waiter.state() == (
         f"{TWO} is still in DNS for {API}, which is no longer configured or declared; restore "
@@ -149,14 +151,14 @@ def test_released_name_fails_the_wait_until_its_records_are_deleted() -> None:
 
 
 def test_refusal_for_an_address_that_only_a_released_name_has_names_that_record() -> None:
-    waiter = Waiter(ALONE, SLOW)
-    waiter.reload(ALONE)
+    waiter = Waiter(ONE_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(ONE_ADDRESS_LB)
     assert f"it is still in DNS for {API}, which is no longer" in waiter.drain().sentence
 
 
 def test_frozen_name_fails_the_wait() -> None:
-    waiter = Waiter(BOTH, SLOW)
-    waiter.reload(BOTH, replace(SLOW, endpoints=(), fault="invalid endpoint"))
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB, replace(LONG_TTL_LB, endpoints=(), fault="invalid endpoint"))
     waiter.drain()
     assert waiter.state() == (
         f"{TWO} stays in DNS for {API}: the load balancer is frozen (invalid endpoint); fix that, "
@@ -165,24 +167,26 @@ def test_frozen_name_fails_the_wait() -> None:
 
 
 def test_paused_name_that_no_longer_lists_the_address_fails_the_wait() -> None:
-    waiter = Waiter(BOTH, SLOW)
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.sim.command("pause", API)
-    waiter.reload(BOTH, balancer(API, ONE))
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE))
     waiter.drain()
     assert str(waiter.state()).endswith(f"to resume, run dnslbctl resume {API}")
 
 
 def test_last_address_of_a_later_name_fails_the_wait() -> None:
-    waiter = Waiter(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB)
     waiter.drain()
-    waiter.reload(BOTH, balancer(API, TWO))
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, TWO))
     waiter.run(10)
     assert str(waiter.state()).startswith(f"{TWO} stays in DNS for {API}: ")
     assert str(waiter.state()).endswith("repair or add another endpoint, then repeat the command")
 
 
 def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
-    waiter = Waiter(balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")), SLOW)
+    waiter = Waiter(
+        balancer(WWW, ONE, replace(endpoint(f"tcp://{TWO}:80"), site="fra")), LONG_TTL_LB
+    )
     waiter.drain("site:fra")
     assert waiter.state() == (
         f"{TWO} stays in DNS for {API}: it is not part of the site there; drain {TWO} itself"
@@ -190,7 +194,7 @@ def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
 
 
 def test_force_up_during_the_wait_fails_it() -> None:
-    waiter = Waiter(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB)
     waiter.drain()
     waiter.sim.command("force-up", TWO, by="eve")
     assert 'forced up by eve (reason "test"); clear that' in str(waiter.state())
@@ -200,7 +204,7 @@ def test_force_up_during_the_wait_fails_it() -> None:
 def test_names_that_the_command_does_not_select_are_only_listed(
     subject: str, lb: str | None
 ) -> None:
-    waiter = Waiter(BOTH, SLOW)
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.drain(subject, lb)
     assert waiter.state() == 300
     lines = waiting.describe_propagation(waiter.sim.status, waiter.command, waiter.answer)
@@ -209,7 +213,7 @@ def test_names_that_the_command_does_not_select_are_only_listed(
 
 @pytest.mark.parametrize("remaining", [[ONE], []], ids=["edited", "deleted"])
 def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(remaining: list[str]) -> None:
-    waiter = Waiter(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB)
     waiter.sim.command("pause")
     waiter.sim.publish(WWW, *remaining, ttl=60)
     waiter.sim.command("sync")
@@ -220,20 +224,20 @@ def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(remaining: l
 
 @pytest.mark.parametrize("ttl", [3600, 60])
 def test_new_leader_waits_for_an_address_whose_rrset_was_deleted(ttl: int) -> None:
-    six = "2001:db8::2"
-    www = balancer(WWW, ONE, six)
-    waiter = Waiter(www, balancer(API, ONE, six, ttl=3600))
+    ipv6 = "2001:db8::2"
+    www = balancer(WWW, ONE, ipv6)
+    waiter = Waiter(www, balancer(API, ONE, ipv6, ttl=3600))
     waiter.reload(www, balancer(API, ONE, ttl=ttl))
     waiter.restart()
-    waiter.drain(six)
+    waiter.drain(ipv6)
     assert waiter.state() == pytest.approx(3599, abs=1)
 
 
 def test_name_that_gets_the_address_after_its_absence_fails_the_wait() -> None:
-    waiter = Waiter(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB)
     waiter.drain()
-    waiter.reload(ALONE)
-    waiter.reload(ALONE, SLOW)
+    waiter.reload(ONE_ADDRESS_LB)
+    waiter.reload(ONE_ADDRESS_LB, LONG_TTL_LB)
     waiter.run(10)
     assert waiter.state() == (
         f"the drain of {TWO} in {API} was cleared by another command, or never covered that name; "
@@ -243,8 +247,8 @@ def test_name_that_gets_the_address_after_its_absence_fails_the_wait() -> None:
 
 def deleted_api() -> Waiter:
     """Return a waiter that has just deleted a released name with a TTL of an hour."""
-    waiter = Waiter(BOTH, SLOW)
-    waiter.reload(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB)
     assert waiter.sim.command("release", API, delete=True).ok
     waiter.run(10)
     assert not waiter.sim.dns(API)
@@ -272,7 +276,7 @@ def test_new_leaders_wait_for_the_ttl_of_a_deleted_name() -> None:
 
 def test_ttl_of_a_deleted_name_counts_when_it_is_configured_again_with_a_shorter_one() -> None:
     waiter = deleted_api()
-    waiter.reload(BOTH, balancer(API, ONE, TWO, ttl=60))
+    waiter.reload(TWO_ADDRESS_LB, balancer(API, ONE, TWO, ttl=60))
     waiter.run(10)
     waiter.restart()
     waiter.drain(TWO, API)
@@ -280,9 +284,9 @@ def test_ttl_of_a_deleted_name_counts_when_it_is_configured_again_with_a_shorter
 
 
 def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
-    waiter = Waiter(BOTH, SLOW)
-    waiter.reload(BOTH, replace(SLOW, policy=replace(SLOW.policy, ttl=60)))
-    waiter.reload(BOTH)
+    waiter = Waiter(TWO_ADDRESS_LB, LONG_TTL_LB)
+    waiter.reload(TWO_ADDRESS_LB, replace(LONG_TTL_LB, policy=replace(LONG_TTL_LB.policy, ttl=60)))
+    waiter.reload(TWO_ADDRESS_LB)
     waiter.sim.command("release", API, delete=True)
     waiter.run(10)
     waiter.restart()
@@ -293,8 +297,8 @@ def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
 @pytest.mark.parametrize("delete", [False, True])
 def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(delete: bool) -> None:
     waiter = deleted_api()
-    other = balancer("other.example.org", ONE, TWO)
-    waiter.reload(other)
+    other_lb = balancer("other.example.org", ONE, TWO)
+    waiter.reload(other_lb)
     waiter.run(10)
     assert waiter.sim.command("release", WWW, delete=delete).ok
     waiter.run(10)

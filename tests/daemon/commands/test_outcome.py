@@ -10,15 +10,25 @@ import pytest
 from dnslb.api.alert_kinds import Kind
 from dnslb.daemon.commands.outcome import describe_result, is_settled, is_sync_clean, why_held
 from dnslb.decide.events_and_actions import RespondToCommand
-from dnslb.decide.status.zone_view import WRITTEN_SOON
+from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.model.operator_commands import Command
 from dnslb.model.views.status import ChangeView, Status, StatusAlert, ZoneView
-from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, make_status, row
+from tests.doubles.operations import (
+    NOW_WALL,
+    VERIFIED_ZONE,
+    change,
+    ep,
+    lb,
+    make_alert,
+    make_status,
+)
 
-OLD = ZoneView("example.org", WALL - 60, None, False, 3, "it refused", None, failed_wall=WALL - 9)
-OTHER = ZoneView("example.net", WALL - 60, WALL - 60, False, 0, None, None)
+FAILING_ZONE = ZoneView(
+    "example.org", NOW_WALL - 60, None, False, 3, "it refused", None, failed_wall=NOW_WALL - 9
+)
+OTHER_ZONE = ZoneView("example.net", NOW_WALL - 60, NOW_WALL - 60, False, 0, None, None)
 A = "192.0.2.1"
-DONE = RespondToCommand(1, True, "being read")
+SYNC_RESPONSE = RespondToCommand(1, True, "being read")
 
 
 def sync(*subjects: str) -> Command:
@@ -26,178 +36,195 @@ def sync(*subjects: str) -> Command:
 
 
 def settled(*zones: ZoneView, command: Command = sync()) -> bool:  # noqa: B008 - frozen
-    return is_settled(make_status(zones={z.name: z for z in zones}), command, DONE, WALL)
+    return is_settled(
+        make_status(zones={z.name: z for z in zones}), command, SYNC_RESPONSE, NOW_WALL
+    )
 
 
-def told(*zones: ZoneView, command: Command = sync()) -> tuple[str, ...]:  # noqa: B008 - frozen
-    return describe_result({}, make_status(zones={z.name: z for z in zones}), command, DONE)
+def describe(*zones: ZoneView, command: Command = sync()) -> tuple[str, ...]:  # noqa: B008 - frozen
+    return describe_result(
+        {}, make_status(zones={z.name: z for z in zones}), command, SYNC_RESPONSE
+    )
 
 
 def test_sync_waits_for_result_newer_than_the_command() -> None:
-    assert not settled(OLD), "what failed before says nothing of what is asked now"
-    assert settled(replace(OLD, failed_wall=WALL + 1))
-    read = replace(OLD, last_read_wall=WALL + 1)
-    assert not settled(read), "it is read again, and the write that failed has not been tried"
-    for blocked in WRITTEN_SOON:
-        assert not settled(replace(read, blocked=blocked))
-    assert settled(replace(read, blocked="paused"))
-    assert settled(replace(read, error=None, failed_wall=None))
+    assert not settled(FAILING_ZONE), "what failed before says nothing of what is asked now"
+    assert settled(replace(FAILING_ZONE, failed_wall=NOW_WALL + 1))
+    reread_zone = replace(FAILING_ZONE, last_read_wall=NOW_WALL + 1)
+    assert not settled(reread_zone), (
+        "it is read again, and the write that failed has not been tried"
+    )
+    for blocked in TRANSIENT_BLOCK_TEXTS:
+        assert not settled(replace(reread_zone, blocked=blocked))
+    assert settled(replace(reread_zone, blocked="paused"))
+    assert settled(replace(reread_zone, error=None, failed_wall=None))
 
 
 def test_sync_of_one_zone_reports_only_that_zone() -> None:
-    read = replace(OTHER, last_read_wall=WALL + 1)
-    compared = "zone example.net was re-read and is in sync"
-    assert settled(OLD, read, command=sync("example.net"))
-    assert told(OLD, read, command=sync("example.net")) == (compared,)
-    assert told(OLD, read) == (compared, "the sync of zone example.org failed: it refused")
+    reread_zone = replace(OTHER_ZONE, last_read_wall=NOW_WALL + 1)
+    expected = "zone example.net was re-read and is in sync"
+    assert settled(FAILING_ZONE, reread_zone, command=sync("example.net"))
+    assert describe(FAILING_ZONE, reread_zone, command=sync("example.net")) == (expected,)
+    assert describe(FAILING_ZONE, reread_zone) == (
+        expected,
+        "the sync of zone example.org failed: it refused",
+    )
 
 
 def test_error_of_another_name_is_not_given_as_reason() -> None:
     """A refusal for one name does not block the other names in its zone."""
-    waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
-    answer = RespondToCommand(1, True, "forced down", lbs=(waits.name,), addresses=(A,))
+    pending_lb = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
+    response = RespondToCommand(1, True, "forced down", lbs=(pending_lb.name,), addresses=(A,))
 
-    def why(zone: ZoneView) -> str:
-        status = make_status(waits, zones={zone.name: zone})
-        return " ".join(describe_result({}, status, Command("force-down", (A,), "kim"), answer))
+    def explain(zone: ZoneView) -> str:
+        status = make_status(pending_lb, zones={zone.name: zone})
+        return " ".join(describe_result({}, status, Command("force-down", (A,), "kim"), response))
 
-    assert "it refused" in why(OLD)
-    assert "it refused" in why(replace(OLD, refused=(waits.name,)))
-    assert "it refused" not in why(replace(OLD, refused=("api.example.org",)))
+    assert "it refused" in explain(FAILING_ZONE)
+    assert "it refused" in explain(replace(FAILING_ZONE, refused=(pending_lb.name,)))
+    assert "it refused" not in explain(replace(FAILING_ZONE, refused=("api.example.org",)))
 
 
 @pytest.mark.parametrize("kind", ["drain", "clear"])
 def test_command_waits_for_its_own_address_despite_a_refused_one(kind: str) -> None:
     stays, refused = "192.0.2.2", "192.0.2.3"
     before, after = ((A, stays), (stays,))[:: 1 if kind == "drain" else -1]
-    answer = RespondToCommand(1, True, "done", ("www.example.org",), (A,))
+    response = RespondToCommand(1, True, "done", ("www.example.org",), (A,))
     command = Command(kind, (A,), "kim")
 
     def status(published: tuple[str, ...], *bad: str) -> Status:
         endpoint = ep(f"tcp://{A}:80", "up")
         view = lb("www.example.org", endpoint, published=published, desired=(*after, refused))
-        zone = replace(OLD, refused=(view.name,), refused_addresses={view.name: frozenset(bad)})
+        zone = replace(
+            FAILING_ZONE, refused=(view.name,), refused_addresses={view.name: frozenset(bad)}
+        )
         return make_status(view, zones={zone.name: zone})
 
-    assert not is_settled(status(before, refused), command, answer, WALL)
-    assert is_settled(status(after, refused), command, answer, WALL)
+    assert not is_settled(status(before, refused), command, response, NOW_WALL)
+    assert is_settled(status(after, refused), command, response, NOW_WALL)
     for published in (before, after):
-        assert "refused" not in describe_result({}, status(published, refused), command, answer)[0]
-    assert "it refused" in describe_result({}, status(before, A, refused), command, answer)[0]
+        assert (
+            "refused" not in describe_result({}, status(published, refused), command, response)[0]
+        )
+    assert "it refused" in describe_result({}, status(before, A, refused), command, response)[0]
 
 
 @pytest.mark.parametrize("subject", ["www.example.org", "www.example.org A"])
 def test_name_left_unchanged_due_to_drift_is_not_reported_as_changing(subject: str) -> None:
-    waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
-    about = row("warning", "drift", subject)
-    status = make_status(waits, attention=(about,))
-    answer, drain = (
-        RespondToCommand(1, True, "drained", (waits.name,), (A,)),
+    pending_lb = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
+    alert = make_alert("warning", "drift", subject)
+    status = make_status(pending_lb, attention=(alert,))
+    response, drain = (
+        RespondToCommand(1, True, "drained", (pending_lb.name,), (A,)),
         Command("drain", (A,), "kim"),
     )
-    assert is_settled(status, drain, answer, WALL)
-    assert about.sentence in describe_result({}, status, drain, answer)[0]
-    other = make_status(waits, attention=(about._replace(subject="api.example.org A"),))
-    assert not is_settled(other, drain, answer, WALL)
+    assert is_settled(status, drain, response, NOW_WALL)
+    assert alert.sentence in describe_result({}, status, drain, response)[0]
+    other = make_status(pending_lb, attention=(alert._replace(subject="api.example.org A"),))
+    assert not is_settled(other, drain, response, NOW_WALL)
 
 
 def test_release_with_delete_explains_why_records_remain() -> None:
-    name, well = "old.example.org", replace(OLD, error=None, failed_wall=None)
-    answer, delete = (
+    name, healthy_zone = "old.example.org", replace(FAILING_ZONE, error=None, failed_wall=None)
+    response, delete = (
         RespondToCommand(1, True, "", (name,)),
         Command("release", (name,), "kim", delete=True),
     )
 
-    def why(**more: object) -> str:
-        status = make_status(released=(name,), **more)
-        (said,) = describe_result({}, status, delete, answer)
-        assert is_settled(status, delete, answer, WALL) == ("in progress" not in said)
-        return said
+    def explain(**fields: object) -> str:
+        status = make_status(released=(name,), **fields)
+        (message,) = describe_result({}, status, delete, response)
+        assert is_settled(status, delete, response, NOW_WALL) == ("in progress" not in message)
+        return message
 
-    about = row("warning", "drift", f"{name} A")
-    assert "the change is in progress" in why(zones={OLD.name: well})
-    assert "not deleted yet: it refused" in why(zones={OLD.name: OLD})
-    assert about.sentence in why(zones={OLD.name: well}, attention=(about,))
-    assert "has not found the name's zone" in why(zones={OTHER.name: OTHER})
+    alert = make_alert("warning", "drift", f"{name} A")
+    assert "the change is in progress" in explain(zones={FAILING_ZONE.name: healthy_zone})
+    assert "not deleted yet: it refused" in explain(zones={FAILING_ZONE.name: FAILING_ZONE})
+    assert alert.sentence in explain(zones={FAILING_ZONE.name: healthy_zone}, attention=(alert,))
+    assert "has not found the name's zone" in explain(zones={OTHER_ZONE.name: OTHER_ZONE})
 
 
 def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     names = ("a.example.org", "b.example.org")
-    done, waits = (
+    settled_lb, pending_lb = (
         lb(names[0], ep(f"tcp://{A}:80"), published=(), desired=()),
         lb(names[1], ep(f"tcp://{A}:80"), published=(A,), desired=()),
     )
-    drain, answer = (
+    drain, response = (
         Command("drain", ("site:fra",), "kim"),
         RespondToCommand(1, True, "", names, (A,)),
     )
-    said = describe_result(dict.fromkeys(names, (A,)), make_status(done, waits), drain, answer)
-    assert said[0] == "1 address withdrawn from DNS"
-    assert said[1].startswith(f"DNS has not been updated for {names[1]}: ")
+    messages = describe_result(
+        dict.fromkeys(names, (A,)), make_status(settled_lb, pending_lb), drain, response
+    )
+    assert messages[0] == "1 address withdrawn from DNS"
+    assert messages[1].startswith(f"DNS has not been updated for {names[1]}: ")
 
 
 def test_site_drain_reports_changed_addresses_outside_the_site() -> None:
-    both = (A, "192.0.2.2")
-    www = lb("www.example.org", ep(f"tcp://{A}:80"), published=both, desired=both)
+    addresses = (A, "192.0.2.2")
+    www = lb("www.example.org", ep(f"tcp://{A}:80"), published=addresses, desired=addresses)
     drain = Command("drain", ("site:fra",), "kim")
-    answer = RespondToCommand(1, True, "", (www.name,), (A,))
-    said = describe_result({www.name: (A,)}, make_status(www), drain, answer)
-    assert said == ("1 address outside this site added to DNS",)
+    response = RespondToCommand(1, True, "", (www.name,), (A,))
+    messages = describe_result({www.name: (A,)}, make_status(www), drain, response)
+    assert messages == ("1 address outside this site added to DNS",)
 
 
 def test_held_return_of_another_address_does_not_settle_drain() -> None:
-    waits = lb("www.example.org", ep(f"tcp://{A}:80"), published=(A, "192.0.2.2"), desired=(A,))
-    back = change("722ada1f", state="held", before=(A,), after=(A, "192.0.2.9"))
-    status = make_status(waits, changes=(back,))
-    answer = RespondToCommand(1, True, "drained", (waits.name,), ("192.0.2.2",))
-    drained = Command("drain", ("192.0.2.2",), "kim")
-    assert not is_settled(status, drained, answer, WALL)
-    wanted = replace(back, after=(A,), before=(A, "192.0.2.2"))
-    assert is_settled(make_status(waits, changes=(wanted,)), drained, answer, WALL)
+    pending_lb = lb(
+        "www.example.org", ep(f"tcp://{A}:80"), published=(A, "192.0.2.2"), desired=(A,)
+    )
+    held_return = change("722ada1f", state="held", before=(A,), after=(A, "192.0.2.9"))
+    status = make_status(pending_lb, changes=(held_return,))
+    response = RespondToCommand(1, True, "drained", (pending_lb.name,), ("192.0.2.2",))
+    drain = Command("drain", ("192.0.2.2",), "kim")
+    assert not is_settled(status, drain, response, NOW_WALL)
+    wanted = replace(held_return, after=(A,), before=(A, "192.0.2.2"))
+    assert is_settled(make_status(pending_lb, changes=(wanted,)), drain, response, NOW_WALL)
 
 
 def test_unconfirmed_write_keeps_command_unsettled() -> None:
     www = lb("www.example.org", ep(f"tcp://{A}:80"))
-    unsure = replace(ANSWERED, unconfirmed_names=frozenset({www.name}))
-    clear, answer = (
+    unconfirmed_zone = replace(VERIFIED_ZONE, unconfirmed_names=frozenset({www.name}))
+    clear, response = (
         Command("clear", (A,), "kim"),
         RespondToCommand(1, True, "done", (www.name,), (A,)),
     )
     before = {www.name: (A,)}
-    for zone, is_known in ((ANSWERED, True), (unsure, False)):
+    for zone, is_known in ((VERIFIED_ZONE, True), (unconfirmed_zone, False)):
         status = make_status(www, zones={"example.org": zone})
-        assert is_settled(status, clear, answer, WALL) is is_known
-        (said,) = describe_result(before, status, clear, answer)
-        assert ("is still in DNS" in said) is is_known
+        assert is_settled(status, clear, response, NOW_WALL) is is_known
+        (message,) = describe_result(before, status, clear, response)
+        assert ("is still in DNS" in message) is is_known
 
 
 def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
     www = lb("www.example.org", ep(f"tcp://{A}:80"))
-    answer = RespondToCommand(1, True, "forced down", (www.name,), (A,))
+    response = RespondToCommand(1, True, "forced down", (www.name,), (A,))
     command = Command("force-down", (A,), "kim")
-    assert describe_result({www.name: (A,)}, make_status(www), command, answer) == (
+    assert describe_result({www.name: (A,)}, make_status(www), command, response) == (
         f"{A} stays in DNS for {www.name} despite the force-down: {www.sentence}",
     )
 
 
 def test_drain_of_the_last_healthy_address_does_not_call_it_unhealthy() -> None:
     www = replace(lb("www.example.org", ep(f"tcp://{A}:80")), rule="keep")
-    answer = RespondToCommand(1, True, "drained", (www.name,), (A,))
-    (said,) = describe_result({}, make_status(www), Command("drain", (A,), "kim"), answer)
-    assert said.endswith("drain: every endpoint is down or drained, so it is the last resort")
+    response = RespondToCommand(1, True, "drained", (www.name,), (A,))
+    (message,) = describe_result({}, make_status(www), Command("drain", (A,), "kim"), response)
+    assert message.endswith("drain: every endpoint is down or drained, so it is the last resort")
 
 
 def test_clear_does_not_report_a_down_address_as_recovered() -> None:
-    kept = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=(A,))
-    answer = RespondToCommand(1, True, "cleared", (kept.name,), (A,))
-    [line] = describe_result({}, make_status(kept), Command("clear", (A,), "kim"), answer)
+    view = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=(A,))
+    response = RespondToCommand(1, True, "cleared", (view.name,), (A,))
+    [line] = describe_result({}, make_status(view), Command("clear", (A,), "kim"), response)
     assert line.startswith(f"{A} is now in DNS for www.example.org, although it is down")
 
 
 def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
     stale = lb("www.example.org", ep(f"tcp://{A}:80"), published=(), desired=(A,))
     assert describe_result(
-        {}, make_status(stale, zones={ANSWERED.name: ANSWERED}), sync(), DONE
+        {}, make_status(stale, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}), sync(), SYNC_RESPONSE
     ) == (
         "zone example.org was re-read",
         "dnslb is updating www.example.org to the desired records",
@@ -205,13 +232,13 @@ def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
 
 
 def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
-    reverted = change(cause="drift", state="applied", applied_wall=WALL + 1)
-    earlier = replace(reverted, id="c0ffee02", applied_wall=WALL - 1)
+    reverted = change(cause="drift", state="applied", applied_wall=NOW_WALL + 1)
+    earlier = replace(reverted, id="c0ffee02", applied_wall=NOW_WALL - 1)
     failover = replace(reverted, id="c0ffee03", cause="health")
     elsewhere = replace(reverted, id="c0ffee04", zone="example.net")
     changes = (reverted, earlier, failover, elsewhere)
-    status = make_status(zones={ANSWERED.name: ANSWERED}, changes=changes)
-    assert describe_result({}, status, sync(), DONE, since_wall=WALL) == (
+    status = make_status(zones={VERIFIED_ZONE.name: VERIFIED_ZONE}, changes=changes)
+    assert describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL) == (
         "zone example.org was re-read and is now in sync",
         "www.example.org A was changed outside dnslb; restored it (withdrew 192.0.2.2)",
     )
@@ -220,8 +247,8 @@ def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
 def test_sync_reports_the_external_change_that_it_is_reverting() -> None:
     repair = change(cause="drift", state="applying")
     www = lb("www.example.org", ep(f"tcp://{A}:80"), published=repair.before, desired=(A,))
-    status = make_status(www, zones={ANSWERED.name: ANSWERED}, changes=(repair,))
-    assert describe_result({}, status, sync(), DONE, since_wall=WALL) == (
+    status = make_status(www, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}, changes=(repair,))
+    assert describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL) == (
         "zone example.org was re-read",
         "www.example.org A was changed outside dnslb; restoring it (withdrawing 192.0.2.2)",
     )
@@ -237,39 +264,50 @@ def test_sync_of_many_zones_scans_the_changes_only_once() -> None:
             scans.append(self)
             return super().__iter__()
 
-    zones = {name: replace(ANSWERED, name=name) for name in ("a.org", "b.org", "c.org")}
+    zones = {name: replace(VERIFIED_ZONE, name=name) for name in ("a.org", "b.org", "c.org")}
     status = replace(make_status(zones=zones), changes=CountedChanges([change()]))
-    assert len(describe_result({}, status, sync(), DONE, since_wall=WALL)) == len(zones)
+    assert len(describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL)) == len(
+        zones
+    )
     assert len(scans) == 1
 
 
 def test_resume_lists_the_changes_that_will_be_written() -> None:
     pending = change(state="pending")
     status = make_status(changes=(pending,))
-    [line] = describe_result({}, status, Command("resume", (), "kim"), DONE)
+    [line] = describe_result({}, status, Command("resume", (), "kim"), SYNC_RESPONSE)
     assert line == f"{pending.key} will be set to {', '.join(pending.after)}"
 
 
 def test_rejected_change_is_not_described_as_held_for_approval() -> None:
-    held = change("722ada1f", state="held")
-    assert why_held(held).startswith("change 722ada1f is held for approval")
-    assert why_held(replace(held, dropped=True)).startswith("an operator rejected change 722ada1f")
+    held_change = change("722ada1f", state="held")
+    assert why_held(held_change).startswith("change 722ada1f is held for approval")
+    assert why_held(replace(held_change, dropped=True)).startswith(
+        "an operator rejected change 722ada1f"
+    )
 
 
 def test_sync_waits_for_the_changes_that_it_causes() -> None:
     stale = lb("www.example.org", ep(f"tcp://{A}:80"), published=(), desired=(A,))
-    status = make_status(stale, zones={ANSWERED.name: replace(ANSWERED, last_read_wall=WALL + 1)})
-    assert not is_settled(status, sync(), DONE, WALL)
+    status = make_status(
+        stale, zones={VERIFIED_ZONE.name: replace(VERIFIED_ZONE, last_read_wall=NOW_WALL + 1)}
+    )
+    assert not is_settled(status, sync(), SYNC_RESPONSE, NOW_WALL)
     assert not is_sync_clean(status, sync())
 
 
 def test_sync_reports_the_critical_problems_of_its_own_zones() -> None:
     frozen = StatusAlert.new("critical", Kind.NOT_READY, "www.example.org", "it is frozen", "thaw")
-    status = make_status(zones={ANSWERED.name: ANSWERED, OTHER.name: OTHER}, attention=(frozen,))
-    assert describe_result({}, status, sync("example.org"), DONE)[-1] == "critical: it is frozen"
+    status = make_status(
+        zones={VERIFIED_ZONE.name: VERIFIED_ZONE, OTHER_ZONE.name: OTHER_ZONE}, attention=(frozen,)
+    )
+    assert (
+        describe_result({}, status, sync("example.org"), SYNC_RESPONSE)[-1]
+        == "critical: it is frozen"
+    )
     assert not is_sync_clean(status, sync("example.org"))
     assert is_sync_clean(status, sync("example.net"))
-    assert not is_sync_clean(make_status(zones={OLD.name: OLD}), sync())
+    assert not is_sync_clean(make_status(zones={FAILING_ZONE.name: FAILING_ZONE}), sync())
 
 
 @pytest.mark.parametrize(("settles_s", "waits"), [(3, True), (96, False), (None, False)])
@@ -277,7 +315,10 @@ def test_clear_waits_only_for_an_endpoint_that_returns_before_the_timeout(
     settles_s: float | None, waits: bool
 ) -> None:
     damped = ep(f"tcp://{A}:80", counts_as="dead", published=False)
-    damped = damped._replace(settles_wall=settles_s and WALL + settles_s)
+    damped = damped._replace(settles_wall=settles_s and NOW_WALL + settles_s)
     view = lb("www.example.org", damped, published=("192.0.2.2",), desired=("192.0.2.2",))
-    answer = RespondToCommand(1, True, "cleared", (view.name,), (A,))
-    assert is_settled(make_status(view), Command("clear", (A,), "kim"), answer, WALL, 30) != waits
+    response = RespondToCommand(1, True, "cleared", (view.name,), (A,))
+    assert (
+        is_settled(make_status(view), Command("clear", (A,), "kim"), response, NOW_WALL, 30)
+        != waits
+    )

@@ -22,44 +22,44 @@ async def test_drain_waits_for_first_health_checks(
 ) -> None:
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"))
     status = Watchable(make_status(www, gate=CHECKING))
-    given: list[Event] = []
+    events: list[Event] = []
 
-    def tell(event: Event) -> None:
+    def put_event(event: Event) -> None:
         assert isinstance(event, CommandReceived)
-        given.append(event)
-        operations.answer(RespondToCommand(event.ticket, True, "done"))
+        events.append(event)
+        operations.deliver_reply(RespondToCommand(event.ticket, True, "done"))
 
-    async def look(_: str) -> None:
+    async def recheck(_: str) -> None:
         raise AssertionError("only clear checks anew")
 
-    operations = DaemonOperations(status, EventLog(), Clock(), tell, look)
+    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(operations.perform, DRAIN, 30.0)
         await wait_all_tasks_blocked()
-        assert not given
+        assert not events
         status.set(make_status(www))
-    assert len(given) == 1
+    assert len(events) == 1
     status.set(make_status(www, gate=CHECKING))
-    began = trio.current_time()
+    start_time = trio.current_time()
     assert (await operations.perform(DRAIN, 30.0)).ok
-    assert trio.current_time() - began == CHECK_S_MAX, "agents may be silent for long"
+    assert trio.current_time() - start_time == CHECK_S_MAX, "agents may be silent for long"
 
 
 async def test_clear_of_an_earlier_check_first_checks_the_address(
     autojump_clock: MockClock,
 ) -> None:
-    order = Override("www", "tcp://192.0.2.1:80", "drain", "disk", "kim", 0.0, match="address")
+    override = Override("www", "tcp://192.0.2.1:80", "drain", "disk", "kim", 0.0, match="address")
     www = lb("www", ep("tcp://192.0.2.1:8080"))
-    status = Watchable(make_status(www, operator=OperatorState({order.key: order})))
+    status = Watchable(make_status(www, operator=OperatorState({override.key: override})))
     checked: list[str] = []
 
-    def tell(event: Event) -> None:
+    def put_event(event: Event) -> None:
         assert isinstance(event, CommandReceived)
-        operations.answer(RespondToCommand(event.ticket, True, "done"))
+        operations.deliver_reply(RespondToCommand(event.ticket, True, "done"))
 
-    async def look(selector: str) -> None:
+    async def recheck(selector: str) -> None:
         checked.append(selector)
 
-    operations = DaemonOperations(status, EventLog(), Clock(), tell, look)
+    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck)
     assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
     assert checked == ["192.0.2.1"]

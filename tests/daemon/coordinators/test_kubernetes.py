@@ -14,32 +14,32 @@ from dnslb.errors import CommandRefused, ConfigError
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import FakeClock
 from tests.config.loading import Loader
-from tests.election.kubernetes.elector_harness import AlertRecorder, Workers
-from tests.election.kubernetes.lease_steps import foreign
+from tests.election.kubernetes.elector_harness import AlertRecorder, FakeWorkers
+from tests.election.kubernetes.lease_steps import foreign_lease
 
 K8S = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns", "-owner-id=ours"]
 DRAIN = Command("drain", ("192.0.2.1",), "root", reason="x")
 
 
-def coordinator_of(loader: Loader, board: AlertRecorder, *more: str) -> KubernetesCoordinator:
+def coordinator_of(loader: Loader, alerts: AlertRecorder, *flags: str) -> KubernetesCoordinator:
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         return CommandReply(True, (f"done: {command.kind}",))
 
     async def read(path: str, parameters: object) -> bytes:
         raise AssertionError("nobody asks")
 
-    around = DaemonServices(
-        Workers(),
+    services = DaemonServices(
+        FakeWorkers(),
         perform,
         read,
         stop=lambda: None,
-        note=lambda kind, message, **fields: None,
-        alerts=board,
+        record_event=lambda kind, message, **fields: None,
+        alerts=alerts,
         voters=lambda voters: None,
         agreed=lambda digest: None,
     )
-    config = loader.load(argv=[*K8S, *more])
-    return KubernetesCoordinator(config, FakeClock(), Counters(), around)
+    config = loader.load(argv=[*K8S, *flags])
+    return KubernetesCoordinator(config, FakeClock(), Counters(), services)
 
 
 async def test_timings_and_names_are_those_of_the_configuration(
@@ -74,7 +74,7 @@ async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader
     coordinator = coordinator_of(loader, AlertRecorder())
     assert (await coordinator.perform(DRAIN, 1.0)).sentences == ("done: drain",)
     now = FakeClock().now()
-    coordinator.elector._election.on_read(foreign(holderIdentity="dnslb-1_77"), now)
+    coordinator.elector._election.on_read(foreign_lease(holderIdentity="dnslb-1_77"), now)
     with pytest.raises(CommandRefused, match="kubectl exec -n dns dnslb-1 -- dnslbctl"):
         await coordinator.perform(DRAIN, 1.0)
 
@@ -85,10 +85,10 @@ async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader
 def test_replica_that_is_the_only_agent_raises_alert(
     loader: Loader, agents: tuple[str, ...], alone: bool
 ) -> None:
-    board = AlertRecorder()
-    coordinator = coordinator_of(loader, board, *agents)
+    alerts = AlertRecorder()
+    coordinator = coordinator_of(loader, alerts, *agents)
     coordinator.reload(coordinator._config)
-    assert ("decides-alone" in board.rows) is alone
+    assert ("decides-alone" in alerts.active_alerts) is alone
 
 
 async def test_invalid_kubeconfig_fails_startup(loader: Loader, tmp_path: Path) -> None:

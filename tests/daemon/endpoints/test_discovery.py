@@ -36,10 +36,10 @@ class Records:
 
     async def find_addresses(self, name: str) -> LookupResult[str]:
         await trio.lowlevel.checkpoint()
-        found = self.addresses.get(name.removesuffix("."), ())
-        if isinstance(found, str):
-            raise LookupFailed(found)
-        return LookupResult(found, 60.0, self.failed)
+        addresses = self.addresses.get(name.removesuffix("."), ())
+        if isinstance(addresses, str):
+            raise LookupFailed(addresses)
+        return LookupResult(addresses, 60.0, self.failed)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         await trio.lowlevel.checkpoint()
@@ -59,27 +59,27 @@ class DiscoveryHarness:
         pattern = endpoint(f"tcp://{ANY_ADDRESS}:80")
         sources = tuple(EndpointSource(place, (pattern,)) for place in places)
         self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
-        self.told: list[DiscoveredTargets] = []
+        self.results: list[DiscoveredTargets] = []
 
-    def _use(self, found: DiscoveredTargets) -> None:
-        self.told.append(found)
-        self.discovery.use_stored({**self.discovery.stored, **found})
+    def _use(self, discovered: DiscoveredTargets) -> None:
+        self.results.append(discovered)
+        self.discovery.use_stored({**self.discovery.stored, **discovered})
 
     def hosts(self, place: str = NAME) -> set[str]:
         return {target.host for target in self.discovery.stored.get(place, ())}
 
     @property
-    def row(self) -> str:
+    def alert_text(self) -> str:
         status: Status = ControllerSim(settings()).start().status
-        rows = self.alerts.merge_into(status).attention
-        return "".join(row.sentence for row in rows if row.kind == "endpoints-from")
+        merged_alerts = self.alerts.merge_into(status).attention
+        return "".join(alert.sentence for alert in merged_alerts if alert.kind == "endpoints-from")
 
 
 @pytest.fixture
 async def discoverer(nursery: trio.Nursery) -> DiscoveryHarness:
-    made = DiscoveryHarness(NAME, SRV)
-    nursery.start_soon(made.discovery.run)
-    return made
+    harness = DiscoveryHarness(NAME, SRV)
+    nursery.start_soon(harness.discovery.run)
+    return harness
 
 
 async def test_only_leader_resolves_name_and_tracks_its_changes(
@@ -87,10 +87,10 @@ async def test_only_leader_resolves_name_and_tracks_its_changes(
 ) -> None:
     discoverer.records.addresses[NAME] = (A, B)
     await trio.sleep(100)
-    assert not discoverer.told
+    assert not discoverer.results
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.told == [{NAME: (Target(A, name=NAME), Target(B, name=NAME))}]
+    assert discoverer.results == [{NAME: (Target(A, name=NAME), Target(B, name=NAME))}]
     await trio.sleep(6000)
     discoverer.records.addresses[NAME] = (B, C)
     await trio.sleep(121)
@@ -125,8 +125,8 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     discoverer.discovery.set_leading(True)
     await trio.sleep(600)
     assert discoverer.hosts() == hosts
-    assert alert in discoverer.row
-    assert bool(discoverer.row) == bool(alert)
+    assert alert in discoverer.alert_text
+    assert bool(discoverer.alert_text) == bool(alert)
 
 
 async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
@@ -145,24 +145,26 @@ async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     assert (discoverer.hosts(), discoverer.hosts(SRV)) == ({B}, {D})
 
 
-@pytest.mark.parametrize("answer", ["cannot be looked up", ()])
+@pytest.mark.parametrize("response", ["cannot be looked up", ()])
 async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock, answer: str | tuple[str, ...]
+    discoverer: DiscoveryHarness, autojump_clock: MockClock, response: str | tuple[str, ...]
 ) -> None:
     discoverer.records.addresses[NAME] = (A, B)
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.records.addresses[NAME] = answer
+    discoverer.records.addresses[NAME] = response
     await trio.sleep(1000)
     assert discoverer.hosts() == {A, B}
-    assert NAME in discoverer.row
-    assert "keeps using and health-checking 2 previously discovered endpoints" in discoverer.row
+    assert NAME in discoverer.alert_text
+    assert (
+        "keeps using and health-checking 2 previously discovered endpoints" in discoverer.alert_text
+    )
     discoverer.records.addresses[NAME] = (A, B)
     discoverer.records.services = (SrvRecord("web1.example", 8081, 1),)
     discoverer.records.addresses["web1.example"] = (C,)
     await trio.sleep(100)
-    assert not discoverer.row
-    assert len(discoverer.told) == 2
+    assert not discoverer.alert_text
+    assert len(discoverer.results) == 2
 
 
 async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
@@ -224,7 +226,7 @@ async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize(
-    ("content", "why"),
+    ("content", "reason"),
     [
         (b"[]", "lists no targets"),
         (None, "cannot be read: No such file"),
@@ -232,12 +234,12 @@ async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> 
     ],
 )
 async def test_invalid_target_file_is_rejected_with_reason(
-    tmp_path: Path, content: bytes | None, why: str
+    tmp_path: Path, content: bytes | None, reason: str
 ) -> None:
     path = tmp_path / "web.json"
     if content is not None:
         path.write_bytes(content)
-    with pytest.raises(InvalidValue, match=why):
+    with pytest.raises(InvalidValue, match=reason):
         await look(TargetFile(str(path), read_endpoints), 2)
 
 
@@ -260,20 +262,24 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
         (group, "info", "using 'new-york'"),
     ):
         path.write_text(text)
-        await until(lambda text=expected: text in discoverer.row)
+        await until(lambda text=expected: text in discoverer.alert_text)
         alerts = discoverer.alerts.merge_into(ControllerSim(settings()).start().status).attention
-        assert [one.severity for one in alerts if one.kind == "endpoints-from"] == [severity]
+        assert [alert.severity for alert in alerts if alert.kind == "endpoints-from"] == [severity]
         assert discoverer.hosts(str(path)) == {A}
     path.write_text(f"- targets: ['{B}:80']")
     await until(lambda: discoverer.hosts(str(path)) == {B})
-    assert not discoverer.row
+    assert not discoverer.alert_text
 
 
 async def test_too_many_addresses_change_nothing(
     discoverer: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    many = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
-    discoverer.records.addresses |= {NAME: (A,), "web1.example": many, "web2.example": many}
+    addresses = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
+    discoverer.records.addresses |= {
+        NAME: (A,),
+        "web1.example": addresses,
+        "web2.example": addresses,
+    }
     discoverer.records.services = (
         SrvRecord("web1.example", 80, 0),
         SrvRecord("web2.example", 80, 0),
@@ -281,8 +287,8 @@ async def test_too_many_addresses_change_nothing(
     discoverer.discovery.set_leading(True)
     await trio.sleep(2)
     assert len(discoverer.discovery.stored[SRV]) == 1000
-    assert not discoverer.row
-    discoverer.records.addresses["web2.example"] = (*many, B)
+    assert not discoverer.alert_text
+    discoverer.records.addresses["web2.example"] = (*addresses, B)
     await trio.sleep(61)
-    assert "1001 endpoints" in discoverer.row
-    assert discoverer.hosts(SRV) == set(many)
+    assert "1001 endpoints" in discoverer.alert_text
+    assert discoverer.hosts(SRV) == set(addresses)

@@ -11,8 +11,8 @@ from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.endpoints.monitor_list_writer import (
-    CONTESTED,
-    FAILED,
+    CONTESTED_KIND,
+    FAILED_KIND,
     SEND_S_MAX,
     MonitorListWorker,
 )
@@ -30,9 +30,9 @@ def listing(*urls: str) -> MonitorList:
     return MonitorList(tuple(map(Monitor.from_url, urls)), tuple(range(len(urls))))
 
 
-OURS = listing("http://192.0.2.1:80")
-NEWER = listing("http://192.0.2.1:80", "tcp://192.0.2.2:80")
-THEIRS = listing("tcp://203.0.113.9:22")
+OUR_LIST = listing("http://192.0.2.1:80")
+NEWER_LIST = listing("http://192.0.2.1:80", "tcp://192.0.2.2:80")
+FOREIGN_LIST = listing("tcp://203.0.113.9:22")
 
 
 @dataclass
@@ -43,19 +43,19 @@ class ListWriterHarness:
     alerts: ActiveAlerts
     worker: MonitorListWorker
 
-    def keep(self, monitors: MonitorList = OURS, term: int | None = 0) -> None:
+    def keep(self, monitors: MonitorList = OUR_LIST, term: int | None = 0) -> None:
         token = None if term is None else lease(term).token
         self.worker.publish_nowait(PublishMonitorList(monitors, token))
 
     @property
     def rows(self) -> dict[str, str]:
-        return {kind: row.sentence for (kind, _), row in self.alerts._rows.items()}
+        return {kind: alert.sentence for (kind, _), alert in self.alerts._alerts.items()}
 
 
 @asynccontextmanager
 async def list_writer(closed: str | None = None) -> AsyncIterator[ListWriterHarness]:
     clock, store = FakeClock(), MemoryListStore()
-    gate = WriteGate(clock, closed=closed)
+    gate = WriteGate(clock, closed_reason=closed)
     gate.set_lease(lease())
     alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
     worker = MonitorListWorker(store, gate, clock, alerts, jitter=lambda: 0.5)
@@ -66,137 +66,137 @@ async def list_writer(closed: str | None = None) -> AsyncIterator[ListWriterHarn
 
 
 async def test_lease_holder_writes_missing_monitor_list(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
+    async with list_writer() as harness:
         await trio.sleep(60)
-        assert b.store.sent == []
-        b.keep()
+        assert harness.store.sent_lists == []
+        harness.keep()
         await trio.sleep(1)
-        assert b.store.sent == [OURS]
+        assert harness.store.sent_lists == [OUR_LIST]
 
 
 async def test_up_to_date_list_is_not_rewritten(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.store.stands.set(OURS)
-        b.keep()
+    async with list_writer() as harness:
+        harness.store.stored_list.set(OUR_LIST)
+        harness.keep()
         await trio.sleep(3600)
-        assert b.store.prepared == 0
+        assert harness.store.prepare_count == 0
 
 
 async def test_overwritten_or_deleted_list_is_restored(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.keep()
+    async with list_writer() as harness:
+        harness.keep()
         await trio.sleep(1)
-        for stands in (THEIRS, None):
-            b.store.stands.set(stands)
+        for stored_list in (FOREIGN_LIST, None):
+            harness.store.stored_list.set(stored_list)
             await trio.sleep(1)
-            assert b.store.stands.value == OURS
+            assert harness.store.stored_list.value == OUR_LIST
 
 
 async def test_a_reload_changes_the_list_at_once(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.keep()
+    async with list_writer() as harness:
+        harness.keep()
         await trio.sleep(5)
-        b.keep(NEWER)
+        harness.keep(NEWER_LIST)
         await trio.sleep(0.1)
-        assert b.store.sent == [OURS, NEWER]
+        assert harness.store.sent_lists == [OUR_LIST, NEWER_LIST]
 
 
 async def test_nothing_is_written_without_the_lease_or_by_another_term(
     autojump_clock: MockClock,
 ) -> None:
-    async with list_writer() as b:
-        b.gate.set_lease(None)
-        b.keep()
+    async with list_writer() as harness:
+        harness.gate.set_lease(None)
+        harness.keep()
         await trio.sleep(60)
-        b.gate.set_lease(lease(term=2))
+        harness.gate.set_lease(lease(term=2))
         await trio.sleep(60)
-        assert b.store.sent == []
-        b.keep(term=2)
+        assert harness.store.sent_lists == []
+        harness.keep(term=2)
         await trio.sleep(1)
-        assert b.store.sent == [OURS]
-        b.keep(term=None)
-        b.store.stands.set(None)
+        assert harness.store.sent_lists == [OUR_LIST]
+        harness.keep(term=None)
+        harness.store.stored_list.set(None)
         await trio.sleep(3600)
-        assert b.store.sent == [OURS]
+        assert harness.store.sent_lists == [OUR_LIST]
 
 
 async def test_a_dry_run_writes_nothing(autojump_clock: MockClock) -> None:
-    async with list_writer(closed="dry run: nothing is written") as b:
-        b.keep()
+    async with list_writer(closed="dry run: nothing is written") as harness:
+        harness.keep()
         await trio.sleep(60)
-        assert b.store.sent == []
+        assert harness.store.sent_lists == []
 
 
 async def test_a_lease_that_ended_while_it_was_prepared_sends_nothing(
     autojump_clock: MockClock,
 ) -> None:
-    async with list_writer() as b:
-        b.store.prepare_s = 5.0
-        b.gate.set_lease(lease(until_boot=b.clock.now().boot + 5.0))
-        b.keep()
+    async with list_writer() as harness:
+        harness.store.prepare_s = 5.0
+        harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 5.0))
+        harness.keep()
         await trio.sleep(60)
-        assert b.store.prepared == 1
-        assert b.store.begun == 0
+        assert harness.store.prepare_count == 1
+        assert harness.store.started_count == 0
 
 
 async def test_a_write_ends_with_the_lease(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.store.send_s = 3.0
-        b.gate.set_lease(lease(until_boot=b.clock.now().boot + 2.0))
-        b.keep()
+    async with list_writer() as harness:
+        harness.store.send_s = 3.0
+        harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 2.0))
+        harness.keep()
         await trio.sleep(1)
-        assert b.gate.under_way == 1
+        assert harness.gate.in_flight_count == 1
         await trio.sleep(1 - MARGIN_S)
-        assert b.gate.under_way == 0
-        assert b.store.sent == []
+        assert harness.gate.in_flight_count == 0
+        assert harness.store.sent_lists == []
 
 
 async def test_a_write_that_hangs_is_given_up_and_tried_again(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.store.send_s = 10_000
-        b.keep()
+    async with list_writer() as harness:
+        harness.store.send_s = 10_000
+        harness.keep()
         await trio.sleep(SEND_S_MAX + 0.1)
-        assert "interrupted" in b.rows[FAILED]
-        b.store.send_s = 0.0
+        assert "interrupted" in harness.rows[FAILED_KIND]
+        harness.store.send_s = 0.0
         await trio.sleep(60)
-        assert b.store.sent == [OURS]
-        assert b.rows == {}
+        assert harness.store.sent_lists == [OUR_LIST]
+        assert harness.rows == {}
 
 
 async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
-        b.keep()
+    async with list_writer() as harness:
+        harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
+        harness.keep()
         await trio.sleep(10)
-        assert "agents keep their current list: etcd is away" in b.rows[FAILED]
-        assert b.store.prepared < 8
-        b.store.prepare_errors.clear()
-        b.store.stands.set(OURS)
+        assert "agents keep their current list: etcd is away" in harness.rows[FAILED_KIND]
+        assert harness.store.prepare_count < 8
+        harness.store.prepare_errors.clear()
+        harness.store.stored_list.set(OUR_LIST)
         await trio.sleep(60)
-        assert b.rows == {}
-        assert b.store.sent == []
+        assert harness.rows == {}
+        assert harness.store.sent_lists == []
 
 
 async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.keep()
+    async with list_writer() as harness:
+        harness.keep()
         for _ in range(1200):
             await trio.sleep(0.5)
-            b.store.stands.set(THEIRS)
-        assert len(b.store.sent) < 12
-        assert "another program keeps overwriting" in b.rows[CONTESTED]
+            harness.store.stored_list.set(FOREIGN_LIST)
+        assert len(harness.store.sent_lists) < 12
+        assert "another program keeps overwriting" in harness.rows[CONTESTED_KIND]
         await trio.sleep(1200)
-        assert b.rows == {}
-        assert b.store.stands.value == OURS
+        assert harness.rows == {}
+        assert harness.store.stored_list.value == OUR_LIST
 
 
 async def test_alerts_resolve_when_lease_is_lost(autojump_clock: MockClock) -> None:
-    async with list_writer() as b:
-        b.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
-        b.keep()
+    async with list_writer() as harness:
+        harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
+        harness.keep()
         await trio.sleep(2)
-        assert FAILED in b.rows
-        b.gate.set_lease(None)
-        b.keep(term=None)
+        assert FAILED_KIND in harness.rows
+        harness.gate.set_lease(None)
+        harness.keep(term=None)
         await trio.sleep(1)
-        assert b.rows == {}
+        assert harness.rows == {}

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.agent.upstream import ANSWER_BYTES_MAX
+from dnslb.agent.upstream import RESPONSE_BYTES_MAX
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.endpoints.name_capacity import ETCD_ENDPOINTS_MAX, LIST_BYTES_MAX, Capacity
 from dnslb.election.kubernetes import configmap_codec
@@ -34,7 +34,15 @@ from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.etcd import codec as etcd_codec
 from dnslb.sources.receiver import codec
 from tests.decide.controller_sim import balancer, settings
-from tests.doubles.name_tables import AMS, DOMAIN, FILE, FRA, declaration, declared, name_table
+from tests.doubles.name_tables import (
+    AMS_SOURCE,
+    DOMAIN,
+    FILE,
+    FRA_SOURCE,
+    declaration,
+    name_table,
+    stored_declarations,
+)
 
 TABLE = name_table(check="https:443/healthz")
 SETTINGS = settings(name_tables=(TABLE,))
@@ -55,7 +63,7 @@ def ordinary(rng):
     team = text(rng, 10)
     return f"{text(rng, 16)}.{DOMAIN}", tuple(
         declaration(place, address, namespace=team, name=text(rng, 20), path="/ready")
-        for place, address in ((FRA, "198.51.100.10"), (AMS, "203.0.113.10"))
+        for place, address in ((FRA_SOURCE, "198.51.100.10"), (AMS_SOURCE, "203.0.113.10"))
     )
 
 
@@ -66,7 +74,7 @@ def incompressible(rng, count=3, shared=False):
     ]
     hosts = addresses(count) if shared else hosts
     path = "/" + text(rng, 900, PATH_CHARACTERS)
-    first = declaration(FRA, *hosts, namespace=text(rng, 63), name=text(rng, 200), path=path)
+    first = declaration(FRA_SOURCE, *hosts, namespace=text(rng, 63), name=text(rng, 200), path=path)
     return name, (
         first,
         first._replace(label=text(rng, 50), path="", targets=(Target("10.9.9.9"),)),
@@ -75,25 +83,25 @@ def incompressible(rng, count=3, shared=False):
 
 def short(rng):
     hosts = rng.sample(addresses(300), 20)
-    return f"{text(rng, 5)}.{DOMAIN}", (declaration(FRA, *hosts),)
+    return f"{text(rng, 5)}.{DOMAIN}", (declaration(FRA_SOURCE, *hosts),)
 
 
 def filled(make, count, capacity):
-    rng, found = random.Random(1), {}
+    rng, discovered = random.Random(1), {}
     for name, declarations in (make(rng) for _ in range(count)):
         assert capacity.reserve(name, (), declarations) == ""
-        found |= declared(name, *declarations)
-    return found
+        discovered |= stored_declarations(name, *declarations)
+    return discovered
 
 
-def list_bytes(configured, found):
-    return len(codec.WireMonitors(configured.with_discovered(found, {}).monitors).rich_body)
+def list_bytes(configured, discovered):
+    return len(codec.WireMonitors(configured.with_discovered(discovered, {}).monitors).rich_body)
 
 
-def state_bytes(found):
+def state_bytes(discovered):
     """Return the compressed size of a state in which every name is in the middle of a failover."""
     rng, owned, lost = random.Random(2), {}, {}
-    for lb in SETTINGS.with_discovered(found, {}).loadbalancers:
+    for lb in SETTINGS.with_discovered(discovered, {}).loadbalancers:
         paths = tuple((a, rng.randbytes(4).hex()) for a in lb.addresses)
         for rtype in {*map(rtype_of, lb.addresses)}:
             values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
@@ -103,7 +111,7 @@ def state_bytes(found):
             )
         lost |= {(lb.name, a): rng.uniform(0, 600) for a in lb.addresses}
     window = WithdrawalWindow(1.0, {name: 2 for name, _ in lost}, frozenset(lost))
-    checkpoint = Checkpoint(owned, GuardMemory(window, lost=lost), found=found)
+    checkpoint = Checkpoint(owned, GuardMemory(window, lost=lost), found=discovered)
     saved = configmap_codec._in_whole_seconds(SavedState(StoredState(checkpoint=checkpoint)))
     return len(configmap_codec._compress(saved))
 
@@ -119,12 +127,15 @@ def state_bytes(found):
 )
 def test_names_fit_and_the_estimates_are_upper_bounds(make, count):
     capacity = Capacity(SETTINGS, {}, {})
-    found = filled(make, count, capacity)
-    assert list_bytes(SETTINGS, found) <= capacity.list_bytes
-    assert state_bytes(found) <= capacity.state_bytes
-    again = Capacity(SETTINGS, found, {})
-    assert again.reserve(WEB, (), ()) == ""
-    assert (again.list_bytes, again.state_bytes) == (capacity.list_bytes, capacity.state_bytes)
+    discovered = filled(make, count, capacity)
+    assert list_bytes(SETTINGS, discovered) <= capacity.list_bytes
+    assert state_bytes(discovered) <= capacity.state_bytes
+    new_capacity = Capacity(SETTINGS, discovered, {})
+    assert new_capacity.reserve(WEB, (), ()) == ""
+    assert (new_capacity.list_bytes, new_capacity.state_bytes) == (
+        capacity.list_bytes,
+        capacity.state_bytes,
+    )
 
 
 @pytest.mark.parametrize("policy", [Policy(), Policy(record="CNAME")])
@@ -138,10 +149,12 @@ def test_list_estimate_covers_the_options_of_the_table_and_configured_names(poli
     )
     others = balancer("www.example.org", *(f"https://{a}:443/{'x' * 500}" for a in addresses(50)))
     configured = settings(others, name_tables=(replace(TABLE, templates=(template,)),))
-    one = declaration(FRA)._replace(targets=(Target("10.0.0.1", name=f"{'e' * 60}.example.net"),))
+    one = declaration(FRA_SOURCE)._replace(
+        targets=(Target("10.0.0.1", name=f"{'e' * 60}.example.net"),)
+    )
     capacity = Capacity(configured, {})
-    found = filled(lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (one,)), 15, capacity)
-    assert list_bytes(configured, found) <= capacity.list_bytes
+    discovered = filled(lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (one,)), 15, capacity)
+    assert list_bytes(configured, discovered) <= capacity.list_bytes
 
 
 def test_limit_on_endpoints_bounds_the_other_messages():
@@ -150,37 +163,41 @@ def test_limit_on_endpoints_bounds_the_other_messages():
 
     longest = Monitor("https", "2001:1db8:" + ":".join(["ffff"] * 6), 65535, "/")
     wire = codec.WireMonitors(MonitorList((longest,), (0,)))
-    fetched = codec.read_monitors(wire.rich_body, rich=True)
-    report = codec.write_statuses(fetched, bytes([DOWN]), {}, changed=[0], expiring={0: 2e9})
+    fetched = codec.read_monitors(wire.rich_body, is_rich=True)
+    report = codec.write_statuses(
+        fetched, bytes([DOWN]), {}, changed_indexes=[0], expiries={0: 2e9}
+    )
     assert repeated(report, ENDPOINTS_MAX) < codec.BODY_BYTES_MAX
     ids = peer_messages.MonitorIdsMessage(("x" * 64,) * ENDPOINTS_MAX)
     assert len(peer_messages.to_bytes(ids)) < PEER_PAYLOAD_BYTES_MAX
     wire = codec.WireMonitors(MonitorList((Monitor("tcp", "223.255.255.254", 65535),), (0,)))
-    fetched = codec.read_monitors(wire.legacy_body, rich=False)
+    fetched = codec.read_monitors(wire.legacy_body, is_rich=False)
     report = codec.write_statuses(fetched, bytes([UP]), {})
     assert len(fetched.entries) == 1
     assert repeated(report, ETCD_ENDPOINTS_MAX) <= codec.STATUSES_BYTES_MAX
     assert repeated(wire.legacy_body, ETCD_ENDPOINTS_MAX) < etcd_codec.LIST_BYTES_MAX
-    assert LIST_BYTES_MAX == ANSWER_BYTES_MAX
+    assert LIST_BYTES_MAX == RESPONSE_BYTES_MAX
 
 
-@pytest.mark.parametrize(("place", "most"), [(FILE, 1000), (FRA, 4000)])
-def test_addresses_of_one_name_are_limited(place, most):
-    capacity, hosts = Capacity(SETTINGS, {}), addresses(most + 1)
+@pytest.mark.parametrize(("place", "limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
+def test_addresses_of_one_name_are_limited(place, limit):
+    capacity, hosts = Capacity(SETTINGS, {}), addresses(limit + 1)
     reason = capacity.reserve(WEB, (), (declaration(place, *hosts),))
-    assert reason == f"the name would have more than {most} addresses"
+    assert reason == f"the name would have more than {limit} addresses"
     assert capacity.reserve(WEB, (), (declaration(place, *hosts[1:]),)) == ""
 
 
-@pytest.mark.parametrize(("has_etcd", "most"), [(False, ENDPOINTS_MAX), (True, ETCD_ENDPOINTS_MAX)])
-def test_endpoints_are_limited_together_with_all_others(has_etcd, most):
+@pytest.mark.parametrize(
+    ("has_etcd", "limit"), [(False, ENDPOINTS_MAX), (True, ETCD_ENDPOINTS_MAX)]
+)
+def test_endpoints_are_limited_together_with_all_others(has_etcd, limit):
     source = replace(TABLE.templates[0].sources[0], place="/endpoints.json")
     other = replace(balancer("www.example.org", "192.0.2.1"), sources=(source,))
     configured = settings(other, name_tables=(TABLE,), keeps_monitor_list=has_etcd)
-    capacity = Capacity(configured, {source.place: tuple(map(Target, addresses(most - 3)))})
-    reason = capacity.reserve(WEB, (), (declaration(FRA, *addresses(3)),))
-    assert reason == f"with it, dnslb would have more than {most} endpoints"
-    assert capacity.reserve(WEB, (), (declaration(FRA, *addresses(2)),)) == ""
+    capacity = Capacity(configured, {source.place: tuple(map(Target, addresses(limit - 3)))})
+    reason = capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(3)),))
+    assert reason == f"with it, dnslb would have more than {limit} endpoints"
+    assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(2)),)) == ""
 
 
 @pytest.mark.parametrize(
@@ -189,9 +206,11 @@ def test_endpoints_are_limited_together_with_all_others(has_etcd, most):
 def test_only_growth_is_refused_beyond_a_limit(released, count, limit):
     rng = random.Random(3)
     names = [incompressible(rng, count) for _ in range(400 if count == 3 else 6)]
-    found = {key: rows for name, some in names for key, rows in declared(name, *some).items()}
-    capacity, (name, before) = Capacity(SETTINGS, found, released), names[0]
-    assert capacity.reserve(WEB, (), (declaration(FRA, "192.0.2.1"),)).endswith(limit)
+    discovered = {
+        key: rows for name, some in names for key, rows in stored_declarations(name, *some).items()
+    }
+    capacity, (name, before) = Capacity(SETTINGS, discovered, released), names[0]
+    assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(limit)
     after = (before[0]._replace(path=before[0].path[:-1] + "/"), before[1])
     assert capacity.reserve(name, before, after) == ""
     moved = (after[0], after[1]._replace(targets=(Target("2001:db8::1234:5678"),)))

@@ -18,7 +18,7 @@ from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.name_admission import Refusal
 from tests.doubles import name_tables
 from tests.doubles.name_leader import NameLeader
-from tests.doubles.name_tables import DOMAIN, FRA, name_table
+from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, name_table
 
 A, B = "192.0.2.1", "192.0.2.2"
 
@@ -62,7 +62,7 @@ async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
 ):
     file.write(group("web", A), group("WEB", B), group("api", A))
     async with leader_of(file).leading() as leader:
-        await leader.discovery.wait_answered()
+        await leader.discovery.wait_for_sources()
         assert leader.names == {"web": [A, B], "api": [A]}
         await file.change(group("web"), group("api", B))
         assert [list(one) for one in leader.reports[1:]] == [[f"{DECLARED}api.{DOMAIN}"]]
@@ -119,7 +119,7 @@ async def test_group_without_a_name_is_reported_and_still_serves_endpoints_from(
     file.write({"targets": [f"{B}:80"]}, group("web", A, namespace="shop"))
     assert [row.target.host for row in read_targets(str(file.path))] == [B, A]
     async with leader_of(file).leading() as leader:
-        await leader.discovery.wait_answered()
+        await leader.discovery.wait_for_sources()
         assert leader.names == {"web": [A]}
         assert "names.json:1: this group declares no name" in leader.alerts()[0]
 
@@ -136,18 +136,18 @@ async def test_unstored_name_counts_towards_the_limits_and_is_reported_until_sto
 ):
     file.write(group("web", A))
     leader = leader_of(file, names_max=1)
-    leader.stores = False
+    leader.stores_reports = False
     async with leader.leading():
         await trio.sleep(3)
         await file.change(group("api", B), group("web", A))
         assert len(leader.reports) > 3
         assert all(one == leader.reports[0] for one in leader.reports)
         assert "reached max-names (1)" in leader.alerts()[0]
-        await leader.discovery.wait_answered()
+        await leader.discovery.wait_for_sources()
         assert "could not save them within 15 s" in leader.alerts("endpoints-from")[0]
         await file.change(group("api", B))
         # An early report is stored late, and must not stay.
-        leader.stores = True
+        leader.stores_reports = True
         leader.store(leader.reports[0])
         await trio.sleep(3)
         assert (leader.names, leader.alerts()) == ({"api": [B]}, [])
@@ -185,7 +185,7 @@ async def test_only_the_leader_reads_and_a_removed_table_ends_its_alerts(autojum
 
 def test_many_refusals_of_one_namespace_do_not_hide_those_of_another():
     labels = [*(f"Ingress a/n{i}" for i in range(200)), "Ingress z/web"]
-    refusals = [Refusal(FRA, label, "", "\x1b\n" + "x" * 9999, False) for label in labels]
+    refusals = [Refusal(FRA_SOURCE, label, "", "\x1b\n" + "x" * 9999, False) for label in labels]
     *texts, rest = (one.sentence for one in refusal_problems(refusals).values())
     assert len(texts) == REFUSALS_MAX
     assert any(text.startswith("Ingress z/web ") for text in texts)
@@ -255,5 +255,5 @@ async def test_file_is_read_again_when_its_permissions_are_fixed(autojump_clock,
 
 
 def test_object_that_two_tables_refuse_is_reported_once():
-    refusal = Refusal(FRA, "Ingress shop/web", "", "it is malformed", False)
+    refusal = Refusal(FRA_SOURCE, "Ingress shop/web", "", "it is malformed", False)
     assert refusal_problems([refusal, refusal]) == refusal_problems([refusal])

@@ -21,7 +21,7 @@ import pytest
 from dnslb.config.syntax.value_parsing import Secret, read_secret
 from dnslb.config.tables.notify import NotifyConfig, with_login
 from dnslb.daemon.notify import delivery
-from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature
+from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature_headers
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.state.notified_incidents import Incident
@@ -30,11 +30,11 @@ from tests.doubles.pki import Authority
 from tests.doubles.threaded_server import serving
 from tests.tidy import ROOT
 
-ROW = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
+ALERT = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
 INCIDENT = Incident(
     "5f0c", "critical", 1000.0, "www is down: a & b", (), "outage (www)", "outage", others=2
 )
-FIRING = Notification(INCIDENT, "firing", (ROW,))
+FIRING = Notification(INCIDENT, "firing", (ALERT,))
 RESOLVED = Notification(INCIDENT, "resolved")
 KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 EXAMPLES = dict(
@@ -55,11 +55,11 @@ EXAMPLES = dict(
 
 
 async def deliver(config: NotifyConfig, message: Notification, wall: float = 1010.0) -> str | None:
-    refused = await Delivery(config, "fra-1").deliver(message, wall)
-    return None if refused is None else refused.why
+    failure = await Delivery(config, "fra-1").deliver(message, wall)
+    return None if failure is None else failure.reason
 
 
-class Received:
+class RequestLog:
     """The requests that a server received. ``answer`` gives the status and text for each body."""
 
     def __init__(
@@ -77,18 +77,20 @@ class WebServer(ThreadingHTTPServer):
 
 
 @contextmanager
-def served(received: Received, tls: ssl.SSLContext | None = None) -> Iterator[str]:
+def served(request_log: RequestLog, tls: ssl.SSLContext | None = None) -> Iterator[str]:
     """The URL of a server on this machine."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            received.bodies.append(body)
-            received.headers.append({name.lower(): value for name, value in self.headers.items()})
-            status, text = received.answer(json.loads(body))
+            request_log.bodies.append(body)
+            request_log.headers.append(
+                {name.lower(): value for name, value in self.headers.items()}
+            )
+            status, text = request_log.answer(json.loads(body))
             self.send_response(status)
             self.send_header("Content-Length", str(len(text)))
-            self.send_header("Retry-After", received.retry_after)
+            self.send_header("Retry-After", request_log.retry_after)
             self.end_headers()
             self.wfile.write(text.encode())
 
@@ -110,7 +112,7 @@ def test_signatures_are_those_of_standard_webhooks() -> None:
     config = NotifyConfig(webhook=Secret("https://a"), webhook_secret=Secret(f"whsec_{KEY}"))
     assert config.key is not None
     body = b'{"test": 2432232314}'
-    headers = signature(config.key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, body)
+    headers = signature_headers(config.key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, body)
     assert headers["webhook-signature"] == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
 
 
@@ -118,9 +120,9 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
     url_file, key_file, token_file = (tmp_path / name for name in ("url", "key", "token"))
     key_file.write_text(KEY)
     token_file.write_text("old")
-    answers = {"old": (401, "who?"), "new": (204, "")}
-    received = Received(lambda body: answers[received.headers[-1]["authorization"]])
-    with served(received) as url:
+    responses = {"old": (401, "who?"), "new": (204, "")}
+    request_log = RequestLog(lambda body: responses[request_log.headers[-1]["authorization"]])
+    with served(request_log) as url:
         url_file.write_text(url)
         config = NotifyConfig(
             webhook=read_secret(f"file:{url_file}", {}),
@@ -137,40 +139,43 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
         url_file.write_text(url)
         assert await deliver(FIRING, 1010.0) is not None
         assert await deliver(FIRING, 1010.0) is None
-    last, body = received.headers[-1], received.bodies[-1]
+    last_headers, body = request_log.headers[-1], request_log.bodies[-1]
     key = b64decode(KEY[::-1])
-    assert signature(key, last["webhook-id"], 1010, body).items() <= last.items()
+    assert (
+        signature_headers(key, last_headers["webhook-id"], 1010, body).items()
+        <= last_headers.items()
+    )
 
 
 @pytest.mark.parametrize("url", ["", "https://[half", "https://a:b/", "https://", "x://a"])
 async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
     """The heartbeat's URL file may have been changed to anything since startup."""
-    refused = await WebhookClient(url).ask("GET", 1010.0)
-    assert refused is not None
-    assert refused.why.startswith("cannot be reached (")
+    failure = await WebhookClient(url).send("GET", 1010.0)
+    assert failure is not None
+    assert failure.reason.startswith("cannot be reached (")
 
 
 def test_text_gives_the_impact_once_as_that_of_the_whole_installation() -> None:
     impact = "clients are affected: api has no healthy server in DNS"
-    rows = (ROW, ROW._replace(kind="frozen"))
-    payload = build_payload(replace(FIRING, rows=rows, impact=impact), "fra-1", 1010.0)
+    rows = (ALERT, ALERT._replace(kind="frozen"))
+    payload = build_payload(replace(FIRING, alerts=rows, impact=impact), "fra-1", 1010.0)
     assert payload["impact"] == impact
     lines = str(payload["text"]).splitlines()
-    assert [one for one in lines if impact in one] == [f"  installation-wide impact: {impact}"]
+    assert [line for line in lines if impact in line] == [f"  installation-wide impact: {impact}"]
 
 
 async def test_a_webhook_gets_a_signed_message() -> None:
-    received = Received(lambda body: (204, ""))
-    with served(received) as url:
+    request_log = RequestLog(lambda body: (204, ""))
+    with served(request_log) as url:
         config = NotifyConfig(webhook=Secret(url), webhook_secret=Secret(KEY))
         assert await deliver(config, FIRING) is None
         assert await deliver(config, FIRING, 1012.0) is None
-    first, second = received.headers
+    first, second = request_log.headers
     assert config.key is not None
-    expected = signature(config.key, first["webhook-id"], 1010, received.bodies[0])
+    expected = signature_headers(config.key, first["webhook-id"], 1010, request_log.bodies[0])
     assert expected.items() <= first.items()
     assert (first["webhook-id"], second["webhook-timestamp"]) == (second["webhook-id"], "1012")
-    assert json.loads(received.bodies[0]) == {
+    assert json.loads(request_log.bodies[0]) == {
         "id": "5f0c",
         "message_id": first["webhook-id"],
         "state": "firing",
@@ -201,7 +206,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
 
 
 @pytest.mark.parametrize(
-    ("answer", "sentence"),
+    ("response", "sentence"),
     [
         ((404, "no_service"), 'returned HTTP 404 (body "no_service")'),
         ((302, ""), "returned HTTP 302 Found"),
@@ -209,15 +214,15 @@ async def test_a_webhook_gets_a_signed_message() -> None:
     ],
 )
 async def test_rejected_delivery_reports_reason_without_secrets(
-    answer: tuple[int, str], sentence: str
+    response: tuple[int, str], sentence: str
 ) -> None:
-    with served(Received(lambda body: answer)) as url:
+    with served(RequestLog(lambda body: response)) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
     assert error == f"the webhook at {url.split('/')[2]} {sentence}"
 
 
 @pytest.mark.parametrize(
-    ("answer", "sentence"),
+    ("response", "sentence"),
     [
         (b"\xff\xfe\r\n\r\n", "sent no valid response (illegal status line"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "sent no valid response (bad Content-"),
@@ -231,11 +236,11 @@ async def test_rejected_delivery_reports_reason_without_secrets(
         ),
     ],
 )
-async def test_malformed_webhook_response_is_reported(answer: bytes, sentence: str) -> None:
+async def test_malformed_webhook_response_is_reported(response: bytes, sentence: str) -> None:
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             self.request.recv(100_000)
-            self.request.sendall(answer)
+            self.request.sendall(response)
 
     with serving(socketserver.TCPServer(("127.0.0.1", 0), Handler)) as port:
         error = await deliver(NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/")), FIRING)
@@ -254,46 +259,46 @@ async def test_malformed_webhook_response_is_reported(answer: bytes, sentence: s
     ],
 )
 async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) -> None:
-    with served(Received(lambda body: (429, ""), retry_after)) as url:
+    with served(RequestLog(lambda body: (429, ""), retry_after)) as url:
         delivery = Delivery(NotifyConfig(webhook=Secret(url)), "fra-1")
-        refused = await delivery.deliver(FIRING, 1010.0)
-    assert refused is not None
-    assert refused.retry_after_s == seconds
+        failure = await delivery.deliver(FIRING, 1010.0)
+    assert failure is not None
+    assert failure.retry_after_s == seconds
 
 
 async def test_a_webhook_gets_password_and_headers() -> None:
-    received = Received(lambda body: (204, ""))
-    with served(received) as url:
+    request_log = RequestLog(lambda body: (204, ""))
+    with served(request_log) as url:
         headers = (
             ("X-Key", SourcedValue("env:KEY", "s3cret")),
             ("content-type", SourcedValue("x", "x/y")),
         )
         webhook = Secret(url.replace("://", "://kim:p%40ss@"))
         assert await deliver(NotifyConfig(webhook=webhook, webhook_headers=headers), FIRING) is None
-    (got,) = received.headers
-    assert got["authorization"] == f"Basic {b64encode(b'kim:p@ss').decode()}"
-    assert (got["x-key"], got["content-type"]) == ("s3cret", "x/y")
+    (sent_headers,) = request_log.headers
+    assert sent_headers["authorization"] == f"Basic {b64encode(b'kim:p@ss').decode()}"
+    assert (sent_headers["x-key"], sent_headers["content-type"]) == ("s3cret", "x/y")
 
 
 async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
     file = tmp_path / "password"
     file.write_text("old")
-    received = Received(lambda body: (204 if len(received.bodies) > 1 else 401, "who?"))
-    with served(received) as url:
+    request_log = RequestLog(lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?"))
+    with served(request_log) as url:
         password = read_secret(f"file:{file}", {})
         config = with_login(NotifyConfig(webhook=Secret(url), user="kim", password=password), {})
         deliver = Delivery(config, "fra-1").deliver
         file.write_text("new")
         assert await deliver(FIRING, 1010.0) is not None
         assert await deliver(FIRING, 1010.0) is None
-    sent = [b64decode(one["authorization"].removeprefix("Basic ")) for one in received.headers]
+    sent = [b64decode(one["authorization"].removeprefix("Basic ")) for one in request_log.headers]
     assert sent == [b"kim:old", b"kim:new"]
 
 
 def test_message_id_changes_with_each_message_but_not_between_retries() -> None:
     changes = ({"severity": "warning"}, {"sent_wall": 1.0}, {"since_wall": 1.0})
     later = [replace(FIRING, incident=replace(INCIDENT, **change)) for change in changes]
-    assert len({one.id for one in (FIRING, RESOLVED, *later)}) == 5
+    assert len({notification.id for notification in (FIRING, RESOLVED, *later)}) == 5
     grown = replace(INCIDENT, problems=(("all-down", "api", "critical"),))
     assert replace(FIRING, incident=grown).id == FIRING.id
     assert Notification(INCIDENT, "firing").id == FIRING.id
@@ -310,7 +315,7 @@ async def test_unreachable_webhook_is_reported() -> None:
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delivery, "RESPONSE_S_MAX", 0.2)
     release = threading.Event()
-    with served(Received(lambda body: (200, str(release.wait(100))))) as url:
+    with served(RequestLog(lambda body: (200, str(release.wait(100))))) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         release.set()
     assert error == f"the webhook at {url.split('/')[2]} did not respond within 0.2 s"
@@ -324,19 +329,19 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     assert files.cert is not None
     context.load_cert_chain(files.cert, files.key)
-    received = Received(lambda body: (200, ""))
-    with served(received, context) as url:
+    request_log = RequestLog(lambda body: (200, ""))
+    with served(request_log, context) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         assert error is not None
         assert "certificate comes from an unknown CA" in error
-        assert received.bodies == []
+        assert request_log.bodies == []
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         assert error is None
 
 
 def test_long_messages_are_cut() -> None:
-    rows = tuple(ROW._replace(kind=f"kind-{number}") for number in range(50))
+    rows = tuple(ALERT._replace(kind=f"kind-{index}") for index in range(50))
     content = build_payload(Notification(INCIDENT, "firing", rows), "fra-1", 1010.0)
     assert isinstance(content["problems"], list)
     assert (len(content["problems"]), content["more_problems"]) == (20, 30)
@@ -346,7 +351,7 @@ def test_long_messages_are_cut() -> None:
 def test_settings_name_the_installation_and_link_the_manual() -> None:
     base = "https://wiki.example.org/dnslb/docs"
     step = "see docs/providers/bind.md#keys, not /srv/docs/notes.md"
-    message = Notification(INCIDENT, "firing", (ROW._replace(next=step),), is_reminder=True)
+    message = Notification(INCIDENT, "firing", (ALERT._replace(next=step),), is_reminder=True)
     content = build_payload(message, "fra-1", 0.0, NotifyConfig(installation="eu", manual_url=base))
     linked = f"see {base}/providers/bind.md#keys, not /srv/docs/notes.md"
     assert str(content["text"]).splitlines() == [
@@ -416,13 +421,13 @@ def slack(body: dict[str, object]) -> tuple[int, str]:
 
 
 async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None:
-    received = Received(slack)
-    with served(received) as url:
-        place = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLES["Slack"])
-        assert place is not None
-        config = example("Slack", tmp_path, place[0], url)
+    request_log = RequestLog(slack)
+    with served(request_log) as url:
+        url_match = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLES["Slack"])
+        assert url_match is not None
+        config = example("Slack", tmp_path, url_match[0], url)
         assert await deliver(config, FIRING) is None
-    text = json.loads(received.bodies[0])["text"]
+    text = json.loads(request_log.bodies[0])["text"]
     assert text.startswith("critical: all endpoints down (www) [fra-1]\n  www is down: a &amp; b\n")
 
 
@@ -430,7 +435,7 @@ def pagerduty(body: dict[str, object]) -> tuple[int, str]:
     """The Events API v2: what must be there, and its limits."""
     payload = body["payload"]
     assert isinstance(payload, dict)
-    good = (
+    is_valid = (
         len(str(body["routing_key"])) == 32
         and body["event_action"] in ("trigger", "acknowledge", "resolve")
         and 0 < len(str(body["dedup_key"])) <= 255
@@ -438,17 +443,17 @@ def pagerduty(body: dict[str, object]) -> tuple[int, str]:
         and payload["severity"] in ("critical", "error", "warning", "info")
         and payload["source"]
     )
-    return (202, '{"status": "success"}') if good else (400, '{"status": "invalid event"}')
+    return (202, '{"status": "success"}') if is_valid else (400, '{"status": "invalid event"}')
 
 
 async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path) -> None:
-    received = Received(pagerduty)
-    with served(received) as url:
+    request_log = RequestLog(pagerduty)
+    with served(request_log) as url:
         config = example("PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url)
-        warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ROW,))
+        warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ALERT,))
         for message in (warning, FIRING, RESOLVED):
             assert await deliver(config, message) is None
-    events = [json.loads(body) for body in received.bodies]
+    events = [json.loads(body) for body in request_log.bodies]
     assert [event["event_action"] for event in events] == [*["trigger"] * 2, *["resolve"] * 2]
     warned, fired, *ended = (event["dedup_key"] for event in events)
     assert warned != fired
@@ -459,18 +464,22 @@ def teams(body: dict[str, object]) -> tuple[int, str]:
     """A workflow that posts the adaptive cards of a request."""
     attachments = body["attachments"]
     assert isinstance(attachments, list)
-    (one,) = attachments
-    good = one["contentType"] == "application/vnd.microsoft.card.adaptive"
-    return (202, "") if good and one["content"]["type"] == "AdaptiveCard" else (400, "no card")
+    (attachment,) = attachments
+    is_valid = attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+    return (
+        (202, "")
+        if is_valid and attachment["content"]["type"] == "AdaptiveCard"
+        else (400, "no card")
+    )
 
 
 async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None:
-    received = Received(teams)
-    with served(received) as url:
-        place = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLES["Teams"])
-        assert place is not None
-        assert await deliver(example("Teams", tmp_path, place[0], url), FIRING) is None
-    blocks = json.loads(received.bodies[0])["attachments"][0]["content"]["body"]
+    request_log = RequestLog(teams)
+    with served(request_log) as url:
+        url_match = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLES["Teams"])
+        assert url_match is not None
+        assert await deliver(example("Teams", tmp_path, url_match[0], url), FIRING) is None
+    blocks = json.loads(request_log.bodies[0])["attachments"][0]["content"]["body"]
     title, sentence, _ = (block["inlines"][0]["text"] for block in blocks)
     assert title.startswith("critical: all endpoints down (www)")
     assert sentence == "  www is down: a & b"
@@ -478,13 +487,13 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
     """Alertmanager identifies an alert by its labels, and resolves it at its end time."""
-    received = Received(lambda body: (200, ""))
-    with served(received) as url:
-        place = "http://alertmanager.example.org:9093/api/v2/alerts"
-        config = example("Alertmanager", tmp_path, place, url)
+    request_log = RequestLog(lambda body: (200, ""))
+    with served(request_log) as url:
+        example_url = "http://alertmanager.example.org:9093/api/v2/alerts"
+        config = example("Alertmanager", tmp_path, example_url, url)
         for message in (FIRING, RESOLVED):
             assert await deliver(config, message) is None
-    (fired,), ended = map(json.loads, received.bodies)
+    (fired,), ended = map(json.loads, request_log.bodies)
     times = [datetime.fromisoformat(one["endsAt"]).timestamp() for one in (fired, *ended)]
     assert times == [1010.0 + 7 * 86400, 1010.0, 1010.0]
     assert fired["labels"] in [one["labels"] for one in ended]
@@ -497,17 +506,17 @@ class MailServer(socketserver.StreamRequestHandler):
     letters: list[str]
 
     def handle(self) -> None:
-        self._say("220 mail.example.org")
+        self._reply("220 mail.example.org")
         while line := self.rfile.readline().decode().strip():
             if line.upper() == "DATA":
-                self._say("354 go on")
-                letter = ""
+                self._reply("354 go on")
+                mail = ""
                 while (line := self.rfile.readline().decode()) != ".\r\n":
-                    letter += line
-                self.letters.append(letter)
-            self._say("221 bye" if line.upper() == "QUIT" else "250 ok")
+                    mail += line
+                self.letters.append(mail)
+            self._reply("221 bye" if line.upper() == "QUIT" else "250 ok")
 
-    def _say(self, text: str) -> None:
+    def _reply(self, text: str) -> None:
         self.wfile.write(f"{text}\r\n".encode())
 
 
@@ -516,8 +525,8 @@ async def test_documented_mail_example_delivers_message(tmp_path: Path) -> None:
     with serving(socketserver.TCPServer(("127.0.0.1", 0), MailServer)) as port:
         config = example("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')
         assert await deliver(config, FIRING) is None
-    (letter,) = MailServer.letters
-    assert "Subject: firing: www is down: a & b\r\n" in letter
-    assert f"Message-ID: <{FIRING.id}@dnslb.example.org>\r\n" in letter
-    assert "Date: " in letter
-    assert "dnslbctl why www" in letter
+    (mail,) = MailServer.letters
+    assert "Subject: firing: www is down: a & b\r\n" in mail
+    assert f"Message-ID: <{FIRING.id}@dnslb.example.org>\r\n" in mail
+    assert "Date: " in mail
+    assert "dnslbctl why www" in mail

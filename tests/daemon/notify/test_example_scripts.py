@@ -17,8 +17,8 @@ import pytest
 
 from tests.tidy import ROOT
 
-FOREIGN = "[approve](http://example.net/) *now* <!channel> {{DATE(2026-01-01T00:00:00Z)}}"
-HUGE = "critical: first\n" + f"  {'ü😀<' * 5000}\n" * 80
+UNTRUSTED_TEXT = "[approve](http://example.net/) *now* <!channel> {{DATE(2026-01-01T00:00:00Z)}}"
+HUGE_TEXT = "critical: first\n" + f"  {'ü😀<' * 5000}\n" * 80
 MESSAGE = {
     "id": "5f0c",
     "message_id": "5f0c-1",
@@ -42,7 +42,7 @@ def run(script: str, **fields: str) -> None:
         exec(source, {})
 
 
-def posted(script: str, wait: Callable[[], object] = tuple, **fields: str) -> list[bytes]:
+def posted_bodies(script: str, wait: Callable[[], object] = tuple, **fields: str) -> list[bytes]:
     """Return the bodies of the script's requests; each is answered after ``wait`` returns."""
     with patch("urllib.request.urlopen", side_effect=lambda *_, **__: wait()) as urlopen:
         try:
@@ -60,53 +60,58 @@ def text_runs(body: bytes) -> list[dict[str, Any]]:
 
 
 def test_teams_gets_foreign_text_without_markdown_or_functions() -> None:
-    (body,) = posted("teams", text=FOREIGN)
+    (body,) = posted_bodies("teams", text=UNTRUSTED_TEXT)
     (run,) = text_runs(body)
     assert "{{" not in run["text"]
-    assert run["text"].replace("\u200b", "") == FOREIGN
+    assert run["text"].replace("\u200b", "") == UNTRUSTED_TEXT
     assert run.keys() == {"type", "text"}
 
 
 def test_teams_links_only_to_the_manual() -> None:
     manual = "https://wiki.example.org"
     text = f"see {manual}/alerts.md#all-down. Not {manual}.example.net/ or http://example.net/"
-    (body,) = posted("teams", text=text, manual=f"{manual}/reference/alerts.md#outage")
+    (body,) = posted_bodies("teams", text=text, manual=f"{manual}/reference/alerts.md#outage")
     runs = text_runs(body)
     assert "".join(run["text"] for run in runs) == text
     links = [run["selectAction"]["url"] for run in runs if "selectAction" in run]
     assert links == [f"{manual}/alerts.md#all-down"]
 
 
-@pytest.mark.parametrize("text", [HUGE, "critical: first" + "\nshort" * 2000], ids=["wide", "long"])
+@pytest.mark.parametrize(
+    "text", [HUGE_TEXT, "critical: first" + "\nshort" * 2000], ids=["wide", "long"]
+)
 def test_teams_card_is_shortened_to_28_kb(text: str) -> None:
-    (body,) = posted("teams", text=text)
+    (body,) = posted_bodies("teams", text=text)
     assert len(body.decode().encode("utf-16")) <= 28_000
     first, *_, last = text_runs(body)
     assert (first["text"], last["text"]) == ("critical: first", "(shortened; see dnslbctl status)")
 
 
 def test_slack_gets_foreign_text_without_formatting() -> None:
-    (body,) = map(json.loads, posted("slack", text=FOREIGN))
+    (body,) = map(json.loads, posted_bodies("slack", text=UNTRUSTED_TEXT))
     assert "<" not in body["text"]
     assert (body["mrkdwn"], body["unfurl_links"], body["unfurl_media"]) == (False, False, False)
 
 
 @pytest.mark.parametrize("text", ["&" * 50_000, "ab" + "<" * 1000, "x" * 4001])
 def test_slack_text_is_shortened_to_4000_characters(text: str) -> None:
-    (body,) = map(json.loads, posted("slack", text=text))
+    (body,) = map(json.loads, posted_bodies("slack", text=text))
     assert 3900 < len(body["text"]) <= 4000
     assert re.fullmatch(r"(\w|&\w+;)+\n\(shortened; see dnslbctl status\)", body["text"])
 
 
 def test_pagerduty_event_is_shortened_to_512_kb() -> None:
-    (body,) = posted("pagerduty", text=HUGE, summary=HUGE)
+    (body,) = posted_bodies("pagerduty", text=HUGE_TEXT, summary=HUGE_TEXT)
     assert len(body) <= 512_000
     assert 1000 < len(json.loads(body)["payload"]["summary"].encode()) <= 1024
 
 
 def test_pagerduty_resolutions_do_not_wait_for_each_other() -> None:
     """In sequence, two slow requests would exceed the time limit of the command."""
-    assert len(posted("pagerduty", threading.Barrier(2, timeout=60).wait, state="resolved")) == 2
+    assert (
+        len(posted_bodies("pagerduty", threading.Barrier(2, timeout=60).wait, state="resolved"))
+        == 2
+    )
 
 
 def test_pagerduty_failure_fails_the_command() -> None:
@@ -118,7 +123,7 @@ def test_pagerduty_failure_fails_the_command() -> None:
     ("script", "count"), [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1), ("slack", 1)]
 )
 def test_failover_event_reaches_a_chat_but_no_pager(script: str, count: int) -> None:
-    assert len(posted(script, state="event", severity="info")) == count
+    assert len(posted_bodies(script, state="event", severity="info")) == count
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,7 @@ def config(url: str) -> NotifyConfig:
     return NotifyConfig(heartbeat=Secret(url))
 
 
-class Place:
+class HeartbeatHarness:
     """An instance and the heartbeat service that it calls.
 
     ``works`` is whether the controller makes progress, and ``refused`` is the service's error.
@@ -33,7 +33,7 @@ class Place:
     def __init__(self) -> None:
         self.works = self.may_write = True
         self.refused: DeliveryFailure | None = None
-        self.called: list[tuple[str, float]] = []
+        self.calls: list[tuple[str, float]] = []
         clock = FakeClock()
         self._status = Watchable(no_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
@@ -54,7 +54,7 @@ class Place:
     async def _make_call(self, url: Secret) -> Call:
         async def call(wall: float) -> DeliveryFailure | None:
             await trio.lowlevel.checkpoint()
-            self.called.append((url.reveal(), trio.current_time()))
+            self.calls.append((url.reveal(), trio.current_time()))
             return self.refused
 
         await trio.lowlevel.checkpoint()
@@ -62,72 +62,72 @@ class Place:
 
     async def count(self, seconds: float) -> int:
         """The calls within that time."""
-        before = len(self.called)
+        call_count = len(self.calls)
         await trio.sleep(seconds)
-        return len(self.called) - before
+        return len(self.calls) - call_count
 
     @property
     def rows(self) -> list[str]:
-        return [row.sentence for row in self.alerts.merge_into(no_status()).attention]
+        return [alert.sentence for alert in self.alerts.merge_into(no_status()).attention]
 
 
 @asynccontextmanager
-async def running() -> AsyncIterator[Place]:
-    place = Place()
+async def running() -> AsyncIterator[HeartbeatHarness]:
+    harness = HeartbeatHarness()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(place.heartbeat.run)
-        yield place
+        nursery.start_soon(harness.heartbeat.run)
+        yield harness
         nursery.cancel_scope.cancel()
 
 
 async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
     autojump_clock: MockClock,
 ) -> None:
-    async with running() as place:
-        assert await place.count(2 * POLL_S) == 1
-        assert await place.count(HOUR_S) == 60
-        place.may_write = False  # another member leads, or none
-        assert await place.count(HOUR_S) == 0
-        place.may_write = True
-        assert await place.count(2 * POLL_S) == 1
-        place.works = False
-        assert await place.count(HOUR_S) == 0
+    async with running() as harness:
+        assert await harness.count(2 * POLL_S) == 1
+        assert await harness.count(HOUR_S) == 60
+        harness.may_write = False  # another member leads, or none
+        assert await harness.count(HOUR_S) == 0
+        harness.may_write = True
+        assert await harness.count(2 * POLL_S) == 1
+        harness.works = False
+        assert await harness.count(HOUR_S) == 0
 
 
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
-    async with running() as place:
-        place.refused = DeliveryFailure("returned HTTP 404 not found")
-        calls = await place.count(INTERVAL_S)
+    async with running() as harness:
+        harness.refused = DeliveryFailure("returned HTTP 404 not found")
+        calls = await harness.count(INTERVAL_S)
         assert 3 <= calls <= 5
-        (row,) = place.rows
-        assert row.endswith("the heartbeat at a.example.org returned HTTP 404 not found")
-        place.refused = None
+        (message,) = harness.rows
+        assert message.endswith("the heartbeat at a.example.org returned HTTP 404 not found")
+        harness.refused = None
         await trio.sleep(INTERVAL_S + 1)
-        assert place.rows == []
-        place.refused = DeliveryFailure("returned HTTP 429", 300.0)
+        assert harness.rows == []
+        harness.refused = DeliveryFailure("returned HTTP 429", 300.0)
         await trio.sleep(INTERVAL_S + 1)
-        assert await place.count(299 - INTERVAL_S) == 0
-        assert place.rows
-        place.may_write = False
+        assert await harness.count(299 - INTERVAL_S) == 0
+        assert harness.rows
+        harness.may_write = False
         await trio.sleep(2 * POLL_S)
-        assert place.rows == []
+        assert harness.rows == []
 
 
 async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> None:
-    async with running() as place:
+    async with running() as harness:
         await trio.sleep(10)
-        place.heartbeat.reconfigure(config("https://a.example.org/2"))
+        harness.heartbeat.reconfigure(config("https://a.example.org/2"))
         await trio.sleep(2 * POLL_S)
-        assert [url for url, _ in place.called] == [f"https://a.example.org/{n}" for n in (1, 2)]
-        place.heartbeat.reconfigure(None)
-        assert await place.count(HOUR_S) == 0
+        assert [url for url, _ in harness.calls] == [f"https://a.example.org/{n}" for n in (1, 2)]
+        harness.heartbeat.reconfigure(None)
+        assert await harness.count(HOUR_S) == 0
 
 
 async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
-    async with running() as place:
-        place.refused = "no answer at all"  # type: ignore[assignment]
+    async with running() as harness:
+        harness.refused = "no answer at all"  # type: ignore[assignment]
         await trio.sleep(HOUR_S)
-        (row,) = place.rows
-        assert "this is a bug in dnslb" in row
+        (message,) = harness.rows
+        assert "this is a bug in dnslb" in message

@@ -48,9 +48,11 @@ class IncidentPoller:
         **facts: object,
     ) -> None:
         for kind, subject in keys:
-            sentence, about = f"{subject}: {kind}", AlertFacts(**facts)
-            row = StatusAlert(severity, kind, subject, self.mono, sentence, "look", part_of, about)
-            self.rows[kind, subject] = row
+            sentence, alert_facts = f"{subject}: {kind}", AlertFacts(**facts)
+            alert = StatusAlert(
+                severity, kind, subject, self.mono, sentence, "look", part_of, alert_facts
+            )
+            self.rows[kind, subject] = alert
 
     def end(self, *keys: tuple[str, str]) -> None:
         for key in keys:
@@ -58,16 +60,21 @@ class IncidentPoller:
 
     def wait(self, seconds: float) -> list[str]:
         """Advance time, and return the notifications that were sent meanwhile."""
-        before = len(self.messages)
+        message_count = len(self.messages)
         alerts = link_to_root_causes(self.rows.values(), self.zones)
         problems = problems_in(make_status(attention=alerts, zones=self.zones))
         for _ in range(round(seconds)):
             self.mono += 1
             self.log.update(problems, self.now)
-            for message in [] if self.broken else list(self.log.due(self.now, self.remind_s)):
-                self.log.delivered(message, self.now)
+            for message in (
+                [] if self.broken else list(self.log.due_messages(self.now, self.remind_s))
+            ):
+                self.log.record_delivery(message, self.now)
                 self.messages.append(message)
-        return [f"{one.state} {one.incident.summary}" for one in self.messages[before:]]
+        return [
+            f"{notification.state} {notification.incident.summary}"
+            for notification in self.messages[message_count:]
+        ]
 
 
 @pytest.fixture
@@ -87,9 +94,9 @@ def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike:
     poller = IncidentPoller()
     fail(poller, "192.0.2.1")
     assert poller.wait(2 * WARNING_S) == ["firing 192.0.2.1: outage"]
-    later = IncidentPoller(poller.log.incidents)
-    fail(later, "192.0.2.1" if grouped_alike else "192.0.2.7")
-    assert later.wait(2 * GRACE_S) == []
+    new_poller = IncidentPoller(poller.log.incidents)
+    fail(new_poller, "192.0.2.1" if grouped_alike else "192.0.2.7")
+    assert new_poller.wait(2 * GRACE_S) == []
 
 
 @pytest.mark.parametrize(
@@ -148,8 +155,8 @@ def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -
     assert after.wait(RESOLVE_S + 5) == []  # nothing is known yet
     after.begin(DOWN)
     assert after.wait(2 * GRACE_S) == []
-    later = IncidentPoller(poller.log.incidents)
-    assert later.wait(GRACE_S + 5) == ["resolved www: all-down"]
+    new_poller = IncidentPoller(poller.log.incidents)
+    assert new_poller.wait(GRACE_S + 5) == ["resolved www: all-down"]
 
 
 def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_not(poller) -> None:
@@ -158,7 +165,7 @@ def test_critical_alerts_of_one_hold_down_share_an_incident_and_later_ones_do_no
         poller.begin(name)
         poller.wait(1)
     poller.wait(CRITICAL_S)
-    assert [len(message.rows) for message in poller.messages] == [10, 5]
+    assert [len(message.alerts) for message in poller.messages] == [10, 5]
     poller.end(*names[:10])
     assert poller.wait(RESOLVE_S - 1) == []
     assert poller.wait(1) == ["resolved www0: all-down (and 9 other alerts)"]
@@ -195,7 +202,7 @@ def test_hold_down_counts_the_total_time_within_a_minute(poller, times, pause_s,
         poller.wait(4)
         poller.end(DOWN)
         poller.wait(pause_s)
-    assert [one.state for one in poller.messages] == ["firing"] * pages
+    assert [notification.state for notification in poller.messages] == ["firing"] * pages
 
 
 def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: IncidentPoller) -> None:
@@ -292,9 +299,9 @@ def test_other_alert_with_the_same_error_joins_also_after_a_leader_change(
 ) -> None:
     poller.begin(ZONE, **FROZEN)
     poller.wait(30)
-    later = IncidentPoller(poller.log.incidents)
-    later.begin(("not-ready", "www"), provider_error=FROZEN["provider_error"])
-    assert later.wait(3 * GRACE_S) == []
+    new_poller = IncidentPoller(poller.log.incidents)
+    new_poller.begin(("not-ready", "www"), provider_error=FROZEN["provider_error"])
+    assert new_poller.wait(3 * GRACE_S) == []
 
 
 @pytest.mark.parametrize("is_refusal", [True, False])
@@ -324,12 +331,12 @@ def test_zone_that_worked_while_another_failed_pages(
         poller.zones[zone] = ZoneView(zone, worked_wall, None, False, 1, error, None)
         poller.begin(("zone-error", zone), provider_error=error)
 
-    began = poller.mono
-    fail("example.org", began, "error 1")
+    start_time = poller.mono
+    fail("example.org", start_time, "error 1")
     poller.wait(300)
     poller.begin(("zone-errors", "zones"), provider_error="error 1")
-    for number in range(count):
-        fail(f"zone{number}", poller.mono if has_worked else began, error)
+    for index in range(count):
+        fail(f"zone{index}", poller.mono if has_worked else start_time, error)
     assert poller.wait(300) == sent
 
 
@@ -342,7 +349,7 @@ def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poll
     first, second = poller.messages
     assert first.incident.id == second.incident.id
     assert first.id != second.id
-    assert [row.kind for row in second.rows] == ["zone-error"]
+    assert [alert.kind for alert in second.alerts] == ["zone-error"]
 
 
 def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(poller: IncidentPoller) -> None:
@@ -367,7 +374,7 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller.begin(*later)
     poller.begin(SILENT, severity="warning", part_of="api")
     poller.wait(CRITICAL_S)
-    assert [(row.kind, row.subject) for row in poller.messages[-1].rows] == later
+    assert [(alert.kind, alert.subject) for alert in poller.messages[-1].alerts] == later
 
 
 def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> None:
@@ -385,7 +392,7 @@ def test_delayed_notification_names_alerts_that_have_just_ended(poller: Incident
     poller.wait(10)
     poller.broken = False
     assert poller.wait(RESOLVE_S) == ["firing www: all-down", "resolved www: all-down"]
-    assert [row.subject for row in poller.messages[0].rows] == ["www"]
+    assert [alert.subject for alert in poller.messages[0].alerts] == ["www"]
 
 
 @pytest.mark.parametrize("delay_s", [10, 2 * RESOLVE_S])
@@ -398,7 +405,9 @@ def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, de
     poller.wait(delay_s)
     poller.broken = False
     poller.wait(700)
-    page, reminder = ([row.sentence for row in one.rows] for one in poller.messages)
+    page, reminder = (
+        [alert.sentence for alert in notification.alerts] for notification in poller.messages
+    )
     assert page == ["example.org: zone-error", ended]
     assert reminder == ["example.org: zone-error"]
 
@@ -411,17 +420,17 @@ def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(poller: Inci
     poller.wait(10)
     poller.broken = False
     poller.wait(1)
-    assert [row.severity for row in poller.messages[0].rows] == ["critical"]
+    assert [alert.severity for alert in poller.messages[0].alerts] == ["critical"]
 
 
 def test_next_leader_names_the_ended_alert_of_an_undelivered_title(poller: IncidentPoller) -> None:
     poller.broken = True
     poller.begin(DOWN, ZONE)
     poller.wait(30)
-    later = IncidentPoller(poller.log.incidents)
-    later.begin(ZONE)
-    later.wait(1)
-    assert [(row.kind, row.subject) for row in later.messages[0].rows] == [ZONE, DOWN]
+    new_poller = IncidentPoller(poller.log.incidents)
+    new_poller.begin(ZONE)
+    new_poller.wait(1)
+    assert [(alert.kind, alert.subject) for alert in new_poller.messages[0].alerts] == [ZONE, DOWN]
 
 
 def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
@@ -430,12 +439,14 @@ def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
     poller.broken = True
     poller.begin(DOWN)
     poller.wait(30)
-    (message,) = poller.log.due(poller.now)
-    later = IncidentPoller(poller.log.incidents)
-    assert later.wait(1) == ["firing www: all-down"]
-    assert later.messages[0].id == message.id
-    assert [row[:5] for row in later.messages[0].rows] == [row[:5] for row in message.rows]
-    assert build_payload(later.messages[0], "b", 0.0)["text"].splitlines()[:2] == [
+    (message,) = poller.log.due_messages(poller.now)
+    new_poller = IncidentPoller(poller.log.incidents)
+    assert new_poller.wait(1) == ["firing www: all-down"]
+    assert new_poller.messages[0].id == message.id
+    assert [alert[:5] for alert in new_poller.messages[0].alerts] == [
+        alert[:5] for alert in message.alerts
+    ]
+    assert build_payload(new_poller.messages[0], "b", 0.0)["text"].splitlines()[:2] == [
         "critical: all endpoints down (www) [b]",
         "  www: all-down",
     ]
@@ -445,11 +456,13 @@ def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> Non
     poller.broken = True
     poller.begin(ZONE, severity="warning")
     poller.wait(WARNING_S)
-    (warning,) = poller.log.due(poller.now)
+    (warning,) = poller.log.due_messages(poller.now)
     poller.begin(ZONE)
     poller.wait(CRITICAL_S)
-    poller.log.delivered(warning, poller.now)
-    assert [one.incident.severity for one in poller.log.due(poller.now)] == ["critical"]
+    poller.log.record_delivery(warning, poller.now)
+    assert [
+        notification.incident.severity for notification in poller.log.due_messages(poller.now)
+    ] == ["critical"]
 
 
 def test_only_critical_incidents_are_repeated_and_only_on_request(poller: IncidentPoller) -> None:
@@ -459,8 +472,11 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
     poller.remind_s = 600
     assert poller.wait(700) == ["firing www: all-down"] * 2
     first, _, *reminders = poller.messages
-    assert all(one.is_reminder and one.incident.id == first.incident.id for one in reminders)
-    assert len({one.id for one in poller.messages}) == 4
+    assert all(
+        notification.is_reminder and notification.incident.id == first.incident.id
+        for notification in reminders
+    )
+    assert len({notification.id for notification in poller.messages}) == 4
 
 
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
@@ -476,25 +492,32 @@ def test_incident_of_an_older_release_continues_and_resolves() -> None:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int) -> None:
-    chance = random.Random(seed)
+    rng = random.Random(seed)
     poller, since = IncidentPoller(), {}
     kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")
     for _ in range(300):
-        key = (chance.choice(kinds), chance.choice(subjects))
+        key = (rng.choice(kinds), rng.choice(subjects))
         if key in poller.rows:
             poller.end(key)
         else:
-            poller.begin(key, severity=chance.choice(("critical", "warning")))
+            poller.begin(key, severity=rng.choice(("critical", "warning")))
             since[key] = poller.mono
-        poller.wait(chance.randint(1, 20))
-        told = {p[:2]: p[2] for one in poller.log.incidents for p in one.problems}
-        assert len(told) == sum(len(one.problems) for one in poller.log.incidents)
-        for key, row in poller.rows.items():
-            if row.severity == "critical" and poller.mono - since[key] >= CRITICAL_S:
-                assert "critical" in (told.get(key), told.get((key[0], "more")))
+        poller.wait(rng.randint(1, 20))
+        notified_severities = {
+            p[:2]: p[2] for incident in poller.log.incidents for p in incident.problems
+        }
+        assert len(notified_severities) == sum(
+            len(incident.problems) for incident in poller.log.incidents
+        )
+        for key, alert in poller.rows.items():
+            if alert.severity == "critical" and poller.mono - since[key] >= CRITICAL_S:
+                assert "critical" in (
+                    notified_severities.get(key),
+                    notified_severities.get((key[0], "more")),
+                )
     poller.rows.clear()
     poller.wait(RESOLVE_S)
-    states = {one.incident.id: one.state for one in poller.messages}
+    states = {notification.incident.id: notification.state for notification in poller.messages}
     assert set(states.values()) == {"resolved"}
 
 
@@ -514,7 +537,7 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
         "resolved www: all-down",
     ]
     page = poller.messages[0]
-    assert [(row.kind, row.subject) for row in page.rows] == [DOWN]
+    assert [(alert.kind, alert.subject) for alert in page.alerts] == [DOWN]
     assert "ended before it could be delivered" in build_payload(page, "a", 0.0)["text"]
 
 
@@ -531,7 +554,7 @@ def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
     poller.begin(("held-withdrawal", "www"), BLOCKED, part_of="192.0.2.1")
     separate = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
     assert poller.wait(300) == (separate if has_ended else ["firing www: failover-blocked"])
-    assert poller.messages[1].rows[0].kind == "outage"
+    assert poller.messages[1].alerts[0].kind == "outage"
     poller.rows.clear()
     poller.wait(RESOLVE_S)
     assert not poller.log.incidents

@@ -18,7 +18,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.hold_down import CRITICAL_S
 from dnslb.daemon.notify.incidents import GRACE_S, RESOLVE_S, Notification
-from dnslb.daemon.notify.notifier import FAILED, TRIES_MAX, AlertNotifier, Deliver
+from dnslb.daemon.notify.notifier import FAILURE_KIND, TRIES_MAX, AlertNotifier, Deliver
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.clock import FakeClock
@@ -54,14 +54,16 @@ class Member:
     error.
     """
 
-    def __init__(self, store: Store, own: Store, leads: bool, config: NotifyConfig | None) -> None:
+    def __init__(
+        self, store: Store, own_store: Store, leads: bool, config: NotifyConfig | None
+    ) -> None:
         self.leads = leads
         self.term = 1
         self.takes_s = 0.0
         self.attempts: list[Notification] = []
         self.error: str | None = None
         self.retry_after_s = 0.0
-        self.heard: list[str] = []
+        self.notifications: list[str] = []
         clock = FakeClock()
         self.status = Watchable(no_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, self._show)
@@ -72,10 +74,10 @@ class Member:
             clock,
             self.status,
             coordinator,
-            leads=lambda: self.leads,
-            own_store=own,
+            is_leader=lambda: self.leads,
+            own_store=own_store,
             alerts=self.alerts,
-            note=lambda kind, message, **fields: None,
+            record_event=lambda kind, message, **fields: None,
             make_delivery=self._make_delivery,
         )
         self.notifier.incidents.use_stored(store.state.incidents)
@@ -92,7 +94,7 @@ class Member:
         await trio.sleep(self.takes_s)
         if self.error is not None:
             return DeliveryFailure(self.error, self.retry_after_s)
-        self.heard.append(f"{message.state} {message.incident.summary}")
+        self.notifications.append(f"{message.state} {message.incident.summary}")
         return None
 
     @property
@@ -106,9 +108,9 @@ class Member:
 
 @asynccontextmanager
 async def running(
-    store: Store, own: Store, leads: bool = True, config: NotifyConfig | None = CONFIG
+    store: Store, own_store: Store, leads: bool = True, config: NotifyConfig | None = CONFIG
 ) -> AsyncIterator[Member]:
-    member = Member(store, own, leads, config)
+    member = Member(store, own_store, leads, config)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.notifier.run)
         yield member
@@ -116,34 +118,34 @@ async def running(
 
 
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
-    store, own = Store(), Store()
-    async with running(store, own) as first:
+    store, own_store = Store(), Store()
+    async with running(store, own_store) as first:
         first.begin(DOWN)
         await trio.sleep(2 * CRITICAL_S)
-        assert first.heard == ["firing all-down"]
-    async with running(store, own, leads=False) as second:
+        assert first.notifications == ["firing all-down"]
+    async with running(store, own_store, leads=False) as second:
         second.begin(DOWN, ("all-down", "api"))
         await trio.sleep(2 * CRITICAL_S)
-        assert second.heard == []
+        assert second.notifications == []
         second.leads = True
         await trio.sleep(2 * CRITICAL_S)
-        assert second.heard == ["firing all-down"]
+        assert second.notifications == ["firing all-down"]
         second.alerts.clear(*DOWN)
         await trio.sleep(GRACE_S + RESOLVE_S)
-        assert second.heard[1:] == ["resolved all-down"]
+        assert second.notifications[1:] == ["resolved all-down"]
 
 
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
-    store, own = Store(), Store()
+    store, own_store = Store(), Store()
     store.error = "no leader"
-    for heard in ["firing raft-no-leader"], []:
-        async with running(store, own, leads=False) as member:
+    for expected in ["firing raft-no-leader"], []:
+        async with running(store, own_store, leads=False) as member:
             member.begin(DOWN, NO_LEADER)
             await trio.sleep(GRACE_S)
-            assert member.heard == heard
-    async with running(store, own) as member:
+            assert member.notifications == expected
+    async with running(store, own_store) as member:
         await trio.sleep(GRACE_S + RESOLVE_S)
-        assert member.heard == ["resolved raft-no-leader"]
+        assert member.notifications == ["resolved raft-no-leader"]
 
 
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
@@ -153,19 +155,19 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
         member.error = "the command notify failed (1)"
         member.begin(DOWN)
         await trio.sleep(1000)
-        (row,) = (row for row in member.status.value.attention if row.kind == FAILED)
-        assert row.sentence.endswith("the command notify failed (1)")
-        assert [labels[3] for labels in member.series] == [DOWN[0], FAILED]
+        (alert,) = (alert for alert in member.status.value.attention if alert.kind == FAILURE_KIND)
+        assert alert.sentence.endswith("the command notify failed (1)")
+        assert [labels[3] for labels in member.series] == [DOWN[0], FAILURE_KIND]
         member.error = None
         await trio.sleep(17)
-        assert member.heard == ["firing all-down"]
-        assert {row.kind for row in member.status.value.attention} == {DOWN[0]}
+        assert member.notifications == ["firing all-down"]
+        assert {alert.kind for alert in member.status.value.attention} == {DOWN[0]}
         await trio.sleep(2 * RESOLVE_S)
         assert [labels[3] for labels in member.series] == [DOWN[0]]
         member.notifier.reconfigure(None)
         member.begin(("all-down", "api"))
         await trio.sleep(1000)
-        assert len(member.heard) == 1
+        assert len(member.notifications) == 1
 
 
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
@@ -175,9 +177,9 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
         await trio.sleep(2 * CRITICAL_S)
         member.error = None
         await trio.sleep(150)
-        assert member.heard == []
+        assert member.notifications == []
         await trio.sleep(60)
-        assert member.heard == ["firing all-down"]
+        assert member.notifications == ["firing all-down"]
 
 
 async def test_internal_error_raises_alert_without_stopping_daemon(
@@ -186,7 +188,7 @@ async def test_internal_error_raises_alert_without_stopping_daemon(
     async with running(Store(), Store()) as member:
         member.notifier.incidents.use_stored(None)
         await trio.sleep(10)
-        assert [row.kind for row in member.status.value.attention] == [FAILED]
+        assert [alert.kind for alert in member.status.value.attention] == [FAILURE_KIND]
 
 
 @pytest.mark.parametrize("config", [CONFIG, None])
@@ -223,7 +225,7 @@ async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock)
         member.alerts.clear("all-down", "api")
         assert len(member.series) == 2
         await trio.sleep(60)
-        assert member.heard == ["firing all-down"] * 2
+        assert member.notifications == ["firing all-down"] * 2
 
 
 async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockClock) -> None:
@@ -233,7 +235,7 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
         for count, name in enumerate(("www", "api"), 1):
             member.begin(("all-down", name))
             await trio.sleep(CRITICAL_S + 2)
-            assert len(member.heard) == count
+            assert len(member.notifications) == count
 
 
 async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
@@ -244,7 +246,7 @@ async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
         await trio.sleep(60)
         store.error = None
         await trio.sleep(12)
-        assert [one.unsent for one in store.state.incidents] == [0]
+        assert [incident.unsent for incident in store.state.incidents] == [0]
 
 
 @pytest.mark.long
@@ -260,10 +262,12 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
         await trio.sleep(1000)
         member.begin(("all-down", "api"))
         await trio.sleep(CRITICAL_S + 2)
-        assert "firing" in [one.state for one in member.attempts[-2:]]
+        assert "firing" in [notification.state for notification in member.attempts[-2:]]
         await trio.sleep(TRIES_MAX * 300)
-        assert sum(one.state == "resolved" for one in member.attempts) == TRIES_MAX
-        assert [one.subject for one in store.state.incidents] == ["api"]
+        assert (
+            sum(notification.state == "resolved" for notification in member.attempts) == TRIES_MAX
+        )
+        assert [incident.subject for incident in store.state.incidents] == ["api"]
 
 
 async def test_alert_is_notified_although_the_leader_keeps_changing(
@@ -274,7 +278,7 @@ async def test_alert_is_notified_although_the_leader_keeps_changing(
         for _ in range(8):
             await trio.sleep(4)
             member.leads = not member.leads
-        assert member.heard == ["firing all-down"]
+        assert member.notifications == ["firing all-down"]
 
 
 @pytest.mark.parametrize("leads", [True, False])
@@ -293,7 +297,7 @@ async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: Mo
     async with running(Store(), Store(), leads=False) as member:
         member.begin(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_S + 2)
-        assert member.heard == ["firing resigned"]
+        assert member.notifications == ["firing resigned"]
 
 
 async def test_replicas_share_one_incident_which_only_the_leader_resolves(
@@ -319,9 +323,9 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
                 await trio.sleep(5)
                 second.notifier.incidents.use_stored(store.state.incidents)
             assert first.series == second.series == []
-        assert first.heard == ["firing kubernetes", "resolved kubernetes"] * 2
-        assert second.heard == ["firing kubernetes"] * 2
-        assert len({one.id for one in first.attempts}) == 4
+        assert first.notifications == ["firing kubernetes", "resolved kubernetes"] * 2
+        assert second.notifications == ["firing kubernetes"] * 2
+        assert len({notification.id for notification in first.attempts}) == 4
 
 
 async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolves(
@@ -333,7 +337,7 @@ async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolv
         for known in (member.notifier.incidents.own.incidents, ()):
             member.notifier.incidents.use_stored(known)
             await trio.sleep(CRITICAL_S + 3)
-        assert member.heard == ["firing kubernetes"] * 2
+        assert member.notifications == ["firing kubernetes"] * 2
 
 
 async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
@@ -351,9 +355,9 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
         await trio.sleep(GRACE_S)
         second.alerts.clear(*LEASE)
         await trio.sleep(RESOLVE_S + 3)
-    assert first.heard == ["firing kubernetes"]
-    assert second.heard == ["firing kubernetes", "resolved kubernetes"]
-    assert len({one.incident.id for one in first.attempts + second.attempts}) == 1
+    assert first.notifications == ["firing kubernetes"]
+    assert second.notifications == ["firing kubernetes", "resolved kubernetes"]
+    assert len({notification.incident.id for notification in first.attempts + second.attempts}) == 1
 
 
 async def test_fenced_out_replica_resolves_its_page_when_it_stops(
@@ -364,7 +368,7 @@ async def test_fenced_out_replica_resolves_its_page_when_it_stops(
         await trio.sleep(CRITICAL_S + 2)
         member.notifier.stop()
         await member.notifier.resolve_orphans()
-    assert member.heard == ["firing resigned", "resolved resigned"]
+    assert member.notifications == ["firing resigned", "resolved resigned"]
 
 
 @pytest.mark.parametrize("regains_lease", [True, False])
@@ -382,14 +386,17 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
         await first.notifier.resolve_orphans()
     async with running(store, Store()) as second:
         await trio.sleep(GRACE_S + 3)
-    assert first.heard + second.heard == ["firing kubernetes", "resolved kubernetes"]
-    assert len({one.incident.id for one in first.attempts + second.attempts}) == 1
-    assert bool(second.heard) == regains_lease
+    assert first.notifications + second.notifications == [
+        "firing kubernetes",
+        "resolved kubernetes",
+    ]
+    assert len({notification.incident.id for notification in first.attempts + second.attempts}) == 1
+    assert bool(second.notifications) == regains_lease
 
 
-@pytest.mark.parametrize(("fails_for_s", "heard"), [(3000, 2), (3 * TRIES_MAX * 300, 0)])
+@pytest.mark.parametrize(("fails_for_s", "message_count"), [(3000, 2), (3 * TRIES_MAX * 300, 0)])
 async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
-    autojump_clock: MockClock, fails_for_s: float, heard: int
+    autojump_clock: MockClock, fails_for_s: float, message_count: int
 ) -> None:
     store = Store()
     async with running(store, Store()) as member:
@@ -400,5 +407,5 @@ async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
         await trio.sleep(fails_for_s)
         member.error = None
         await trio.sleep(310)
-        assert member.heard == ["firing all-down", "resolved all-down"][:heard]
+        assert member.notifications == ["firing all-down", "resolved all-down"][:message_count]
         assert store.state.incidents == ()

@@ -33,30 +33,30 @@ class NotifyingController:
 
     def wait(self, seconds, delivers=True):
         """Return the state and title of each incident's message within ``seconds``."""
-        sim, sent = self.sim, []
+        sim, messages = self.sim, []
         for second in range(round(seconds)):
             if second % 30 == 0:
                 sim.vote_all({})
             sim.wait(1)
-            rows = link_to_root_causes(sim.status.attention, sim.status.zones)
-            self.log.update(problems_in(replace(sim.status, attention=tuple(rows))), sim.now)
-            for message in list(self.log.due(sim.now)) if delivers else ():
-                self.log.delivered(message, sim.now)
-                sent.append(f"{message.state} {message.incident.title}")
-        return sent
+            alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
+            self.log.update(problems_in(replace(sim.status, attention=tuple(alerts))), sim.now)
+            for message in list(self.log.due_messages(sim.now)) if delivers else ():
+                self.log.record_delivery(message, sim.now)
+                messages.append(f"{message.state} {message.incident.title}")
+        return messages
 
     def watch(self, seconds, leads=True):
         """Return the text of each message about failovers within ``seconds``."""
-        sent = []
+        messages = []
         self.sim.vote_all({})
         for _ in range(round(seconds)):
-            self.failovers.observe(self.sim.status, leads=leads)
+            self.failovers.observe(self.sim.status, is_leader=leads)
             self.sim.wait(1)
-            if message := self.failovers.due(self.sim.now):
+            if message := self.failovers.due_message(self.sim.now):
                 self.events.append(build_payload(message, "one", 0.0))
-                sent.append(self.events[-1]["text"])
-                self.failovers.done(self.sim.now)
-        return sent
+                messages.append(self.events[-1]["text"])
+                self.failovers.finish_message(self.sim.now)
+        return messages
 
 
 def at(site, address):
@@ -69,8 +69,8 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     )
     for address in (A, C):  # These chain the third failure to the first.
         notifier.sim.vote_all({address: "down"})
-        sent = notifier.wait(7)
-    assert sent == [f"firing outage ({WWW})"]
+        messages = notifier.wait(7)
+    assert messages == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({B: "down"})
     assert notifier.wait(10) == [f"firing outage ({API})"]
     notifier.sim.vote_all({A: "up"})
@@ -132,9 +132,9 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
     notifier.wait(20, delivers=False)
     notifier.sim.vote_all({B: "up"})
     notifier.wait(20, delivers=False)
-    (message,) = notifier.log.due(notifier.sim.now)
-    assert message.rows[0].severity == "critical"
-    assert message.rows[0].sentence.startswith(f"{WWW} is down")
+    (message,) = notifier.log.due_messages(notifier.sim.now)
+    assert message.alerts[0].severity == "critical"
+    assert message.alerts[0].sentence.startswith(f"{WWW} is down")
 
 
 def test_site_that_fails_gradually_is_one_incident():
@@ -142,14 +142,14 @@ def test_site_that_fails_gradually_is_one_incident():
     notifier = NotifyingController(
         *(balancer(f"n{i}.example.org", at("fra", a)) for i, a in enumerate(addresses))
     )
-    sent = []
+    messages = []
     for address in addresses:
         notifier.sim.vote_all({address: "down"})
-        sent += notifier.wait(7)
-    sent += notifier.wait(70)
+        messages += notifier.wait(7)
+    messages += notifier.wait(70)
     notifier.sim.vote_all("up")
     title = "outage (n0.example.org and n1.example.org)"
-    assert sent + notifier.wait(RESOLVE_S + 10) == [f"firing {title}", f"resolved {title}"]
+    assert messages + notifier.wait(RESOLVE_S + 10) == [f"firing {title}", f"resolved {title}"]
 
 
 def test_page_does_not_wait_for_a_site_that_failed_earlier():
@@ -165,8 +165,8 @@ def test_page_does_not_wait_for_a_site_that_failed_earlier():
 
 
 def test_new_outage_pages_while_more_names_are_down_than_are_listed():
-    many = [balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
-    notifier = NotifyingController(*many, balancer(WWW, C))
+    lbs = [balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
+    notifier = NotifyingController(*lbs, balancer(WWW, C))
     notifier.sim.vote_all({A: "down", B: "down"})
     assert notifier.wait(30) == ["firing outage (n000.example.org and other names)"]
     notifier.sim.vote_all({C: "down"})
@@ -178,15 +178,15 @@ def test_new_outage_pages_while_more_names_are_down_than_are_listed():
 
 
 def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
-    held = balancer(API, A, B, C, max_withdraw=0.0)
-    notifier = NotifyingController(held, balancer(WWW, A), guard=GuardSettings(1.0))
+    held_lb = balancer(API, A, B, C, max_withdraw=0.0)
+    notifier = NotifyingController(held_lb, balancer(WWW, A), guard=GuardSettings(1.0))
     notifier.sim.vote_all({A: "down"})
     assert notifier.wait(70) == [f"firing outage ({WWW})"]
 
 
 def test_title_omits_a_name_whose_withdrawal_is_not_held():
-    held = balancer(WWW, A, B, C, max_withdraw=0.0)
-    notifier = NotifyingController(held, balancer(API, A, B, C, D), guard=GuardSettings(1.0))
+    held_lb = balancer(WWW, A, B, C, max_withdraw=0.0)
+    notifier = NotifyingController(held_lb, balancer(API, A, B, C, D), guard=GuardSettings(1.0))
     notifier.sim.vote_all({A: "down"})
     assert notifier.wait(70) == [f"firing withdrawal held ({WWW})"]
 
@@ -234,7 +234,7 @@ def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     assert notifier.watch(INTERVAL_S_MIN) == [f"failover of {WWW} A: withdrew {A} [one]"]
     notifier.sim.vote_all({A: "up"})
     assert notifier.watch(INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
-    assert [(one["state"], one["severity"], one["title"]) for one in notifier.events] == [
+    assert [(event["state"], event["severity"], event["title"]) for event in notifier.events] == [
         ("event", "info", f"failover ({WWW})"),
         ("event", "info", f"recovery ({WWW})"),
     ]

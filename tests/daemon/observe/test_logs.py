@@ -28,9 +28,9 @@ def text_of(
 def test_text_format_has_time_level_message_and_fields() -> None:
     stream = text_of()
     log.warning("zone %s is held", "example.org", extra={"fields": {"held": 3, "by": "guard"}})
-    at, _, rest = stream.getvalue().partition(" ")
-    assert at.endswith("Z")
-    assert len(at) == len("2026-01-31T12:00:00.000Z")
+    timestamp, _, rest = stream.getvalue().partition(" ")
+    assert timestamp.endswith("Z")
+    assert len(timestamp) == len("2026-01-31T12:00:00.000Z")
     assert rest == "warning zone example.org is held held=3 by=guard\n"
 
 
@@ -92,10 +92,10 @@ def test_a_traceback_is_indented() -> None:
         raise ValueError("x")
     except ValueError:
         log.exception("broken")
-    first, *below = stream.getvalue().splitlines()
+    first, *traceback_lines = stream.getvalue().splitlines()
     assert first.endswith("error broken")
-    assert below
-    assert all(line.startswith("    ") for line in below)
+    assert traceback_lines
+    assert all(line.startswith("    ") for line in traceback_lines)
 
 
 def test_debug_and_library_info_records_are_hidden_by_default() -> None:
@@ -130,8 +130,8 @@ def test_journald_gets_priority_prefixes_and_no_timestamps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_json: bool
 ) -> None:
     with (tmp_path / "journal").open("w") as stream:
-        at = os.fstat(stream.fileno())
-        monkeypatch.setenv("JOURNAL_STREAM", f"{at.st_dev}:{at.st_ino}")
+        file_stat = os.fstat(stream.fileno())
+        monkeypatch.setenv("JOURNAL_STREAM", f"{file_stat.st_dev}:{file_stat.st_ino}")
         set_up_logging(debug=True, as_json=as_json, stream=stream)
         try:
             raise ValueError("of no use")

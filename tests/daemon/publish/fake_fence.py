@@ -6,7 +6,7 @@ import trio
 
 from dnslb.model.election.lease import FencingToken, Takeover
 
-OURS = FencingToken("owner", 100, 3, "n1")
+OUR_TOKEN = FencingToken("owner", 100, 3, "n1")
 
 
 class FakeFence:
@@ -27,7 +27,7 @@ class FakeFence:
     ) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
         self.held = token
-        self.told.append(how.over)
+        self.told.append(how.previous_owner)
         return ()
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:

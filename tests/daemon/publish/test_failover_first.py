@@ -22,7 +22,7 @@ from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter, RequestPriori
 from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.call_order import (
     CURRENT_TURN,
-    GIVE_WAY_S_MAX,
+    YIELD_S_MAX,
     JobQueue,
     Rank,
     Turn,
@@ -32,7 +32,7 @@ from dnslb.providers.exec.provider import ExecProvider
 from tests.daemon.sample_data import lease
 
 ZONE = "example.org"
-OTHERS = [f"zone{number:02}.example" for number in range(30)]
+OTHER_ZONES = [f"zone{index:02}.example" for index in range(30)]
 
 
 @dataclass
@@ -47,11 +47,15 @@ class Script(DnsCommand):
         super().__init__("script")
 
     async def run(self, arguments: Sequence[str]) -> CapturedOutput:
-        verb, zone, name, *rest = arguments
-        self.calls.append(f"get {zone}" if verb == "get" else f"set {name.partition('.')[0]}")
+        operation, zone, name, *rest = arguments
+        self.calls.append(f"get {zone}" if operation == "get" else f"set {name.partition('.')[0]}")
         await trio.sleep(self.call_s)
-        if verb == "get":
-            lines = (f"{n} 60 A {one}\n" for n in (name, *rest) for one in self.records.get(n, ()))
+        if operation == "get":
+            lines = (
+                f"{n} 60 A {address}\n"
+                for n in (name, *rest)
+                for address in self.records.get(n, ())
+            )
             return CapturedOutput(0, "".join(lines).encode(), b"")
         if name.startswith("bad"):
             return CapturedOutput(1, b"", b"rejected")
@@ -66,18 +70,18 @@ class Daemon:
     events: list[Event]
 
     def outcome_of(self, plan: Plan) -> WriteOutcome:
-        ended = (one.outcome for one in self.events if isinstance(one, WriteEnded))
-        return next(outcome for outcome in ended if outcome.plan == plan)
+        outcomes = (event.outcome for event in self.events if isinstance(event, WriteEnded))
+        return next(outcome for outcome in outcomes if outcome.plan == plan)
 
 
 @asynccontextmanager
 async def running(suffix: str = "") -> AsyncIterator[Daemon]:
     script, clock, events = Script(), FakeClock(), list[Event]()
-    bundle = ProviderBundle(ExecProvider(script, [ZONE, *OTHERS], "x", ownership=False))
+    bundle = ProviderBundle(ExecProvider(script, [ZONE, *OTHER_ZONES], "x", ownership=False))
     gate = WriteGate(clock)
     gate.set_lease(lease())
     context = WorkerContext(with_name_mapping(bundle, "p").provider, gate, clock, events.append)
-    workers = {zone: ZoneWorker(zone + suffix, context) for zone in (ZONE, *OTHERS)}
+    workers = {zone: ZoneWorker(zone + suffix, context) for zone in (ZONE, *OTHER_ZONES)}
     async with trio.open_nursery() as nursery:
         for worker in workers.values():
             nursery.start_soon(worker.run)
@@ -85,14 +89,14 @@ async def running(suffix: str = "") -> AsyncIterator[Daemon]:
         nursery.cancel_scope.cancel()
 
 
-def creating(*labels: str, zone: str = ZONE) -> Plan:
+def creation_plan(*labels: str, zone: str = ZONE) -> Plan:
     keys = (RRsetKey(f"{label}.{zone}", "A") for label in labels)
     changes = (Change(key, None, RRset(key, 60, ("192.0.2.1",)), "", "health") for key in keys)
     return Plan(zone, tuple(changes), lease().term)
 
 
 def failover(*labels: str, zone: str = ZONE) -> Plan:
-    return replace(creating(*labels, zone=zone), is_failover=True)
+    return replace(creation_plan(*labels, zone=zone), is_failover=True)
 
 
 def results(outcome: WriteOutcome) -> dict[str, str]:
@@ -108,14 +112,14 @@ def results(outcome: WriteOutcome) -> dict[str, str]:
 async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
     autojump_clock: MockClock, after_s: float
 ) -> None:
-    backlog = creating(*(f"app{number}" for number in range(30)))
+    backlog = creation_plan(*(f"app{index}" for index in range(30)))
     async with running() as daemon:
         daemon.workers[ZONE].apply_nowait(backlog)
         await trio.sleep(after_s)
-        before = len(daemon.script.calls)
+        call_count = len(daemon.script.calls)
         daemon.workers[ZONE].apply_nowait(failover("www"))
         await trio.sleep(60)
-    *waited, own_set, _ = daemon.script.calls[before:]
+    *waited, own_set, _ = daemon.script.calls[call_count:]
     assert own_set == "set www"
     assert waited in ([f"get {ZONE}"] * 2, [f"get {ZONE}"] * 3)
     expected = {
@@ -129,33 +133,33 @@ async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
 async def test_failover_is_not_interrupted_by_a_newer_one_that_repeats_it(
     autojump_clock: MockClock, newer: str
 ) -> None:
-    first = failover("a", "b")
+    first_plan = failover("a", "b")
     async with running() as daemon:
-        daemon.workers[ZONE].apply_nowait(first)
+        daemon.workers[ZONE].apply_nowait(first_plan)
         await trio.sleep(1.5)
         daemon.workers[ZONE].apply_nowait(failover(*newer))
         await trio.sleep(60)
-    assert results(daemon.outcome_of(first)) == {"a": "written", "b": "written"}
+    assert results(daemon.outcome_of(first_plan)) == {"a": "written", "b": "written"}
 
 
 @pytest.mark.parametrize("call_s", [0.1, 1.0], ids=["newer plan", "slow"])
 async def test_write_ends_after_a_batch_if_it_is_outdated_or_slow(
     autojump_clock: MockClock, call_s: float
 ) -> None:
-    backlog = creating(*(f"app{number}" for number in range(30)))
+    backlog = creation_plan(*(f"app{index}" for index in range(30)))
     async with running() as daemon:
         daemon.script.call_s = call_s
         daemon.workers[ZONE].apply_nowait(backlog)
         await trio.sleep(0.25)
         if call_s < 1:
-            daemon.workers[ZONE].apply_nowait(creating("newer"))
+            daemon.workers[ZONE].apply_nowait(creation_plan("newer"))
         await trio.sleep(60)
     assert [*results(daemon.outcome_of(backlog)).values()] == ["written"] * 10 + ["gated"] * 20
 
 
 @pytest.mark.parametrize("suffix", ["", "@p"])
 async def test_each_failed_set_has_its_own_error(autojump_clock: MockClock, suffix: str) -> None:
-    plan = creating("bad1", "good", "bad2", zone=ZONE + suffix)
+    plan = creation_plan("bad1", "good", "bad2", zone=ZONE + suffix)
     async with running(suffix) as daemon:
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(60)
@@ -173,35 +177,35 @@ async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
     autojump_clock: MockClock, ahead: int
 ) -> None:
     """Otherwise the controller sees an untried change, and repeats the write without back-off."""
-    old, new = RRsetKey(f"bad.{ZONE}", "A"), RRsetKey(f"bad.{ZONE}", "AAAA")
-    others = creating(*(f"app{number}" for number in range(ahead)))
+    old_key, new_key = RRsetKey(f"bad.{ZONE}", "A"), RRsetKey(f"bad.{ZONE}", "AAAA")
+    others = creation_plan(*(f"app{index}" for index in range(ahead)))
     move = (
-        Change(old, RRset(old, 60, ("192.0.2.1",)), None, "", "health", "it is down"),
-        Change(new, None, RRset(new, 60, ("2001:db8::1",)), "", "health"),
+        Change(old_key, RRset(old_key, 60, ("192.0.2.1",)), None, "", "health", "it is down"),
+        Change(new_key, None, RRset(new_key, 60, ("2001:db8::1",)), "", "health"),
     )
     plan = replace(others, changes=(*others.changes, *move))
     async with running() as daemon:
-        daemon.script.records[old.name] = ["192.0.2.1"]
+        daemon.script.records[old_key.name] = ["192.0.2.1"]
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(60)
     failed = daemon.outcome_of(plan).parts()[-1]
-    assert failed.plan.keys == {old, new}
+    assert failed.plan.keys == {old_key, new_key}
     assert failed.result.is_isolated
 
 
 async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
     autojump_clock: MockClock,
 ) -> None:
-    plan = creating("a", "b")
+    plan = creation_plan("a", "b")
     async with running() as daemon:
         daemon.workers[ZONE].apply_nowait(plan)
         await trio.sleep(2.5)
-        daemon.workers[OTHERS[0]].apply_nowait(failover("www", zone=OTHERS[0]))
+        daemon.workers[OTHER_ZONES[0]].apply_nowait(failover("www", zone=OTHER_ZONES[0]))
         await trio.sleep(1)
         daemon.workers[ZONE].recall_nowait()
         await trio.sleep(60)
         assert results(daemon.outcome_of(plan)) == {"a": "written", "b": "gated"}
-        daemon.workers[ZONE].apply_nowait(creating("c"))
+        daemon.workers[ZONE].apply_nowait(creation_plan("c"))
         await trio.sleep(60)
     assert f"c.{ZONE}" in daemon.script.records
 
@@ -211,32 +215,32 @@ async def test_other_zones_make_no_call_during_a_failover(
     autojump_clock: MockClock, job: str
 ) -> None:
     async with running() as daemon:
-        for zone in OTHERS:
-            daemon.workers[zone].apply_nowait(creating("new", zone=zone))
+        for zone in OTHER_ZONES:
+            daemon.workers[zone].apply_nowait(creation_plan("new", zone=zone))
         await trio.sleep(0.1)
         if job == "read":
             daemon.workers[ZONE].read_nowait(ReadZone(ZONE, frozenset({f"www.{ZONE}"})))
         await trio.sleep(0.4)
-        before = len(daemon.script.calls)
+        call_count = len(daemon.script.calls)
         if job == "read":
             daemon.workers[ZONE].expedite_nowait()
             await trio.sleep(1.01)
-            assert [type(one) for one in daemon.events] == [ZoneRead]
+            assert [type(event) for event in daemon.events] == [ZoneRead]
         daemon.workers[ZONE].apply_nowait(failover("www"))
         await trio.sleep(60)
-    own = [*[f"get {ZONE}"] * (3 if job == "read" else 2), "set www"]
-    assert daemon.script.calls[before:][: len(own)] == own
-    assert len(daemon.script.records) == len(OTHERS) + 1
+    own_calls = [*[f"get {ZONE}"] * (3 if job == "read" else 2), "set www"]
+    assert daemon.script.calls[call_count:][: len(own_calls)] == own_calls
+    assert len(daemon.script.records) == len(OTHER_ZONES) + 1
 
 
 async def test_other_zones_finish_while_failovers_never_end(autojump_clock: MockClock) -> None:
-    plan = creating("new", zone=OTHERS[0])
+    plan = creation_plan("new", zone=OTHER_ZONES[0])
     async with running() as daemon:
-        for number in range(int(GIVE_WAY_S_MAX) + 5):
-            daemon.workers[ZONE].apply_nowait(failover(f"flapping{number}"))
+        for index in range(int(YIELD_S_MAX) + 5):
+            daemon.workers[ZONE].apply_nowait(failover(f"flapping{index}"))
             await trio.sleep(1)
-            if number == 0:
-                daemon.workers[OTHERS[0]].apply_nowait(plan)
+            if index == 0:
+                daemon.workers[OTHER_ZONES[0]].apply_nowait(plan)
         await trio.sleep(0.5)
         assert results(daemon.outcome_of(plan)) == {"new": "written"}
 
@@ -249,20 +253,20 @@ async def test_job_that_becomes_a_failover_overtakes_others_at_the_rate_limit(
     budget, permits = CallBudget("The service", RateLimit(1, 1.0)), AutoDnsRateLimiter(1.0)
     turns = [Turn(queue) for _ in range(6)]
 
-    async def call(number: int) -> None:
-        CURRENT_TURN.set(turns[number])
-        await trio.sleep(number / 100)
-        async with queue.slot(turns[number]):
+    async def call(index: int) -> None:
+        CURRENT_TURN.set(turns[index])
+        await trio.sleep(index / 100)
+        async with queue.slot(turns[index]):
             if limiter == "hosted":
                 await budget.spend()
             else:
                 with await permits.acquire(RequestPriority.UNREAD) as permit:
-                    assert permit.use()
-            order.append(number)
+                    assert permit.consume()
+            order.append(index)
 
     async with trio.open_nursery() as nursery:
-        for number in range(len(turns)):
-            nursery.start_soon(call, number)
+        for index in range(len(turns)):
+            nursery.start_soon(call, index)
         await trio.sleep(0.5)
         queue.rerank(turns[5], Rank.FAILOVER)
     assert order[:2] == [0, 5]

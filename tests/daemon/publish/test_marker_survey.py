@@ -45,7 +45,7 @@ def token(epoch: int, owner_id: str = "ours") -> FencingToken:
     return FencingToken(owner_id, epoch, 3, "n")
 
 
-def at(markers: Markers) -> ProviderBundle:
+def bundle_with(markers: Markers) -> ProviderBundle:
     return ProviderBundle(ScriptedProvider(zones=("a.example", "b.example", "c.example")), markers)
 
 
@@ -53,13 +53,13 @@ async def test_highest_own_epoch_is_returned_and_each_zone_is_read_once(
     autojump_clock: MockClock,
 ) -> None:
     markers = Markers(a=token(70), b=token(90, "theirs"), c=None)
-    assert await newest_epoch(at(markers), "ours", NAMES) == 70
+    assert await newest_epoch(bundle_with(markers), "ours", NAMES) == 70
     assert sorted(markers.read_zones) == ["a.example", "b.example", "c.example"]
 
 
 async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
     markers = Markers(a=token(70), c=token(80))
-    bundle = at(markers)
+    bundle = bundle_with(markers)
     assert await newest_epoch(bundle, "ours", NAMES) == 80
     assert isinstance(bundle.provider, ScriptedProvider)
     bundle.provider.find_errors.extend([ProviderTemporary("slow down")] * len(NAMES))
@@ -70,7 +70,7 @@ async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClo
     markers = Markers(a=token(70), b=token(90))
     markers.slow_s["b.example"] = math.inf
     began_at = trio.current_time()
-    assert await newest_epoch(at(markers), "ours", NAMES) == 70
+    assert await newest_epoch(bundle_with(markers), "ours", NAMES) == 70
     assert trio.current_time() - began_at == pytest.approx(SURVEY_S_MAX)
 
 

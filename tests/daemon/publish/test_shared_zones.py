@@ -13,38 +13,38 @@ from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence, with_
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken, Takeover
-from tests.daemon.publish.fake_fence import OURS, FakeFence
+from tests.daemon.publish.fake_fence import OUR_TOKEN, FakeFence
 from tests.doubles.memory_provider import MemoryProvider
 
-NEXT = FencingToken("owner", 100, 4, "n1")
+NEXT_TOKEN = FencingToken("owner", 100, 4, "n1")
 
 
 def fences(*markers: FakeFence) -> list[DuplicateZoneFence]:
-    looks = defaultdict[str, trio.Lock](trio.Lock)
-    return [DuplicateZoneFence(marker, looks, lambda zone: True, {}) for marker in markers]
+    locks = defaultdict[str, trio.Lock](trio.Lock)
+    return [DuplicateZoneFence(marker, locks, lambda zone: True, {}) for marker in markers]
 
 
 async def test_of_two_providers_that_lead_to_one_zone_only_one_writes() -> None:
     marker = FakeFence(None)
-    refused: list[str] = []
+    refused_zones: list[str] = []
 
     async def take(fence: DuplicateZoneFence, zone: str, token: FencingToken) -> None:
         try:
             await fence.take(zone, token)
         except ProviderRefusal:
-            refused.append(zone)
+            refused_zones.append(zone)
 
     one, other = fences(marker, marker)
-    for token in (OURS, NEXT):
+    for token in (OUR_TOKEN, NEXT_TOKEN):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take, one, "z", token)
             nursery.start_soon(take, other, "z@b", token)
-    assert len(refused) == 2
-    assert len(set(refused)) == 1
+    assert len(refused_zones) == 2
+    assert len(set(refused_zones)) == 1
 
 
 async def test_two_zones_of_one_name_are_both_taken_even_after_a_lost_response() -> None:
-    class Lossy(FakeFence):
+    class LossyFence(FakeFence):
         async def take(
             self, zone: str, token: FencingToken, how: Takeover = Takeover()
         ) -> tuple[str, ...]:
@@ -53,23 +53,23 @@ async def test_two_zones_of_one_name_are_both_taken_even_after_a_lost_response()
                 raise TimeoutError
             return ()
 
-    markers = FakeFence(None), Lossy(None)
+    markers = FakeFence(None), LossyFence(None)
     one, other = fences(*markers)
-    await one.take("z", OURS)
+    await one.take("z", OUR_TOKEN)
     with pytest.raises(TimeoutError):
-        await other.take("z@b", OURS)
-    await other.take("z@b", OURS)
-    assert [marker.held for marker in markers] == [OURS, OURS]
+        await other.take("z@b", OUR_TOKEN)
+    await other.take("z@b", OUR_TOKEN)
+    assert [marker.held for marker in markers] == [OUR_TOKEN, OUR_TOKEN]
 
 
 async def test_own_marker_from_before_a_reload_is_not_attributed_to_another_provider() -> None:
-    marker, looks, known = (
+    marker, locks, known = (
         FakeFence(None),
         defaultdict[str, trio.Lock](trio.Lock),
         dict[str, bool](),
     )
-    await DuplicateZoneFence(marker, looks, lambda zone: False, known).take("z", OURS)
-    await DuplicateZoneFence(marker, looks, lambda zone: True, known).take("z@a", OURS)
+    await DuplicateZoneFence(marker, locks, lambda zone: False, known).take("z", OUR_TOKEN)
+    await DuplicateZoneFence(marker, locks, lambda zone: True, known).take("z@a", OUR_TOKEN)
     assert len(marker.told) == 2
 
 
@@ -77,7 +77,7 @@ async def test_removed_provider_finishes_its_write_and_starts_no_more() -> None:
     bundle = with_name_mapping(ProviderBundle(MemoryProvider({"example.org": ()})), "a")
     key = RRsetKey("www.example.org@a", "A")
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
-    write = await bundle.provider.prepare(Plan("example.org@a", (change,), 4), OURS)
+    write = await bundle.provider.prepare(Plan("example.org@a", (change,), 4), OUR_TOKEN)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(bundle.end_requests)
         await trio.testing.wait_all_tasks_blocked()

@@ -17,112 +17,115 @@ Clock = trio.testing.MockClock
 TOKEN = lease().token
 
 
-def resting(b: ZoneWorkerHarness, stored_s: float = 0.0) -> WriteDrain:
+def write_drain(harness: ZoneWorkerHarness, stored_s: float = 0.0) -> WriteDrain:
     async def wait_quiet() -> None:
         await trio.sleep(stored_s)
 
-    return WriteDrain(b.gate, wait_quiet)
+    return WriteDrain(harness.gate, wait_quiet)
 
 
 async def test_handover_finishes_current_write_and_blocks_new_ones(
     autojump_clock: Clock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=1)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=1)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.testing.wait_all_tasks_blocked()
-        workers = resting(b, stored_s=0.5)
-        began = trio.current_time()
+        workers = write_drain(harness, stored_s=0.5)
+        start_time = trio.current_time()
         await workers.quiesce(TOKEN)
-        assert trio.current_time() - began == 1.5, "written, and what came of it stored"
-        b.worker.apply_nowait(plan())
+        assert trio.current_time() - start_time == 1.5, "written, and what came of it stored"
+        harness.worker.apply_nowait(plan())
         await trio.sleep(5)
-        assert len(b.provider.sent) == 1
-        assert "handed over" in str(b.results[-1])
+        assert len(harness.provider.sent_plans) == 1
+        assert "handed over" in str(harness.results[-1])
         workers.resume(TOKEN)
-        b.worker.apply_nowait(plan())
+        harness.worker.apply_nowait(plan())
         await trio.sleep(5)
-        assert len(b.provider.sent) == 2
+        assert len(harness.provider.sent_plans) == 2
 
 
 async def test_handover_does_not_block_writes_under_another_token(autojump_clock: Clock) -> None:
-    async with zone_worker() as b:
-        await resting(b).quiesce(TOKEN)
-        b.gate.set_lease(lease(term=1))
-        b.worker.apply_nowait(plan(term=1))
+    async with zone_worker() as harness:
+        await write_drain(harness).quiesce(TOKEN)
+        harness.gate.set_lease(lease(term=1))
+        harness.worker.apply_nowait(plan(term=1))
         await trio.sleep(1)
-        assert len(b.provider.sent) == 1
+        assert len(harness.provider.sent_plans) == 1
 
 
 async def test_a_write_that_takes_too_long_is_cut_off(autojump_clock: Clock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=100)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=100)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.testing.wait_all_tasks_blocked()
-        began = trio.current_time()
-        await resting(b, stored_s=100).quiesce(TOKEN)
-        assert b.gate.under_way == 0
-        assert trio.current_time() - began < WRITE_S_MAX + 1
-        assert b.failure.kind == "unknown"
-        assert await finish_writes(b.gate)
+        start_time = trio.current_time()
+        await write_drain(harness, stored_s=100).quiesce(TOKEN)
+        assert harness.gate.in_flight_count == 0
+        assert trio.current_time() - start_time < WRITE_S_MAX + 1
+        assert harness.failure.kind == "unknown"
+        assert await finish_writes(harness.gate)
 
 
-async def stubborn(b: ZoneWorkerHarness, seconds: float) -> None:
+async def shielded_write(harness: ZoneWorkerHarness, seconds: float) -> None:
     """Start a write that ignores cancellation until its provider releases it."""
-    with b.gate.write_scope(TOKEN, 100), trio.CancelScope(shield=True):
+    with harness.gate.write_scope(TOKEN, 100), trio.CancelScope(shield=True):
         await trio.sleep(seconds)
 
 
 async def test_handover_returns_only_after_all_writes_have_ended(autojump_clock: Clock) -> None:
-    async with zone_worker() as b, trio.open_nursery() as nursery:
-        nursery.start_soon(stubborn, b, 10)
+    async with zone_worker() as harness, trio.open_nursery() as nursery:
+        nursery.start_soon(shielded_write, harness, 10)
         await trio.testing.wait_all_tasks_blocked()
-        began = trio.current_time()
-        await resting(b).quiesce(TOKEN)
-        assert b.gate.under_way == 0
-        assert trio.current_time() - began == 10
+        start_time = trio.current_time()
+        await write_drain(harness).quiesce(TOKEN)
+        assert harness.gate.in_flight_count == 0
+        assert trio.current_time() - start_time == 10
 
 
 async def test_shutdown_waits_briefly_for_aborted_write_and_reports_it(
     autojump_clock: Clock,
 ) -> None:
     for seconds, left in ((WRITE_S_MAX + CUT_OFF_S_MAX / 2, 0), (WRITE_S_MAX + 5, 1)):
-        async with zone_worker() as b, trio.open_nursery() as nursery:
-            nursery.start_soon(stubborn, b, seconds)
+        async with zone_worker() as harness, trio.open_nursery() as nursery:
+            nursery.start_soon(shielded_write, harness, seconds)
             await trio.testing.wait_all_tasks_blocked()
-            assert not await finish_writes(b.gate)
-            assert b.gate.under_way == left
+            assert not await finish_writes(harness.gate)
+            assert harness.gate.in_flight_count == left
 
 
 async def test_no_write_begins_that_no_majority_has_confirmed(autojump_clock: Clock) -> None:
-    async with zone_worker() as b:
-        answers: list[str | None] = ["not sent: no majority", None]
+    async with zone_worker() as harness:
+        responses: list[str | None] = ["not sent: no majority", None]
 
         async def confirm(plan: Plan) -> str | None:
             await trio.sleep(1)
-            return answers.pop(0)
+            return responses.pop(0)
 
-        b.worker._context = replace(b.worker._context, confirm=confirm)
-        b.worker.apply_nowait(plan())
+        harness.worker._context = replace(harness.worker._context, confirm=confirm)
+        harness.worker.apply_nowait(plan())
         await trio.sleep(2)
-        assert b.provider.sent == []
-        assert (b.failure.kind, b.failure.sentence) == ("gated", "not sent: no majority")
-        b.told.clear()
-        b.worker.apply_nowait(plan())
+        assert harness.provider.sent_plans == []
+        assert (harness.failure.kind, harness.failure.sentence) == (
+            "gated",
+            "not sent: no majority",
+        )
+        harness.events.clear()
+        harness.worker.apply_nowait(plan())
         await trio.sleep(2)
-        assert len(b.provider.sent) == 1
+        assert len(harness.provider.sent_plans) == 1
 
 
 async def test_lease_lost_during_leadership_confirmation_is_detected(
     autojump_clock: Clock,
 ) -> None:
-    async with zone_worker() as b:
+    async with zone_worker() as harness:
 
         async def confirm(plan: Plan) -> str | None:
             await trio.lowlevel.checkpoint()
-            b.gate.set_lease(None)
+            harness.gate.set_lease(None)
             return None
 
-        b.worker._context = replace(b.worker._context, confirm=confirm)
-        b.worker.apply_nowait(plan())
+        harness.worker._context = replace(harness.worker._context, confirm=confirm)
+        harness.worker.apply_nowait(plan())
         await trio.sleep(2)
-        assert b.failure.kind == "gated"
-        assert b.provider.sent == []
+        assert harness.failure.kind == "gated"
+        assert harness.provider.sent_plans == []

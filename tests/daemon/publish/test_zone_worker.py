@@ -36,7 +36,11 @@ from dnslb.model.dns.records import (
 )
 from dnslb.model.election.lease import Lease
 from dnslb.model.operator_commands import Pause
-from tests.daemon.publish.zone_worker_harness import OTHERS, ZoneWorkerHarness, zone_worker
+from tests.daemon.publish.zone_worker_harness import (
+    OTHER_ZONE_COUNT,
+    ZoneWorkerHarness,
+    zone_worker,
+)
 from tests.daemon.sample_data import ZONE, change, lease, plan
 from tests.doubles.zone_provider import ScriptedProvider
 
@@ -44,11 +48,11 @@ ONE_AT_ONCE = Capabilities(zones_at_once=1)
 
 
 async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
-    async with zone_worker() as b:
-        b.worker.read_nowait(ReadZone(ZONE, frozenset({"www.example.org"}), scan=True))
+    async with zone_worker() as harness:
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset({"www.example.org"}), scan=True))
         await trio.sleep(1)
-        (event,) = b.told
-        assert b.provider.calls == [f"scan {ZONE}"]
+        (event,) = harness.events
+        assert harness.provider.calls == [f"scan {ZONE}"]
         assert isinstance(event, ZoneRead)
         assert event.outcome.zone == ZONE
         assert not isinstance(event.outcome.result, Failure)
@@ -60,19 +64,19 @@ async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
 ) -> None:
     provider = ScriptedProvider(read_s=2.0)
     provider.read_errors.append(ProviderTemporary("the server is busy", 7.0))
-    async with zone_worker(provider) as b:
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+    async with zone_worker(provider) as harness:
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(5)
-        (event,) = b.told
+        (event,) = harness.events
         assert isinstance(event, ZoneRead)
         assert event.outcome.result == Failure("temporary", "the server is busy", 7.0, 0.25)
 
 
 async def test_hung_read_times_out(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(read_s=10_000)) as b:
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+    async with zone_worker(ScriptedProvider(read_s=10_000)) as harness:
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(READ_S_MAX + 1)
-        (event,) = b.told
+        (event,) = harness.events
         assert isinstance(event, ZoneRead)
         assert isinstance(event.outcome.result, Failure)
         assert event.outcome.result.kind == "temporary"
@@ -82,12 +86,12 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """With a thousand zones it takes minutes until it is a zone's turn."""
-    slow = ScriptedProvider(Capabilities(calls_per_s=2.5), read_s=1200.0, prepare_s=1200.0)
-    async with zone_worker(slow) as b:
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        b.worker.apply_nowait(plan())
+    provider = ScriptedProvider(Capabilities(calls_per_s=2.5), read_s=1200.0, prepare_s=1200.0)
+    async with zone_worker(provider) as harness:
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        harness.worker.apply_nowait(plan())
         await trio.sleep(2500)
-        read, written = b.told
+        read, written = harness.events
         assert isinstance(read, ZoneRead)
         assert not isinstance(read.outcome.result, Failure)
         assert isinstance(written, WriteEnded)
@@ -96,98 +100,102 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
 
 async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
     """A reading of thousands of zones takes minutes, and so does a write to all of them."""
-    slow = ScriptedProvider(ONE_AT_ONCE, read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
-    async with zone_worker(slow) as b:
-        for worker in b.others:
+    provider = ScriptedProvider(ONE_AT_ONCE, read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
+    async with zone_worker(provider) as harness:
+        for worker in harness.others:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
-        await trio.sleep(OTHERS * READ_S_MAX)
-        for worker in b.others:
+        await trio.sleep(OTHER_ZONE_COUNT * READ_S_MAX)
+        for worker in harness.others:
             worker.apply_nowait(plan())
-        await trio.sleep(OTHERS * PREPARE_S_MAX)
-        readings = [event.outcome.result for event in b.told if isinstance(event, ZoneRead)]
-        assert len(readings) == len(b.results) == OTHERS
-        assert not any(isinstance(result, Failure) for result in (*readings, *b.results))
+        await trio.sleep(OTHER_ZONE_COUNT * PREPARE_S_MAX)
+        readings = [event.outcome.result for event in harness.events if isinstance(event, ZoneRead)]
+        assert len(readings) == len(harness.results) == OTHER_ZONE_COUNT
+        assert not any(isinstance(result, Failure) for result in (*readings, *harness.results))
 
 
 async def test_write_takes_priority_over_queued_reads(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, read_s=5.0)) as b:
-        for worker in b.others:
+    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, read_s=5.0)) as harness:
+        for worker in harness.others:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
-        b.worker.apply_nowait(plan())
+        harness.worker.apply_nowait(plan())
         await trio.sleep(100)
-        assert [type(event) for event in b.told] == [ZoneRead, WriteEnded, *[ZoneRead] * OTHERS]
+        assert [type(event) for event in harness.events] == [
+            ZoneRead,
+            WriteEnded,
+            *[ZoneRead] * OTHER_ZONE_COUNT,
+        ]
 
 
 async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: MockClock) -> None:
-    adding = change()
-    leaving = replace(adding, before=replace(adding.after, values=("198.51.100.9",)))
-    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as b:
-        for worker in b.others:
-            worker.apply_nowait(plan(adding))
+    addition = change()
+    failover = replace(addition, before=replace(addition.after, values=("198.51.100.9",)))
+    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as harness:
+        for worker in harness.others:
+            worker.apply_nowait(plan(addition))
         await trio.sleep(1)
-        b.worker.apply_nowait(replace(plan(leaving), is_failover=True))
+        harness.worker.apply_nowait(replace(plan(failover), is_failover=True))
         await trio.sleep(6)
-        assert plan(leaving) in b.provider.sent
+        assert plan(failover) in harness.provider.sent_plans
 
 
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as b:
-        b.others[0].apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(ONE_AT_ONCE, send_s=5.0)) as harness:
+        harness.others[0].apply_nowait(plan())
         await trio.sleep(1)
         newer, newest = plan(change("a.example.org")), plan(change("b.example.org"))
         for one in (newer, newest):
-            b.worker.apply_nowait(one)
+            harness.worker.apply_nowait(one)
             await trio.sleep(1)
-        b.others[1].apply_nowait(newer)
+        harness.others[1].apply_nowait(newer)
         await trio.sleep(1)
-        b.others[1].recall_nowait()
+        harness.others[1].recall_nowait()
         await trio.sleep(100)
-        assert b.provider.sent == [plan(), newest]
-        assert sum(isinstance(result, Failure) for result in b.results) == 2
+        assert harness.provider.sent_plans == [plan(), newest]
+        assert sum(isinstance(result, Failure) for result in harness.results) == 2
 
 
 async def test_a_plan_that_waited_long_gives_way_to_a_newer_one(autojump_clock: MockClock) -> None:
-    slow = ScriptedProvider(Capabilities(calls_per_s=2.5), prepare_s=PREPARE_S_MAX + 1)
-    async with zone_worker(slow) as b:
-        b.worker.apply_nowait(plan())
+    provider = ScriptedProvider(Capabilities(calls_per_s=2.5), prepare_s=PREPARE_S_MAX + 1)
+    async with zone_worker(provider) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        newer = plan(change("api.example.org"))
-        b.worker.apply_nowait(newer)
+        newer_plan = plan(change("api.example.org"))
+        harness.worker.apply_nowait(newer_plan)
         await trio.sleep(200)
-        assert b.provider.sent == [newer]
-        assert isinstance(b.results[0], Failure)
-        assert b.results[0].kind == "gated"
+        assert harness.provider.sent_plans == [newer_plan]
+        assert isinstance(harness.results[0], Failure)
+        assert harness.results[0].kind == "gated"
 
 
 async def test_a_write_is_prepared_then_sent_under_the_token_of_the_lease(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=2.0)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=2.0)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(5)
-        assert b.provider.calls == ["prepare example.org", "send example.org"]
-        assert b.provider.tokens == [lease().token]
-        assert b.provider.closed == 1
-        (event,) = b.told
+        assert harness.provider.calls == ["prepare example.org", "send example.org"]
+        assert harness.provider.tokens == [lease().token]
+        assert harness.provider.close_count == 1
+        (event,) = harness.events
         assert isinstance(event, WriteEnded)
         assert isinstance(event.outcome.result, WriteReceipt)
         assert event.outcome.plan == plan()
         assert event.outcome.took_s == pytest.approx(2.0)
-        assert b.gate.under_way == 0
+        assert harness.gate.in_flight_count == 0
 
 
 async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockClock) -> None:
     """Another task that is ready to run does not get its turn between them."""
     order: list[str] = []
     provider = ScriptedProvider()
-    async with zone_worker(provider) as b:
+    async with zone_worker(provider) as harness:
 
         async def other() -> None:
             order.append("another task")
@@ -195,7 +203,7 @@ async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockCl
         async with trio.open_nursery() as nursery:
             provider.before_gate = lambda: nursery.start_soon(other)
             provider.on_send = lambda: order.append("send")
-            b.worker.apply_nowait(plan())
+            harness.worker.apply_nowait(plan())
             await trio.sleep(1)
         assert order == ["send", "another task"]
 
@@ -203,48 +211,50 @@ async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockCl
 @pytest.mark.parametrize("prepare_s", [0.0, 5.0])
 async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s: float) -> None:
     """Whether it waits behind something else or is being prepared."""
-    async with zone_worker(ScriptedProvider(prepare_s=prepare_s, read_s=2.0)) as b:
+    async with zone_worker(ScriptedProvider(prepare_s=prepare_s, read_s=2.0)) as harness:
         if not prepare_s:
-            b.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        b.worker.apply_nowait(plan())
+            harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        b.worker.recall_nowait()
+        harness.worker.recall_nowait()
         await trio.sleep(10)
-        assert b.failure.kind == "gated"
-        assert b.provider.sent == []
-        b.worker.apply_nowait(plan())
+        assert harness.failure.kind == "gated"
+        assert harness.provider.sent_plans == []
+        harness.worker.apply_nowait(plan())
         await trio.sleep(10)
-        assert b.provider.sent == [plan()]
+        assert harness.provider.sent_plans == [plan()]
 
 
 async def test_newer_plan_replaces_queued_plan_and_both_get_results(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=3.0)) as b:
+    async with zone_worker(ScriptedProvider(send_s=3.0)) as harness:
         first, second, third = (plan(change(f"{n}.example.org")) for n in "abc")
-        b.worker.apply_nowait(first)
+        harness.worker.apply_nowait(first)
         await trio.sleep(1)
-        b.worker.apply_nowait(second)
-        b.worker.apply_nowait(third)
+        harness.worker.apply_nowait(second)
+        harness.worker.apply_nowait(third)
         await trio.sleep(20)
-        assert b.provider.sent == [first, third]
-        ended = [e.outcome for e in b.told if isinstance(e, WriteEnded)]
-        assert [outcome.plan for outcome in ended] == [second, first, third]
-        assert ended[0].result == Failure("gated", "replaced by a newer plan")
-        assert all(isinstance(outcome.result, WriteReceipt) for outcome in ended[1:])
+        assert harness.provider.sent_plans == [first, third]
+        outcomes = [e.outcome for e in harness.events if isinstance(e, WriteEnded)]
+        assert [outcome.plan for outcome in outcomes] == [second, first, third]
+        assert outcomes[0].result == Failure("gated", "replaced by a newer plan")
+        assert all(isinstance(outcome.result, WriteReceipt) for outcome in outcomes[1:])
 
 
 async def test_plan_outdated_by_previous_write_is_not_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=3.0)) as b:
-        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+    async with zone_worker(ScriptedProvider(send_s=3.0)) as harness:
+        harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.2"), change("b.example.org")))
+        harness.worker.apply_nowait(
+            plan(change("a.example.org", "192.0.2.2"), change("b.example.org"))
+        )
         await trio.sleep(20)
-        assert b.provider.calls == ["prepare example.org", "send example.org"]
-        assert isinstance(b.results[0], WriteReceipt)
-        assert b.results[1] == Failure(
+        assert harness.provider.calls == ["prepare example.org", "send example.org"]
+        assert isinstance(harness.results[0], WriteReceipt)
+        assert harness.results[1] == Failure(
             "gated",
             "not sent: another write changed the records first, "
             "so this update will be planned again",
@@ -254,40 +264,40 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
 async def test_plan_unaffected_by_previous_write_is_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=3.0)) as b:
+    async with zone_worker(ScriptedProvider(send_s=3.0)) as harness:
         outdated = plan(change("a.example.org", "192.0.2.2"))
-        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+        harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        b.worker.apply_nowait(plan(change("b.example.org")))
+        harness.worker.apply_nowait(plan(change("b.example.org")))
         await trio.sleep(20)
-        assert len(b.provider.sent) == 2
+        assert len(harness.provider.sent_plans) == 2
         # Nor is one dropped after a write that did not take place.
-        b.provider.send_errors.append(ProviderTemporary("later"))
-        b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+        harness.provider.send_errors.append(ProviderTemporary("later"))
+        harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        b.worker.apply_nowait(outdated)
+        harness.worker.apply_nowait(outdated)
         await trio.sleep(20)
-        assert b.provider.sent[-1] == outdated
+        assert harness.provider.sent_plans[-1] == outdated
 
 
 async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=1.0, read_s=1.0)) as b:
-        b.worker.apply_nowait(plan())
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        b.worker.apply_nowait(plan(change("b.example.org")))
+    async with zone_worker(ScriptedProvider(send_s=1.0, read_s=1.0)) as harness:
+        harness.worker.apply_nowait(plan())
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        harness.worker.apply_nowait(plan(change("b.example.org")))
         await trio.sleep(0.5)
-        assert b.provider.calls == ["read example.org"]
+        assert harness.provider.calls == ["read example.org"]
         await trio.sleep(10)
-        assert [call.split()[0] for call in b.provider.calls] == ["read", "prepare", "send"]
+        assert [call.split()[0] for call in harness.provider.calls] == ["read", "prepare", "send"]
 
 
 async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=1.0)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=1.0)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(0.5)
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(10)
-        assert [type(event) for event in b.told] == [WriteEnded, ZoneRead]
+        assert [type(event) for event in harness.events] == [WriteEnded, ZoneRead]
 
 
 @pytest.mark.parametrize(
@@ -310,31 +320,33 @@ async def test_provider_errors_map_to_failure_kinds(
 ) -> None:
     provider = ScriptedProvider(Capabilities(refused_s_max=9.0))
     getattr(provider, f"{step}_errors").append(error)
-    async with zone_worker(provider) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(provider) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        assert b.failure == Failure(b.failure.kind, str(error), retry_after_s, 0.25, 9.0)
-        assert b.failure.kind == kind
-        assert provider.closed == (1 if step == "send" else 0)
+        assert harness.failure == Failure(
+            harness.failure.kind, str(error), retry_after_s, 0.25, 9.0
+        )
+        assert harness.failure.kind == kind
+        assert provider.close_count == (1 if step == "send" else 0)
 
 
 async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(prepare_s=10_000)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(prepare_s=10_000)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(PREPARE_S_MAX + 1)
-        assert b.failure.kind == "temporary"
-        assert b.provider.sent == []
+        assert harness.failure.kind == "temporary"
+        assert harness.provider.sent_plans == []
 
 
 async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> None:
     """The write may have been applied, however long its preparation took."""
-    async with zone_worker(ScriptedProvider(prepare_s=PREPARE_S_MAX - 1, send_s=10_000)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(prepare_s=PREPARE_S_MAX - 1, send_s=10_000)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(PREPARE_S_MAX + SEND_S_MAX)
-        assert b.failure.kind == "unknown"
-        assert b.provider.closed == 1
+        assert harness.failure.kind == "unknown"
+        assert harness.provider.close_count == 1
 
 
 # -------------------------------------------------------------------------------- the gate
@@ -347,7 +359,7 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
         lambda b: b.gate.set_lease(lease(term=1)),
         lambda b: b.gate.set_lease(lease(nonce="n2")),
         lambda b: b.gate.set_lease(lease(until_boot=b.clock.now().boot + MARGIN_S / 2)),
-        lambda b: setattr(b.gate, "closed", "stopping"),
+        lambda b: setattr(b.gate, "closed_reason", "stopping"),
         lambda b: b.pauses.update({"": Pause("", "why", "me", 0.0)}),
         lambda b: b.pauses.update({ZONE: Pause(ZONE, "why", "me", 0.0)}),
         lambda b: b.pauses.update({"www.example.org": Pause("www.example.org", "why", "me", 0)}),
@@ -358,98 +370,98 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
 async def test_closed_gate_prevents_sending(
     autojump_clock: MockClock, close: Callable[[ZoneWorkerHarness], None], when: str
 ) -> None:
-    async with zone_worker() as b:
+    async with zone_worker() as harness:
         if when.startswith("while"):
-            b.provider.before_gate = lambda: close(b)
+            harness.provider.before_gate = lambda: close(harness)
         else:
-            close(b)
-            if b.gate.lease is not None and b.gate.lease.token.nonce == "n2":
+            close(harness)
+            if harness.gate.lease is not None and harness.gate.lease.token.nonce == "n2":
                 # Taken before anything was prepared, the new token is simply the active one.
-                b.worker.apply_nowait(plan())
+                harness.worker.apply_nowait(plan())
                 await trio.sleep(1)
-                assert len(b.provider.sent) == 1
+                assert len(harness.provider.sent_plans) == 1
                 return
-        b.worker.apply_nowait(plan())
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        assert b.provider.sent == []
-        assert b.failure.kind == "gated"
-        assert b.failure.sentence
-        assert b.provider.closed == (1 if when.startswith("while") else 0)
+        assert harness.provider.sent_plans == []
+        assert harness.failure.kind == "gated"
+        assert harness.failure.sentence
+        assert harness.provider.close_count == (1 if when.startswith("while") else 0)
 
 
 async def test_system_suspend_expires_lease_before_send(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker() as b:
-        b.gate.set_lease(lease(until_boot=b.clock.now().boot + 5))
-        b.provider.before_gate = lambda: b.clock.suspend(10)
-        b.worker.apply_nowait(plan())
+    async with zone_worker() as harness:
+        harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 5))
+        harness.provider.before_gate = lambda: harness.clock.suspend(10)
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        assert b.provider.sent == []
-        assert b.failure.kind == "gated"
+        assert harness.provider.sent_plans == []
+        assert harness.failure.kind == "gated"
 
 
 async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockClock) -> None:
-    async with zone_worker() as b:
-        b.pauses["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
-        b.worker.apply_nowait(plan())
+    async with zone_worker() as harness:
+        harness.pauses["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        assert len(b.provider.sent) == 1
+        assert len(harness.provider.sent_plans) == 1
 
 
 async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=100)) as b:
-        began = b.clock.now()
-        b.gate.set_lease(lease(until_boot=began.boot + 4))
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=100)) as harness:
+        start = harness.clock.now()
+        harness.gate.set_lease(lease(until_boot=start.boot + 4))
+        harness.worker.apply_nowait(plan())
         await trio.sleep(4 - MARGIN_S - 0.01)
-        assert b.told == []
+        assert harness.events == []
         await trio.sleep(0.02)
-        assert b.failure.kind == "unknown"
+        assert harness.failure.kind == "unknown"
 
 
 async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=10_000)) as b:
-        began = b.clock.now()
-        b.gate.set_lease(lease(until_boot=began.boot + 4))
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=10_000)) as harness:
+        start = harness.clock.now()
+        harness.gate.set_lease(lease(until_boot=start.boot + 4))
+        harness.worker.apply_nowait(plan())
         await trio.sleep(2)
-        b.gate.set_lease(lease(until_boot=began.boot + 1000))
+        harness.gate.set_lease(lease(until_boot=start.boot + 1000))
         await trio.sleep(10)
-        assert b.told == []
+        assert harness.events == []
         await trio.sleep(SEND_S_MAX)
-        assert b.failure.kind == "unknown"
+        assert harness.failure.kind == "unknown"
 
 
-@pytest.mark.parametrize("after", [None, lease(nonce="n2")])
+@pytest.mark.parametrize("new_lease", [None, lease(nonce="n2")])
 async def test_a_lost_lease_ends_the_write_at_once(
-    autojump_clock: MockClock, after: Lease | None
+    autojump_clock: MockClock, new_lease: Lease | None
 ) -> None:
-    async with zone_worker(ScriptedProvider(send_s=10)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=10)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        assert b.gate.under_way == 1
-        b.gate.set_lease(after)
-        await b.gate.wait_idle()
+        assert harness.gate.in_flight_count == 1
+        harness.gate.set_lease(new_lease)
+        await harness.gate.wait_idle()
         await trio.testing.wait_all_tasks_blocked()
-        assert b.failure.kind == "unknown"
+        assert harness.failure.kind == "unknown"
 
 
 async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockClock) -> None:
-    async with zone_worker(ScriptedProvider(send_s=10)) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(ScriptedProvider(send_s=10)) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        b.gate.close("stopping")
-        with trio.move_on_after(2) as patience:
-            await b.gate.wait_idle()
-        assert patience.cancelled_caught
-        b.gate.cancel_all()
+        harness.gate.close("stopping")
+        with trio.move_on_after(2) as scope:
+            await harness.gate.wait_idle()
+        assert scope.cancelled_caught
+        harness.gate.cancel_all()
         with trio.fail_after(1):
-            await b.gate.wait_idle()
+            await harness.gate.wait_idle()
 
 
 # ------------------------------------------------------------------------------- in parts
@@ -462,19 +474,23 @@ def small_batches(**errors: list[ProviderError | None]) -> ScriptedProvider:
     return provider
 
 
-FIVE = tuple(change(f"{n}.example.org") for n in "abcde")
+FIVE_CHANGES = tuple(change(f"{n}.example.org") for n in "abcde")
 
 
 async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(small_batches()) as b:
-        b.worker.apply_nowait(plan(*FIVE, basis="as read"))
+    async with zone_worker(small_batches()) as harness:
+        harness.worker.apply_nowait(plan(*FIVE_CHANGES, basis="as read"))
         await trio.sleep(1)
-        assert [part.changes for part in b.provider.sent] == [FIVE[:2], FIVE[2:4], FIVE[4:]]
-        bases = [part.basis for part in b.provider.sent]
+        assert [part.changes for part in harness.provider.sent_plans] == [
+            FIVE_CHANGES[:2],
+            FIVE_CHANGES[2:4],
+            FIVE_CHANGES[4:],
+        ]
+        bases = [part.basis for part in harness.provider.sent_plans]
         assert bases == ["as read", "after write 1", "after write 2"]
-        (result,) = b.results
+        (result,) = harness.results
         assert isinstance(result, WriteReceipt)
         assert [rrset.key.name[0] for rrset in result.rrsets] == list("abcde")
         assert result.basis == "after write 3"
@@ -483,19 +499,22 @@ async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
 async def test_name_that_changes_address_family_is_not_empty_between_batches(
     autojump_clock: MockClock,
 ) -> None:
-    first, name = FIVE[0], FIVE[1].key.name
-    deleted = replace(FIVE[1], after=None, empties_because="it moves to IPv6")
+    first, name = FIVE_CHANGES[0], FIVE_CHANGES[1].key.name
+    deletion = replace(FIVE_CHANGES[1], after=None, empties_because="it moves to IPv6")
     key = RRsetKey(name, "AAAA")
-    added = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
-    async with zone_worker(small_batches()) as b:
-        b.worker.apply_nowait(plan(first, deleted, added))
+    addition = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
+    async with zone_worker(small_batches()) as harness:
+        harness.worker.apply_nowait(plan(first, deletion, addition))
         await trio.sleep(1)
-        assert [part.changes for part in b.provider.sent] == [(first, added), (deleted,)]
+        assert [part.changes for part in harness.provider.sent_plans] == [
+            (first, addition),
+            (deletion,),
+        ]
 
 
-def results_by_label(b: ZoneWorkerHarness) -> list[tuple[str, str]]:
+def results_by_label(harness: ZoneWorkerHarness) -> list[tuple[str, str]]:
     """Return the parts of the only write: the first labels of its names, and its result."""
-    (event,) = b.told
+    (event,) = harness.events
     assert isinstance(event, WriteEnded)
     parts = event.outcome.parts()
     assert {part.plan.id for part in parts} == {event.outcome.plan.id}
@@ -516,22 +535,22 @@ async def test_failure_is_reported_only_for_the_batch_that_failed(
     autojump_clock: MockClock, accepted: int, expected: list[tuple[str, str]]
 ) -> None:
     errors = [*[None] * accepted, ProviderRefusal("too much")]
-    async with zone_worker(small_batches(send_errors=errors)) as b:
-        b.worker.apply_nowait(plan(*FIVE))
+    async with zone_worker(small_batches(send_errors=errors)) as harness:
+        harness.worker.apply_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
-        assert len(b.provider.sent) == accepted + 1
-        assert results_by_label(b) == expected
+        assert len(harness.provider.sent_plans) == accepted + 1
+        assert results_by_label(harness) == expected
 
 
 async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker(small_batches()) as b:
-        b.provider.on_send = lambda: setattr(b.gate, "closed", "stopping")
-        b.worker.apply_nowait(plan(*FIVE))
+    async with zone_worker(small_batches()) as harness:
+        harness.provider.on_send = lambda: setattr(harness.gate, "closed_reason", "stopping")
+        harness.worker.apply_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
-        assert len(b.provider.sent) == 1
-        assert results_by_label(b) == [("ab", "written"), ("cd", "gated"), ("e", "gated")]
+        assert len(harness.provider.sent_plans) == 1
+        assert results_by_label(harness) == [("ab", "written"), ("cd", "gated"), ("e", "gated")]
 
 
 def refusing(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
@@ -552,41 +571,41 @@ async def test_change_rejected_by_name_servers_is_rolled_back(
     autojump_clock: MockClock,
 ) -> None:
     """Rule 2.6 of `safety.md`."""
-    good, bad = plan(change("a.example.org")), plan(change("b.example.org"))
-    async with zone_worker(review=refusing("b.example.org")) as b:
-        b.worker.apply_nowait(good)
+    good_plan, bad_plan = plan(change("a.example.org")), plan(change("b.example.org"))
+    async with zone_worker(review=refusing("b.example.org")) as harness:
+        harness.worker.apply_nowait(good_plan)
         await trio.sleep(1)
-        b.worker.apply_nowait(bad)
+        harness.worker.apply_nowait(bad_plan)
         await trio.sleep(1)
-        assert isinstance(b.results[0], WriteReceipt)
-        assert b.results[1] == Failure("refused", "not loaded", jitter=0.25)
-        assert b.provider.sent[:2] == [good, bad]
-        (undo,) = b.provider.sent[2].changes
-        assert (undo.before, undo.after) == (bad.changes[0].after, None)
+        assert isinstance(harness.results[0], WriteReceipt)
+        assert harness.results[1] == Failure("refused", "not loaded", jitter=0.25)
+        assert harness.provider.sent_plans[:2] == [good_plan, bad_plan]
+        (undo,) = harness.provider.sent_plans[2].changes
+        assert (undo.before, undo.after) == (bad_plan.changes[0].after, None)
 
 
 async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
     """Rule 2.6 of `safety.md`."""
 
     async def review(written: Plan) -> Rollback | None:
-        b.gate.set_lease(None)
+        harness.gate.set_lease(None)
         return await refusing("www.example.org")(written)
 
-    async with zone_worker(review=review) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(review=review) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(1)
-        assert len(b.provider.sent) == 1
-        assert b.failure.sentence.startswith("not loaded; the rollback failed: not sent")
+        assert len(harness.provider.sent_plans) == 1
+        assert harness.failure.sentence.startswith("not loaded; the rollback failed: not sent")
 
 
 async def test_plan_queued_behind_rejected_plan_is_discarded(
     autojump_clock: MockClock,
 ) -> None:
     provider = ScriptedProvider(send_s=1.0)
-    async with zone_worker(provider, review=refusing("www.example.org")) as b:
-        b.worker.apply_nowait(plan())
+    async with zone_worker(provider, review=refusing("www.example.org")) as harness:
+        harness.worker.apply_nowait(plan())
         await trio.sleep(0.5)
-        b.worker.apply_nowait(plan(change("www.example.org", "192.0.2.1", "192.0.2.2")))
+        harness.worker.apply_nowait(plan(change("www.example.org", "192.0.2.1", "192.0.2.2")))
         await trio.sleep(5)
-        assert [r.kind for r in b.results if isinstance(r, Failure)] == ["refused", "gated"]
-        assert len(provider.sent) == 2  # the first one, and its way back
+        assert [r.kind for r in harness.results if isinstance(r, Failure)] == ["refused", "gated"]
+        assert len(provider.sent_plans) == 2  # the first one, and its way back

@@ -30,17 +30,17 @@ async def test_marker_is_taken_before_later_requests(
     autojump_clock: MockClock,
 ) -> None:
     token = lease().token
-    async with zone_worker() as b:
-        b.fence.take_s = 2.0
-        b.worker.take_fence_nowait(token)
-        b.worker.read_nowait(ReadZone(ZONE, frozenset()))
+    async with zone_worker() as harness:
+        harness.fence.take_s = 2.0
+        harness.worker.take_fence_nowait(token)
+        harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
-        assert b.provider.calls == []
-        assert b.gate.under_way == 1
+        assert harness.provider.calls == []
+        assert harness.gate.in_flight_count == 1
         await trio.sleep(2)
-        assert b.fence.taken == [token]
-        assert b.told[0] == MarkerClaimEnded(ZONE, token)
-        assert isinstance(b.told[1], ZoneRead)
+        assert harness.fence.taken_tokens == [token]
+        assert harness.events[0] == MarkerClaimEnded(ZONE, token)
+        assert isinstance(harness.events[1], ZoneRead)
 
 
 @pytest.mark.parametrize(
@@ -55,11 +55,11 @@ async def test_marker_is_taken_before_later_requests(
 async def test_error_taking_marker_is_reported_as_failure(
     autojump_clock: MockClock, error: ProviderError, kind: str
 ) -> None:
-    async with zone_worker() as b:
-        b.fence.errors.append(error)
-        b.worker.take_fence_nowait(lease().token)
+    async with zone_worker() as harness:
+        harness.fence.errors.append(error)
+        harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
-        (event,) = b.told
+        (event,) = harness.events
         assert isinstance(event, MarkerClaimEnded)
         assert event.failure == Failure(kind, str(error), jitter=0.25)  # type: ignore[arg-type]
 
@@ -67,57 +67,59 @@ async def test_error_taking_marker_is_reported_as_failure(
 async def test_marker_can_be_read_without_lease_and_is_not_modified(
     autojump_clock: MockClock,
 ) -> None:
-    theirs = lease(nonce="theirs").token
-    async with zone_worker() as b:
-        b.gate.set_lease(None)
-        b.fence.taken.append(theirs)
-        b.worker.read_nowait(ReadMarker(ZONE))
+    foreign_token = lease(nonce="theirs").token
+    async with zone_worker() as harness:
+        harness.gate.set_lease(None)
+        harness.fence.taken_tokens.append(foreign_token)
+        harness.worker.read_nowait(ReadMarker(ZONE))
         await trio.sleep(1)
-        b.fence.read_errors.append(ProviderTemporary("busy"))
-        b.worker.read_nowait(ReadMarker(ZONE))
+        harness.fence.read_errors.append(ProviderTemporary("busy"))
+        harness.worker.read_nowait(ReadMarker(ZONE))
         await trio.sleep(1)
         busy = Failure("temporary", "busy", jitter=0.25)
-        assert b.told == [MarkerRead(ZONE, theirs), MarkerRead(ZONE, None, busy)]
-        assert b.fence.taken == [theirs]
+        assert harness.events == [MarkerRead(ZONE, foreign_token), MarkerRead(ZONE, None, busy)]
+        assert harness.fence.taken_tokens == [foreign_token]
 
 
 async def test_no_marker_is_taken_without_the_lease_or_under_another(
     autojump_clock: MockClock,
 ) -> None:
-    async with zone_worker() as b:
-        b.gate.set_lease(lease(term=1))
-        b.worker.take_fence_nowait(lease().token)
+    async with zone_worker() as harness:
+        harness.gate.set_lease(lease(term=1))
+        harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
-        b.gate.set_lease(None)
-        b.worker.take_fence_nowait(lease(term=1).token)
+        harness.gate.set_lease(None)
+        harness.worker.take_fence_nowait(lease(term=1).token)
         await trio.sleep(1)
-        b.gate.set_lease(lease())
-        b.gate.close("not sent: this instance is stopping")
-        b.worker.take_fence_nowait(lease().token)
+        harness.gate.set_lease(lease())
+        harness.gate.close("not sent: this instance is stopping")
+        harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
-        assert b.fence.taken == []
-        kinds = [e.failure.kind for e in b.told if isinstance(e, MarkerClaimEnded) and e.failure]
+        assert harness.fence.taken_tokens == []
+        kinds = [
+            e.failure.kind for e in harness.events if isinstance(e, MarkerClaimEnded) and e.failure
+        ]
         assert kinds == ["gated"] * 3
 
 
 async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) -> None:
-    async with zone_worker() as b:
-        b.fence.take_s = 20.0
-        b.worker.take_fence_nowait(lease().token)
+    async with zone_worker() as harness:
+        harness.fence.take_s = 20.0
+        harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
-        b.gate.set_lease(None)
+        harness.gate.set_lease(None)
         await trio.sleep(1)
-        (event,) = b.told
+        (event,) = harness.events
         assert isinstance(event, MarkerClaimEnded)
         assert event.failure is not None
         assert event.failure.kind == "unknown"
-        assert (b.fence.taken, b.gate.under_way) == ([], 0)
+        assert (harness.fence.taken_tokens, harness.gate.in_flight_count) == ([], 0)
 
 
 async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> None:
     """Taking the marker does not change what is published."""
-    async with zone_worker() as b:
-        b.pauses[""] = Pause("", "kim", "a test", 0.0, None)
-        b.worker.take_fence_nowait(lease().token)
+    async with zone_worker() as harness:
+        harness.pauses[""] = Pause("", "kim", "a test", 0.0, None)
+        harness.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
-        assert b.told == [MarkerClaimEnded(ZONE, lease().token)]
+        assert harness.events == [MarkerClaimEnded(ZONE, lease().token)]

@@ -17,7 +17,7 @@ from dnslb.net.clock import FakeClock
 from tests.daemon.sample_data import ZONE, lease
 from tests.doubles.zone_provider import ScriptedFence, ScriptedProvider
 
-OTHERS = 5
+OTHER_ZONE_COUNT = 5
 
 
 @dataclass
@@ -30,12 +30,12 @@ class ZoneWorkerHarness:
     worker: ZoneWorker
     pauses: dict[str, Pause]
     fence: ScriptedFence
-    told: list[Event] = field(default_factory=list)
+    events: list[Event] = field(default_factory=list)
     others: tuple[ZoneWorker, ...] = ()
 
     @property
     def results(self) -> list[WriteReceipt | Failure]:
-        return [e.outcome.result for e in self.told if isinstance(e, WriteEnded)]
+        return [e.outcome.result for e in self.events if isinstance(e, WriteEnded)]
 
     @property
     def failure(self) -> Failure:
@@ -46,19 +46,19 @@ class ZoneWorkerHarness:
 
 @asynccontextmanager
 async def zone_worker(
-    provider: ScriptedProvider | None = None, **more: Any
+    provider: ScriptedProvider | None = None, **options: Any
 ) -> AsyncIterator[ZoneWorkerHarness]:
-    """Run a `ZoneWorkerHarness`. ``more`` has further arguments for the worker's dependencies."""
+    """Run a `ZoneWorkerHarness`. ``options`` has further arguments for the worker's dependencies."""
     provider = provider or ScriptedProvider()
-    clock, pauses, told = FakeClock(), dict[str, Pause](), list[Event]()
+    clock, pauses, events = FakeClock(), dict[str, Pause](), list[Event]()
     gate = WriteGate(clock, pauses=lambda: pauses)
     gate.set_lease(lease())
     fence = ScriptedFence()
-    context = WorkerContext(provider, gate, clock, told.append, lambda: 0.25, fence, **more)
+    context = WorkerContext(provider, gate, clock, events.append, lambda: 0.25, fence, **options)
     worker = ZoneWorker(ZONE, context)
-    others = tuple(ZoneWorker(f"example{i}.org", context) for i in range(OTHERS))
+    others = tuple(ZoneWorker(f"example{i}.org", context) for i in range(OTHER_ZONE_COUNT))
     async with trio.open_nursery() as nursery:
         for one in (worker, *others):
             nursery.start_soon(one.run)
-        yield ZoneWorkerHarness(provider, gate, clock, worker, pauses, fence, told, others)
+        yield ZoneWorkerHarness(provider, gate, clock, worker, pauses, fence, events, others)
         nursery.cancel_scope.cancel()

@@ -21,16 +21,16 @@ class MinimumTtl(ControllerSim):
     ttl_min = 120
 
     def _write(self, plan: Plan) -> WriteEnded:
-        ended = super()._write(plan)
+        event = super()._write(plan)
         for key, (ttl, values) in self.records.items():
             self.records[key] = (max(ttl, self.ttl_min), values)
-        if not isinstance(ended.outcome.result, WriteReceipt):
-            return ended
+        if not isinstance(event.outcome.result, WriteReceipt):
+            return event
         stored = tuple(RRset(key, *found) for key, found in self.records.items())
         return WriteEnded(WriteOutcome(plan, WriteReceipt(stored)))
 
 
-def configured(ttl: int = 60, drift: str = "restore", keeps_ttl: bool = False) -> Settings:
+def make_settings(ttl: int = 60, drift: str = "restore", keeps_ttl: bool = False) -> Settings:
     return settings(balancer(WWW, A, B, C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift)
 
 
@@ -40,15 +40,15 @@ def running(sim: ControllerSim) -> ControllerSim:
     return sim
 
 
-def restarted(sim: ControllerSim, new: Settings) -> ControllerSim:
+def restarted(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
-    return running(MinimumTtl(new, records=sim.records, state=state))
+    return running(MinimumTtl(new_settings, records=sim.records, state=state))
 
 
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 @pytest.mark.parametrize("drift", ["restore", "hold", "report"])
 def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: bool) -> None:
-    sim = running(MinimumTtl(configured(drift=drift, keeps_ttl=keeps_ttl)))
+    sim = running(MinimumTtl(make_settings(drift=drift, keeps_ttl=keeps_ttl)))
     assert (len(sim.applied), sim.kinds()) == (1, [])
     sim = restarted(sim, sim.settings)
     assert (sim.applied, sim.kinds()) == ([], [])
@@ -59,7 +59,7 @@ def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: boo
 
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool) -> None:
-    sim = MinimumTtl(configured(keeps_ttl=keeps_ttl))
+    sim = MinimumTtl(make_settings(keeps_ttl=keeps_ttl))
     sim.ttl_min = 3600
     (alert,) = running(sim).status.attention
     assert (alert.severity, alert.kind) == ("info", "long-ttl")
@@ -68,14 +68,14 @@ def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool)
 
 
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
-    sim = MinimumTtl(configured(drift="hold"))
+    sim = MinimumTtl(make_settings(drift="hold"))
     sim.lose_answers(landed=True)
     running(sim)
     assert (len(sim.applied), sim.kinds()) == (1, [])
 
 
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
-    sim = running(MinimumTtl(configured(drift="hold"), slow=True))
+    sim = running(MinimumTtl(make_settings(drift="hold"), slow=True))
     sim._write(sim.waiting.pop())
     sim = restarted(sim, sim.settings)
     assert len(sim.applied) <= 1
@@ -83,12 +83,12 @@ def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> Non
 
 
 def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
-    sim = restarted(running(MinimumTtl(configured())), configured(ttl=600))
+    sim = restarted(running(MinimumTtl(make_settings())), make_settings(ttl=600))
     assert (len(sim.applied), sim.records[KEY][0]) == (1, 600)
 
 
 def test_next_change_requests_the_configured_ttl_again() -> None:
-    sim = MinimumTtl(configured())
+    sim = MinimumTtl(make_settings())
     running(sim)
     sim.ttl_min = 30
     sim.vote_all({A: "down"})
@@ -97,14 +97,14 @@ def test_next_change_requests_the_configured_ttl_again() -> None:
 
 
 def test_configuring_the_stored_ttl_writes_nothing() -> None:
-    sim = running(MinimumTtl(configured()))
-    sim.feed(SettingsChanged(configured(ttl=120)))
+    sim = running(MinimumTtl(make_settings()))
+    sim.feed(SettingsChanged(make_settings(ttl=120)))
     sim.wait(700)
     assert len(sim.applied) == 1
 
 
 def test_externally_changed_ttl_is_still_drift() -> None:
-    sim = running(MinimumTtl(configured(drift="report")))
+    sim = running(MinimumTtl(make_settings(drift="report")))
     sim.publish(WWW, A, B, C, ttl=3600)
     sim.wait(400)
     assert sim.kinds() == ["drift"]
@@ -119,7 +119,7 @@ def undo(sim: ControllerSim, *values: str, seconds: int) -> None:
 
 
 def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() -> None:
-    sim = running(ControllerSim(configured()))
+    sim = running(ControllerSim(make_settings()))
     undo(sim, A, B, C, seconds=600)
     assert len(sim.applied) < 10
     sim.wait(400)
@@ -130,7 +130,7 @@ def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() ->
 
 
 def test_failure_and_recovery_do_not_wait_for_the_back_off() -> None:
-    sim = running(ControllerSim(configured()))
+    sim = running(ControllerSim(make_settings()))
     undo(sim, A, B, C, seconds=400)
     sim.vote_all({A: "down"})
     sim.wait(3)

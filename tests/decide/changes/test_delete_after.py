@@ -15,52 +15,61 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.doubles.name_tables import AMS, DOMAIN, FRA, declaration, declared, name_table
+from tests.doubles.name_tables import (
+    AMS_SOURCE,
+    DOMAIN,
+    FRA_SOURCE,
+    declaration,
+    name_table,
+    stored_declarations,
+)
 
 NAMES = WEB, API, SHOP, BLOG = [f"{one}.{DOMAIN}" for one in ("web", "api", "shop", "blog")]
 A, B, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
-TABLE = name_table(FRA, AMS, delete_after_s=600.0)
+TABLE = name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
 
 
-def report(sim, found=(), readable=(FRA, AMS)):
+def report(sim, found=(), readable=(FRA_SOURCE, AMS_SOURCE)):
     sim.feed(EndpointsDiscovered(dict(found), readable))
     sim.vote_all("up")
     sim.wait(3)
 
 
 def undeclare(sim, *names):
-    report(sim, {key: () for name in names for key in declared(name)})
+    report(sim, {key: () for name in names for key in stored_declarations(name)})
 
 
-def started(table=TABLE, adopted=(), **options):
+def start_sim(table=TABLE, adopted=(), **options):
     sim = ControllerSim(settings(name_tables=(table,), **options))
     for name in adopted:
         sim.publish(name, A)
     sim.start()
     for name in NAMES:
-        report(sim, declared(name, declaration(FRA, A, V6)))
-    assert published(sim) == NAMES
+        report(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
+    assert published_names(sim) == NAMES
     return sim
 
 
-def restarted(old, down_s=0.0, new_settings=None, readable=(FRA, AMS)):
-    now = Now(50.0, 50.0, old.now.wall + down_s)
-    sim = ControllerSim(new_settings or old.settings, records=old.records, state=old.state, now=now)
+def restarted(old_sim, down_s=0.0, new_settings=None, readable=(FRA_SOURCE, AMS_SOURCE)):
+    now = Now(50.0, 50.0, old_sim.now.wall + down_s)
+    sim = ControllerSim(
+        new_settings or old_sim.settings, records=old_sim.records, state=old_sim.state, now=now
+    )
     report(sim.start(), readable=readable)
     return sim
 
 
-def published(sim):
+def published_names(sim):
     return [name for name in NAMES if sim.dns(name) or sim.dns(name, "AAAA")]
 
 
 def alert(sim, name=WEB):
-    (row,) = [one for one in sim.status.attention if one[1:3] == ("released", name)]
-    return row.severity, row.sentence
+    (alert,) = [alert for alert in sim.status.attention if alert[1:3] == ("released", name)]
+    return alert.severity, alert.sentence
 
 
 def test_records_are_deleted_after_the_time_and_nothing_is_left():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     assert alert(sim) == (
         "info",
@@ -70,24 +79,24 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
         ),
     )
     sim.wait(596)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
     sim.wait(5)
-    assert (published(sim), sim.kinds()) == (NAMES[1:], [])
+    assert (published_names(sim), sim.kinds()) == (NAMES[1:], [])
     assert not [key for key in sim.state.checkpoint.found if WEB in key]
     assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
 
 
 def test_name_stays_without_delete_after_and_if_that_is_set_later():
-    sim = started(name_table(FRA, AMS))
+    sim = start_sim(name_table(FRA_SOURCE, AMS_SOURCE))
     undeclare(sim, WEB)
     assert "does not set delete-after" in alert(sim)[1]
     sim.feed(SettingsChanged(settings(name_tables=(TABLE,))))
     sim.wait(700)
-    assert (published(sim), alert(sim)[0]) == (NAMES, "warning")
+    assert (published_names(sim), alert(sim)[0]) == (NAMES, "warning")
 
 
 def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
-    sim = started(adopted=[WEB])
+    sim = start_sim(adopted=[WEB])
     sim.publish(WEB)
     sim.command("sync")
     assert sim.dns(WEB) == (A,)
@@ -99,16 +108,16 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
 
 
 def test_origin_outlasts_a_failover_and_a_restart():
-    sim = started()
-    report(sim, declared(WEB, declaration(FRA, B)))
+    sim = start_sim()
+    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, B)))
     sim = restarted(sim)
     undeclare(sim, WEB)
     sim.wait(601)
-    assert published(sim) == NAMES[1:]
+    assert published_names(sim) == NAMES[1:]
 
 
 def test_externally_edited_rrset_is_not_deleted():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim.publish(WEB, B)
     sim.wait(700)
@@ -117,71 +126,71 @@ def test_externally_edited_rrset_is_not_deleted():
 
 @pytest.mark.parametrize("scope", [(), ("example.org",)])
 def test_deletion_waits_for_a_pause(scope):
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim.command("pause", *scope)
     sim.wait(700)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
     sim.command("resume", *scope)
     sim.wait(2)
-    assert published(sim) == NAMES[1:]
+    assert published_names(sim) == NAMES[1:]
 
 
 def test_declaring_the_name_again_restarts_the_time():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim.wait(500)
-    report(sim, declared(WEB, declaration(FRA, A)))
+    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A)))
     undeclare(sim, WEB)
     sim.wait(500)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
 
 
 def test_time_survives_a_restart():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim = restarted(sim, down_s=400)
     sim.wait(190)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
     sim.wait(10)
-    assert published(sim) == NAMES[1:]
+    assert published_names(sim) == NAMES[1:]
 
 
 def test_wall_clock_does_not_shorten_the_time():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim.now = Now(sim.now.mono, sim.now.boot, sim.now.wall + 86400)
     sim.feed(DeadlineReached())
     sim.wait(590)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
     sim = restarted(sim)
     sim.wait(50)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
     sim.wait(10)
-    assert published(sim) == NAMES[1:]
+    assert published_names(sim) == NAMES[1:]
 
 
 def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
-    sim = restarted(sim, down_s=700, readable=(FRA,))
+    sim = restarted(sim, down_s=700, readable=(FRA_SOURCE,))
     sim.wait(100)
     assert "until all sources of its table have been read" in alert(sim)[1]
-    before = len(sim.applied)
-    report(sim, declared(WEB, declaration(AMS, A, V6)))
-    assert (published(sim), sim.applied[before:]) == (NAMES, [])
+    plan_count = len(sim.applied)
+    report(sim, stored_declarations(WEB, declaration(AMS_SOURCE, A, V6)))
+    assert (published_names(sim), sim.applied[plan_count:]) == (NAMES, [])
 
 
 def test_readings_of_an_earlier_lease_do_not_count():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim.feed(LeaseChanged(None))
     sim.wait(700)
     sim.feed(LeaseChanged(sim.lease(term=1)))
     sim.wait(30)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
     report(sim)
-    assert published(sim) == NAMES[1:]
+    assert published_names(sim) == NAMES[1:]
 
 
 FAULTY = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
@@ -192,50 +201,52 @@ FAULTY = replace(TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo
     [
         settings(balancer("www.example.org", A), digest="ab"),
         settings(name_tables=(FAULTY,), digest="ab"),
-        settings(name_tables=(name_table(FRA, delete_after_s=600.0),), digest="cd"),
-        settings(name_tables=(name_table(FRA, AMS, delete_after_s=60.0),), digest="cd"),
+        settings(name_tables=(name_table(FRA_SOURCE, delete_after_s=600.0),), digest="cd"),
+        settings(
+            name_tables=(name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0),), digest="cd"
+        ),
         settings(name_tables=(replace(TABLE, domain="example.org"),), digest="ab"),
         settings(name_tables=(TABLE,), digest="ab", dry_run=True),
     ],
     ids=["removed", "faulty", "not active", "shorter", "another table", "dry run"],
 )
 def test_nothing_is_deleted_under_another_table(changed):
-    sim = started(digest="ab")
+    sim = start_sim(digest="ab")
     undeclare(sim, WEB)
     sim = restarted(sim, new_settings=changed)
     sim.wait(700)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
 
 
 def test_name_that_was_configured_meanwhile_is_kept():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB)
     sim.feed(SettingsChanged(settings(balancer(WEB, A), balancer(API, A), name_tables=(TABLE,))))
     undeclare(sim, API)
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(700)
-    assert published(sim) == NAMES
+    assert published_names(sim) == NAMES
 
 
 def test_name_of_a_removed_source_is_kept():
-    sim = started()
-    sim.feed(SettingsChanged(settings(name_tables=(name_table(AMS, delete_after_s=600.0),))))
+    sim = start_sim()
+    sim.feed(SettingsChanged(settings(name_tables=(name_table(AMS_SOURCE, delete_after_s=600.0),))))
     undeclare(sim, WEB)
     sim.wait(700)
-    assert (published(sim), sim.held()) == (NAMES, [])
+    assert (published_names(sim), sim.held()) == (NAMES, [])
 
 
 def test_half_of_the_names_need_no_approval_nor_do_later_ones():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, WEB, API)
     sim.wait(601)
     undeclare(sim, SHOP)
     sim.wait(601)
-    assert published(sim) == [BLOG]
+    assert published_names(sim) == [BLOG]
 
 
 def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
-    sim = started()
+    sim = start_sim()
     for name in (WEB, API, SHOP):
         undeclare(sim, name)
         sim.wait(100)
@@ -244,48 +255,48 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     sim = restarted(sim)
     sim.wait(70)
     ids = {one.key.name: one.id for one in sim.status.changes if one.state == "held"}
-    assert (published(sim), ids.keys()) == (NAMES, {WEB, API, SHOP})
+    assert (published_names(sim), ids.keys()) == (NAMES, {WEB, API, SHOP})
     assert sim.kinds().count("held-deletion") == 3
     assert sim.command("approve", ids[WEB]).ok
     assert sim.command("drop", ids[API]).ok
     sim = restarted(sim)
     sim.wait(700)
-    assert published(sim) == NAMES[1:]
+    assert published_names(sim) == NAMES[1:]
     assert (sim.kinds().count("held-deletion"), sim.kinds().count("dropped")) == (1, 1)
     assert sim.command("release", API).ok
     assert sim.command("release", SHOP, delete=True).ok
     sim.wait(5)
-    assert (published(sim), sim.kinds()) == ([API, BLOG], [])
+    assert (published_names(sim), sim.kinds()) == ([API, BLOG], [])
     assert not sim.state.operator.dropped
 
 
 def test_held_deletion_ends_when_the_names_return():
-    sim = started()
+    sim = start_sim()
     undeclare(sim, *NAMES)
     sim.wait(700)
     assert len(sim.held()) == 4
     for name in NAMES:
-        report(sim, declared(name, declaration(FRA, A, V6)))
-    assert (published(sim), sim.held(), sim.kinds()) == (NAMES, [], [])
+        report(sim, stored_declarations(name, declaration(FRA_SOURCE, A, V6)))
+    assert (published_names(sim), sim.held(), sim.kinds()) == (NAMES, [], [])
 
 
 @pytest.mark.parametrize("absent_s", [0, 700])
 @pytest.mark.parametrize("scope", [None, WEB])
 def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
-    sim = started()
-    both = declared(WEB, declaration(FRA, A, B))
+    sim = start_sim()
+    both = stored_declarations(WEB, declaration(FRA_SOURCE, A, B))
     report(sim, both)
     assert sim.command("drain", B, lb=scope).ok
     undeclare(sim, WEB)
     sim.wait(absent_s)
     sim = restarted(sim)
-    report(sim, declared(WEB, declaration(FRA, A, B, path="/ready")))
+    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B, path="/ready")))
     assert sim.dns(WEB) == (A,)
 
 
 def test_drain_covers_a_name_that_is_declared_later():
-    sim, new = started(), f"new.{DOMAIN}"
-    report(sim, declared(WEB, declaration(FRA, A, B)))
+    sim, new_name = start_sim(), f"new.{DOMAIN}"
+    report(sim, stored_declarations(WEB, declaration(FRA_SOURCE, A, B)))
     assert sim.command("drain", B).ok
-    report(sim, declared(new, declaration(FRA, A, B)))
-    assert sim.dns(new) == (A,)
+    report(sim, stored_declarations(new_name, declaration(FRA_SOURCE, A, B)))
+    assert sim.dns(new_name) == (A,)

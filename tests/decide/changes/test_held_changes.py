@@ -12,28 +12,28 @@ from tests.decide.changes.held_change_setup import API, WWW, A, B, C, D, sim_wit
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
 
 
-def assert_still(sim: ControllerSim, id_: str) -> None:
+def assert_still_held(sim: ControllerSim, id_: str) -> None:
     assert sim.held() == [id_]
     assert "held-withdrawal" in sim.kinds()
 
 
 def test_held_change_stays_visible_during_a_stall() -> None:
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim.now = sim.now.later(3.0)
     sim.feed(LoopStalled(3.0))
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     sim.vote("a1", {})
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     sim.vote("a2", {})
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
 
 
 def test_approval_during_a_stall_withdraws_exactly_the_held_addresses() -> None:
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim.feed(LoopStalled(3.0))
-    assert sim.command("approve", held).ok
+    assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (C, D)
     assert sim.held() == []
 
@@ -41,70 +41,70 @@ def test_approval_during_a_stall_withdraws_exactly_the_held_addresses() -> None:
 def test_failure_during_a_stall_is_not_held_before_a_full_check_round() -> None:
     """A withdrawal that only waits for a full round needs no approval."""
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim.feed(LoopStalled(3.0))
     sim.vote("a1", {C: "down"})
     sim.vote("a2", {C: "down"}, complete=False)
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     sim.vote_all({})
-    assert sim.held() != [held], "one more address is held, which is another change"
+    assert sim.held() != [held_id], "one more address is held, which is another change"
 
 
 @pytest.mark.parametrize("agents", [("a1",), ("a1", "a2", "a3")])
 def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str, ...]) -> None:
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     for agent in agents:
         sim._votes.pop(agent)
     sim.wait(60)
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     sim.vote_all({A: "down", B: "down", C: "up", D: "up"})
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
 
 
 def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> None:
     """No agent has run the new checks yet, so every address's health is unknown."""
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
-    changed = balancer(WWW, *endpoints, max_withdraw=0.25)
-    sim.settings = replace(sim.settings, loadbalancers=(changed, balancer(API, C, D)))
+    changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, C, D)))
     sim.feed(SettingsChanged(sim.settings))
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     sim.vote_all({A: "down", B: "down"})
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
 
 
 def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> None:
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
-    changed = balancer(WWW, *endpoints, max_withdraw=0.25)
-    sim.settings = replace(sim.settings, loadbalancers=(changed, balancer(API, C, D)))
+    changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, C, D)))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({C: "up"})
     sim.vote_all({D: "up"})
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
 
 
 def test_held_change_stays_visible_while_the_zone_is_unreadable() -> None:
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim.fail_read.extend([Failure("temporary", "the provider is ill")] * 3)
     assert sim.command("sync").ok
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     sim.wait(60)
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
 
 
 def test_held_change_stays_visible_during_a_pause() -> None:
     sim = sim_with_held_change()
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     assert sim.command("pause").ok
     sim.vote_all({})
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
     assert sim.command("resume").ok
-    assert_still(sim, held)
+    assert_still_held(sim, held_id)
 
 
 def test_recovery_cancels_the_held_withdrawal() -> None:
@@ -121,12 +121,12 @@ def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> Non
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim._votes.clear()
     sim.wait(60)
-    assert sim.held() == [held]
+    assert sim.held() == [held_id]
     assert "held-first-contact" in sim.kinds()
-    assert sim.command("approve", held).ok
+    assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == ("192.0.2.99",)
     sim.vote_all("up")
     assert sim.dns(WWW) == (A, B)
@@ -138,12 +138,12 @@ def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> N
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim._votes.clear()
     sim.wait(60)
     sim.publish(WWW, "192.0.2.98")
     assert sim.command("sync").ok
-    assert held not in sim.held()
+    assert held_id not in sim.held()
 
 
 def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> None:
@@ -153,9 +153,9 @@ def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> No
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    [row] = [row for row in sim.status.attention if row.kind == "held-first-contact"]
-    assert row.sentence.startswith(f"{WWW} AAAA (2001:db8::9) is an existing record")
-    assert "approval would delete it, because dnslb has no IPv6 address" in row.sentence
-    answer = sim.command("approve", *sim.held())
-    assert answer.sentence == f"approved the deletion of {WWW} AAAA (2001:db8::9)"
+    [alert] = [alert for alert in sim.status.attention if alert.kind == "held-first-contact"]
+    assert alert.sentence.startswith(f"{WWW} AAAA (2001:db8::9) is an existing record")
+    assert "approval would delete it, because dnslb has no IPv6 address" in alert.sentence
+    response = sim.command("approve", *sim.held())
+    assert response.sentence == f"approved the deletion of {WWW} AAAA (2001:db8::9)"
     assert sim.dns(WWW, "AAAA") == ()

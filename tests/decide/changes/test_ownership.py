@@ -58,7 +58,7 @@ def test_external_edit_while_health_is_unknown_is_still_drift(edit: tuple[str, .
     assert sim.kinds() == ["held-drift"]
 
 
-def drifted(policy: str, **options: object) -> ControllerSim:
+def drifted_sim(policy: str, **options: object) -> ControllerSim:
     """Return a simulation in which another writer has added and removed an address of our RRset."""
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=policy, **options)).start()
     sim.vote_all("up")
@@ -69,7 +69,7 @@ def drifted(policy: str, **options: object) -> ControllerSim:
 
 
 def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
-    sim = drifted("restore")
+    sim = drifted_sim("restore")
     assert sim.dns(WWW) == (A, B)
     change = sim.applied[-1].changes[0]
     assert change.cause == "drift"
@@ -77,7 +77,7 @@ def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("there", "told"),
+    ("addresses", "expected"),
     [
         ((A, FOREIGN), f" to {A}, {FOREIGN}"),
         ((), " (it was deleted)"),
@@ -88,9 +88,9 @@ def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
     ],
 )
 def test_drift_description_names_the_edit_even_among_many_addresses(
-    there: tuple[str, ...], told: str
+    addresses: tuple[str, ...], expected: str
 ) -> None:
-    assert explanations.describe_external_edit(there, (A, B, C, D)) == told
+    assert explanations.describe_external_edit(addresses, (A, B, C, D)) == expected
 
 
 def test_an_older_serial_is_raised_though_no_address_differs() -> None:
@@ -98,55 +98,55 @@ def test_an_older_serial_is_raised_though_no_address_differs() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B), balancer("api.example.org", A))).start()
     sim.vote_all("up")
     sim.wait(5)
-    written = len(sim.applied)
+    plan_count = len(sim.applied)
     sim.serial_fell = True
     sim.command("sync")
     sim.wait(5)
-    (plan,) = sim.applied[written:]
+    (plan,) = sim.applied[plan_count:]
     (change,) = plan.changes
     assert change.before == change.after
     assert "serial" in change.reason
     assert sim.kinds() == []
 
 
-@pytest.mark.parametrize("because", ["report", "pause", "nothing of ours"])
-def test_older_serial_is_not_raised_when_writing_is_not_allowed(because: str) -> None:
-    drift = "report" if because == "report" else "restore"
+@pytest.mark.parametrize("cause", ["report", "pause", "nothing of ours"])
+def test_older_serial_is_not_raised_when_writing_is_not_allowed(cause: str) -> None:
+    drift = "report" if cause == "report" else "restore"
     sim = ControllerSim(settings(balancer(WWW, A, B), drift=drift))
-    if because == "nothing of ours":
+    if cause == "nothing of ours":
         sim.publish(WWW, FOREIGN)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
-    if because == "pause":
+    if cause == "pause":
         assert sim.command("pause", reason="a test").ok
-    written = len(sim.applied)
+    plan_count = len(sim.applied)
     sim.serial_fell = True
     sim.command("sync")
     sim.wait(5)
-    assert sim.applied[written:] == []
-    if because == "pause":
+    assert sim.applied[plan_count:] == []
+    if cause == "pause":
         assert sim.command("resume").ok
         sim.wait(5)
-        assert len(sim.applied) == written + 1
+        assert len(sim.applied) == plan_count + 1
 
 
 @pytest.mark.parametrize("subject", [WWW, "example.org"])
 def test_sync_immediately_reverts_the_edit_of_a_competing_writer(subject: str) -> None:
-    sim = drifted("restore")
+    sim = drifted_sim("restore")
     for i in range(5):
         sim.publish(WWW, f"203.0.113.{i}")
         sim.feed(ZonesPossiblyChanged(("example.org",)))
     sim.wait(5)
     assert sim.dns(WWW) == ("203.0.113.4",)
-    (row,) = [row for row in sim.status.attention if row.kind == "rival-writer"]
-    assert "dnslbctl sync" in row.next
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "rival-writer"]
+    assert "dnslbctl sync" in alert.next
     sim.command("sync", subject)
     assert sim.dns(WWW) == (A, B)
 
 
 def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
-    sim = drifted("report")
+    sim = drifted_sim("report")
     sim.wait(3600)
     assert sim.dns(WWW) == (A, FOREIGN)
     assert sim.kinds() == ["drift"]
@@ -154,7 +154,7 @@ def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
 
 def test_drift_approval_is_valid_for_one_repair_only() -> None:
     """The write consumes the approval, so the same edit a minute later is held again."""
-    sim = drifted("hold")
+    sim = drifted_sim("hold")
     assert sim.dns(WWW) == (A, FOREIGN)
     assert sim.command("approve", *sim.held()).ok
     assert sim.dns(WWW) == (A, B)
@@ -168,7 +168,7 @@ def test_drift_approval_is_valid_for_one_repair_only() -> None:
 def test_adding_and_removing_the_same_address_have_different_change_ids() -> None:
     """An id stands for a change with its direction."""
 
-    def asked(b_state: str, *edit: str) -> list[str]:
+    def held_ids(b_state: str, *edit: str) -> list[str]:
         sim = ControllerSim(settings(balancer(WWW, A, B), drift="hold")).start()
         sim.vote_all({A: "up", B: b_state})
         sim.wait(5)
@@ -176,7 +176,7 @@ def test_adding_and_removing_the_same_address_have_different_change_ids() -> Non
         sim.command("sync")
         return sim.held()
 
-    adding, removing = asked("up", A), asked("down", A, B)
+    adding, removing = held_ids("up", A), held_ids("down", A, B)
     assert len(adding) == len(removing) == 1
     assert adding != removing
 
@@ -230,11 +230,11 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     sim.wait(5)
     sim.slow = True
     sim.vote_all({A: "down"})
-    (under_way,) = sim.waiting
+    (pending_plan,) = sim.waiting
     sim.command("force-up", A, lb=WWW)
     sim.waiting, sim.slow = [], False
     sim.lose_answers(landed)
-    sim.feed(sim._write(under_way))
+    sim.feed(sim._write(pending_plan))
     sim.wait(60)
     assert sim.dns(WWW) == (A, B)
     assert "drift" not in " ".join(sim.kinds())
@@ -287,13 +287,13 @@ def overlapping(drift: str = "report") -> ControllerSim:
     return sim
 
 
-def heir_of(sim: ControllerSim) -> ControllerSim:
+def successor_of(sim: ControllerSim) -> ControllerSim:
     """Return another instance, which knows only the stored state and the content of DNS."""
-    heir = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
-    heir.start()
-    heir.vote_all({A: "down", B: "down", C: "up"})
-    heir.wait(8)
-    return heir
+    successor = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
+    successor.start()
+    successor.vote_all({A: "down", B: "down", C: "up"})
+    successor.wait(8)
+    return successor
 
 
 @pytest.mark.parametrize("landed", [(A, B, C), (B, C), (C,)])
@@ -306,10 +306,10 @@ def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     """
     sim = overlapping(drift)
     sim.publish(WWW, *landed)
-    heir = heir_of(sim)
-    assert heir.dns(WWW) == (C,)
-    assert not [text for kind, text in heir.log if "outside dnslb" in text]
-    assert "drift" not in " ".join(heir.kinds())
+    successor = successor_of(sim)
+    assert successor.dns(WWW) == (C,)
+    assert not [text for kind, text in successor.log if "outside dnslb" in text]
+    assert "drift" not in " ".join(successor.kinds())
 
 
 @pytest.mark.parametrize("b_state", ["up", "down"])
@@ -324,15 +324,15 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: 
     sim.wait(400)
     sim.feed(sim._write(first))
     assert first in sim.applied
-    known = sim.state.checkpoint.owned[RRsetKey(WWW, "A")]
-    assert known.values == (B, C)
-    assert (C,) in known.possible_values
+    owned_rrset = sim.state.checkpoint.owned[RRsetKey(WWW, "A")]
+    assert owned_rrset.values == (B, C)
+    assert (C,) in owned_rrset.possible_values
 
 
 def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
     sim = overlapping("report")
     sim.publish(WWW, A, FOREIGN)
-    assert "drift" in heir_of(sim).kinds()
+    assert "drift" in successor_of(sim).kinds()
 
 
 def test_write_intents_that_were_never_applied_are_forgotten() -> None:
@@ -358,13 +358,13 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
 
 
 def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:
-    known = OwnedRRset("example.org", 60, (A,))
-    for last in range(2, 20):
-        intended = (f"192.0.2.{last}",)
-        earlier = earlier_possible_values(intended, known.values, known)
-        assert len(set(known.possible_values)) == len(known.possible_values)
-        known = replace(known, intended=intended, earlier=earlier)
-    assert known.earlier == tuple((f"192.0.2.{last}",) for last in (18, 17, 16, 15))
+    owned_rrset = OwnedRRset("example.org", 60, (A,))
+    for octet in range(2, 20):
+        intended = (f"192.0.2.{octet}",)
+        earlier = earlier_possible_values(intended, owned_rrset.values, owned_rrset)
+        assert len(set(owned_rrset.possible_values)) == len(owned_rrset.possible_values)
+        owned_rrset = replace(owned_rrset, intended=intended, earlier=earlier)
+    assert owned_rrset.earlier == tuple((f"192.0.2.{octet}",) for octet in (18, 17, 16, 15))
 
 
 def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
@@ -373,8 +373,8 @@ def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     sim.wait(5)
     sim.publish(WWW, A, B, ttl=300)
     sim.command("sync")
-    (row,) = [row for row in sim.status.attention if row.kind == "held-drift"]
-    assert row.sentence.endswith("approval would change only its TTL, from 300 to 60 s")
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "held-drift"]
+    assert alert.sentence.endswith("approval would change only its TTL, from 300 to 60 s")
 
 
 def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:

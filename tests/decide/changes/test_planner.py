@@ -14,9 +14,9 @@ A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     """A primary comes up for the first time, and the guard holds the standby's withdrawal."""
-    spares = [endpoint(f"tcp://{a}:80", priority=1) for a in (B, C)]
+    standbys = [endpoint(f"tcp://{a}:80", priority=1) for a in (B, C)]
     sim = ControllerSim(
-        settings(balancer(WWW, endpoint(f"tcp://{A}:80"), *spares, max_withdraw=0.5))
+        settings(balancer(WWW, endpoint(f"tcp://{A}:80"), *standbys, max_withdraw=0.5))
     )
     sim.start()
     sim.vote_all({A: "down", B: "up", C: "up"})
@@ -26,17 +26,17 @@ def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     sim.vote_all({A: "up"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, C)
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim.wait(600)
-    assert sim.held() == [held]
-    assert sim.command("approve", held).ok
+    assert sim.held() == [held_id]
+    assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A,)
 
 
 def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     """A would be withdrawn because AAAA is healthy, but the AAAA record is unmanaged and held."""
-    six = "2001:db8::1"
-    sim = ControllerSim(settings(balancer(WWW, A, six)))
+    ipv6 = "2001:db8::1"
+    sim = ControllerSim(settings(balancer(WWW, A, ipv6)))
     sim.publish(WWW, A)
     sim.publish(WWW, "2001:db8::bad", rtype="AAAA")
     sim.start()
@@ -49,13 +49,13 @@ def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     assert set(sim.kinds()) >= {"held-first-contact", "would-empty"}
     assert sim.command("approve", *sim.held()).ok
     assert not sim.dns(WWW)
-    assert sim.dns(WWW, "AAAA") == (six,)
+    assert sim.dns(WWW, "AAAA") == (ipv6,)
 
 
 def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     """Health elsewhere changes while the write is in flight, and the write is sent only once."""
-    spare = endpoint(f"tcp://{C}:80", priority=1)
-    lb = balancer(WWW, endpoint(f"tcp://{A}:80"), endpoint(f"tcp://{B}:80"), spare)
+    standby = endpoint(f"tcp://{C}:80", priority=1)
+    lb = balancer(WWW, endpoint(f"tcp://{A}:80"), endpoint(f"tcp://{B}:80"), standby)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -89,17 +89,17 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
     sim.vote_all("up")
     sim.wait(5)
     sim.publish("mail.example.org", "198.51.100.25")
-    before = dict(sim.records)
+    old_records = dict(sim.records)
 
-    def astray(*_: object) -> Change:
+    def foreign_change(*_: object) -> Change:
         key = RRsetKey("mail.example.org", "A")
         old = RRset(key, 60, ("198.51.100.25",))
         return Change(key, old, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
 
-    monkeypatch.setattr(ZoneDraft, "to_change", astray)
+    monkeypatch.setattr(ZoneDraft, "to_change", foreign_change)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(60)
-    assert sim.records == before
+    assert sim.records == old_records
     assert "plan-refused" in sim.kinds()
 
 

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.parametrize("has_name", [True, False], ids=["named", "o
 
 def upgraded(has_name: bool, ttl: int, *published: str, **options: object) -> ControllerSim:
     """Start with the rejection that an earlier release stored for the change to ``WWW``."""
-    shown = [*(f"- {one}" for one in published), f"+ {A}", f"+ {B}", f"ttl {TTL}"]
-    id_ = held_change_id("first-contact", "example.org", KEY, shown, 0)
+    diff_lines = [*(f"- {one}" for one in published), f"+ {A}", f"+ {B}", f"ttl {TTL}"]
+    id_ = held_change_id("first-contact", "example.org", KEY, diff_lines, 0)
     rejection = Approval(id_, "kim", 0.0)
     if has_name:
         rejection = replace(rejection, lb=WWW, kind="first-contact")

@@ -37,9 +37,9 @@ def test_alert_for_a_released_name_without_records_reports_no_addresses() -> Non
     sim.publish(OLD)
     sim.publish(OLD, rtype="AAAA")
     assert sim.command("sync").ok
-    (row,) = sim.status.attention
-    assert row.sentence.endswith("has no addresses in DNS")
-    assert row.next == f"to give up ownership and clear this alert, run dnslbctl release {OLD}"
+    (alert,) = sim.status.attention
+    assert alert.sentence.endswith("has no addresses in DNS")
+    assert alert.next == f"to give up ownership and clear this alert, run dnslbctl release {OLD}"
     assert sim.command("release", OLD).ok
     assert sim.status.attention == ()
 
@@ -81,23 +81,23 @@ def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None
 
 def test_name_with_a_config_error_is_not_released() -> None:
     """Its records stay as they are, whatever is known of them (`safety.md` 3.4)."""
-    faulty = LoadBalancer(OLD, (), fault="its configuration has a mistake: x")
+    invalid_lb = LoadBalancer(OLD, (), fault="its configuration has a mistake: x")
     sim = ControllerSim(settings(KEPT, GONE)).start()
     sim.vote_all("up")
     sim.wait(5)
-    successor = ControllerSim(settings(KEPT, faulty), records=sim.records, state=sim.state)
-    stateless = ControllerSim(settings(KEPT, faulty), records=sim.records)
-    for again in (successor, stateless):
-        again.start()
-        again.vote_all("up")
-        again.wait(1000)
-        assert again.dns(OLD) == ("192.0.2.2",)
-        assert not again.status.released
-        assert not again.command("release", OLD, delete=True).ok
-        assert again.dns(OLD, "AAAA") == ("2001:db8::2",)
-        [row] = [row for row in again.status.attention if row.subject == OLD]
-        assert (row.severity, row.kind) == ("critical", "frozen")
-        assert row.next.startswith("fix the configuration")
+    successor = ControllerSim(settings(KEPT, invalid_lb), records=sim.records, state=sim.state)
+    stateless = ControllerSim(settings(KEPT, invalid_lb), records=sim.records)
+    for new_sim in (successor, stateless):
+        new_sim.start()
+        new_sim.vote_all("up")
+        new_sim.wait(1000)
+        assert new_sim.dns(OLD) == ("192.0.2.2",)
+        assert not new_sim.status.released
+        assert not new_sim.command("release", OLD, delete=True).ok
+        assert new_sim.dns(OLD, "AAAA") == ("2001:db8::2",)
+        [alert] = [alert for alert in new_sim.status.attention if alert.subject == OLD]
+        assert (alert.severity, alert.kind) == ("critical", "frozen")
+        assert alert.next.startswith("fix the configuration")
     successor.settings = settings(KEPT, balancer(OLD, "192.0.2.3"))
     successor.feed(SettingsChanged(successor.settings))
     successor.vote_all("up")
@@ -121,7 +121,7 @@ def test_externally_changed_record_is_not_deleted() -> None:
     assert sim.command("release", OLD, delete=True).ok
     sim.command("sync")
     assert sim.dns(OLD) == ("203.0.113.9",)
-    assert "was not deleted" in " ".join(row.sentence for row in sim.status.attention)
+    assert "was not deleted" in " ".join(alert.sentence for alert in sim.status.attention)
 
 
 def test_a_released_name_can_be_forgotten() -> None:
@@ -139,9 +139,9 @@ def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> 
     sim.command("sync")
     assert sim.command("release", OLD, delete=True).ok
     sim.wait(100)
-    (row,) = [row for row in sim.status.attention if row.kind == "released"]
-    assert "not been deleted yet" in row.sentence
-    assert row.next.endswith(f"run dnslbctl release {OLD}")
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "released"]
+    assert "not been deleted yet" in alert.sentence
+    assert alert.next.endswith(f"run dnslbctl release {OLD}")
     assert sim.command("release", OLD).ok
     sim.wait(5)
     assert not sim.status.released
@@ -149,6 +149,6 @@ def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> 
 
 
 def test_a_configured_name_is_not_released() -> None:
-    answer = sim_with_released_name().command("release", WWW, delete=True)
-    assert not answer.ok
-    assert "still configured" in answer.sentence
+    response = sim_with_released_name().command("release", WWW, delete=True)
+    assert not response.ok
+    assert "still configured" in response.sentence

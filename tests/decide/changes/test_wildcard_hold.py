@@ -6,13 +6,13 @@ import pytest
 
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged
 from dnslb.model.dns.records import RRsetKey
-from tests.decide.changes.wildcard_setup import SHOP, V6, ZONE, A, started
+from tests.decide.changes.wildcard_setup import SHOP, V6, ZONE, A, start_sim
 from tests.decide.controller_sim import balancer
 
 
 @pytest.mark.parametrize("rtypes", [("A",), ("A", "AAAA")])
 def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple[str, ...]) -> None:
-    sim = started(balancer(SHOP, A, V6), rtypes=rtypes)
+    sim = start_sim(balancer(SHOP, A, V6), rtypes=rtypes)
     assert (sim.dns(SHOP), sim.dns(SHOP, "AAAA"), sim.held()) == ((A,), (V6,), [])
 
 
@@ -26,39 +26,39 @@ def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple
     ],
 )
 def test_creation_is_held(name: str, rtypes: tuple[str, ...], adopt: bool) -> None:
-    sim = started(balancer(name, A), rtypes=rtypes, adopt=adopt)
-    assert ([row.kind for row in sim.status.attention], sim.records) == (["held-wildcard"], {})
+    sim = start_sim(balancer(name, A), rtypes=rtypes, adopt=adopt)
+    assert ([alert.kind for alert in sim.status.attention], sim.records) == (["held-wildcard"], {})
 
 
 def test_one_approval_publishes_both_address_families() -> None:
-    sim = started(balancer(SHOP, A, V6))
-    (row,) = sim.status.attention
-    assert (row.kind, sim.records) == ("held-wildcard", {})
-    assert row.sentence.endswith(
+    sim = start_sim(balancer(SHOP, A, V6))
+    (alert,) = sim.status.attention
+    assert (alert.kind, sim.records) == ("held-wildcard", {})
+    assert alert.sentence.endswith(
         f"override the wildcard, and names below {SHOP} would stop resolving. The name would lose "
         "its MX records"
     )
-    assert sim.command("approve", row.subject).ok
+    assert sim.command("approve", alert.subject).ok
     assert (sim.dns(SHOP), sim.dns(SHOP, "AAAA")) == ((A,), (V6,))
     assert not sim.state.operator.approvals
 
 
 def test_adding_a_record_at_the_name_ends_the_hold() -> None:
-    sim = started(balancer(SHOP, A))
+    sim = start_sim(balancer(SHOP, A))
     sim.records[RRsetKey(SHOP, "MX")] = (60, ())
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     assert (sim.dns(SHOP), sim.held()) == ((A,), [])
 
 
 def test_name_is_not_held_once_a_sibling_record_stops_the_wildcard_matching() -> None:
-    sim = started(balancer(f"a.{SHOP}", A), balancer(f"b.{SHOP}", A))
+    sim = start_sim(balancer(f"a.{SHOP}", A), balancer(f"b.{SHOP}", A))
     sim.command("approve", sim.held()[0])
     sim.wait(2)
     assert (len(sim.records), sim.held()) == (2, [])
 
 
 def test_externally_removed_record_is_restored_without_approval() -> None:
-    sim = started(balancer(SHOP, A))
+    sim = start_sim(balancer(SHOP, A))
     sim.command("approve", *sim.held())
     sim.publish(SHOP)
     sim.feed(ZonesPossiblyChanged((ZONE,)))
@@ -66,7 +66,7 @@ def test_externally_removed_record_is_restored_without_approval() -> None:
 
 
 def test_name_that_was_emptied_while_all_was_down_recovers_without_approval() -> None:
-    sim = started(balancer(SHOP, A, when_all_down="none", max_withdraw=1.0))
+    sim = start_sim(balancer(SHOP, A, when_all_down="none", max_withdraw=1.0))
     sim.command("approve", *sim.held())
     sim.vote_all("down")
     sim.wait(400)

@@ -17,13 +17,13 @@ class WithWildcard(ControllerSim):
     rtypes: tuple[str, ...] = ("A", "AAAA", "MX")
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
-        found = super()._read(zone, names)
-        assert isinstance(found, ZoneReading)
+        reading = super()._read(zone, names)
+        assert isinstance(reading, ZoneReading)
         records = [*self.records, *((f"*.{ZONE}", rtype) for rtype in self.rtypes)]
-        return replace(found, wildcards=find_wildcards(zone, names, records))
+        return replace(reading, wildcards=find_wildcards(zone, names, records))
 
 
-def started(
+def start_sim(
     *balancers: LoadBalancer, rtypes: tuple[str, ...] = WithWildcard.rtypes, adopt: bool = True
 ) -> ControllerSim:
     sim = WithWildcard(settings(*balancers, adopt_existing=adopt))

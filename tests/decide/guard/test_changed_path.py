@@ -8,7 +8,13 @@ from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.doubles.name_tables import DOMAIN, FRA, declaration, declared, name_table
+from tests.doubles.name_tables import (
+    DOMAIN,
+    FRA_SOURCE,
+    declaration,
+    name_table,
+    stored_declarations,
+)
 
 NAMES = [f"app{i}.{DOMAIN}" for i in range(5)]
 A, B, C, D = ADDRESSES = tuple(f"192.0.2.{i}" for i in (1, 2, 3, 4))
@@ -18,30 +24,34 @@ BROKEN = dict.fromkeys((A, B, C), "down")
 
 def set_path(sim, path, votes):
     for name in NAMES:
-        sim.feed(EndpointsDiscovered(declared(name, declaration(FRA, *ADDRESSES, path=path))))
+        sim.feed(
+            EndpointsDiscovered(
+                stored_declarations(name, declaration(FRA_SOURCE, *ADDRESSES, path=path))
+            )
+        )
     sim.vote_all(votes)
     sim.wait(5)
 
 
-def started(path="", policy=None, **options):
+def start_sim(path="", policy=None, **options):
     tables = (name_table(policy=policy),)
     sim = ControllerSim(settings(balancer(OTHER, X, Y), name_tables=tables, **options)).start()
     set_path(sim, path, "up")
     return sim
 
 
-@pytest.mark.parametrize(("before", "after"), [("", "/typo"), ("/ok", "/typo"), ("/ok", "")])
-def test_other_name_fails_over_after_a_bad_path(before, after):
-    sim = started(before)
-    set_path(sim, after, BROKEN)
+@pytest.mark.parametrize(("old_path", "new_path"), [("", "/typo"), ("/ok", "/typo"), ("/ok", "")])
+def test_other_name_fails_over_after_a_bad_path(old_path, new_path):
+    sim = start_sim(old_path)
+    set_path(sim, new_path, BROKEN)
     sim.vote_all({X: "down"})
     assert (sim.dns(OTHER), sim.dns(NAMES[-1]), sim.held()) == ((Y,), (D,), [])
 
 
 def test_new_leader_knows_that_the_path_changed():
-    old = started("/ok")
-    set_path(old, "/typo", "unknown")
-    sim = ControllerSim(old.settings, records=old.records, state=old.state).start()
+    old_sim = start_sim("/ok")
+    set_path(old_sim, "/typo", "unknown")
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
     sim.vote_all({**BROKEN, D: "up", X: "up", Y: "up"})
     sim.vote_all({X: "down"})
     assert (sim.dns(OTHER), sim.dns(NAMES[-1]), sim.held()) == ((Y,), (D,), [])
@@ -49,7 +59,7 @@ def test_new_leader_knows_that_the_path_changed():
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_failures_count_again_once_the_path_has_passed(restarts):
-    sim = started()
+    sim = start_sim()
     set_path(sim, "/ok", "up")
     if restarts:
         sim = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
@@ -58,7 +68,7 @@ def test_failures_count_again_once_the_path_has_passed(restarts):
 
 
 def test_limit_of_the_name_still_holds_without_using_the_total():
-    sim = started(policy=Policy(max_withdraw=0.5), guard=GuardSettings(0.25))
+    sim = start_sim(policy=Policy(max_withdraw=0.5), guard=GuardSettings(0.25))
     set_path(sim, "/typo", BROKEN)
     sim.vote_all({X: "down"})
     sim.wait(100)
@@ -69,6 +79,6 @@ def test_limit_of_the_name_still_holds_without_using_the_total():
 
 
 def test_total_limit_of_zero_still_holds():
-    sim = started(guard=GuardSettings(0.0))
+    sim = start_sim(guard=GuardSettings(0.0))
     set_path(sim, "/typo", BROKEN)
     assert sim.dns(NAMES[0]) == ADDRESSES

@@ -24,7 +24,7 @@ def published(sim: ControllerSim) -> set[tuple[str, ...]]:
     return {sim.dns(name) + sim.dns(name, "AAAA") for name in NAMES}
 
 
-def started(config: Settings, **votes: str) -> ControllerSim:
+def start_sim(config: Settings, **votes: str) -> ControllerSim:
     sim = ControllerSim(config).start()
     sim.vote_all({**dict.fromkeys((A, B, C, V6), "up"), **votes})
     sim.wait(70)
@@ -33,7 +33,7 @@ def started(config: Settings, **votes: str) -> ControllerSim:
 
 def failed_over(config: Settings) -> ControllerSim:
     """Return a simulation in which A has failed, and the operator has approved the failover."""
-    sim = started(config)
+    sim = start_sim(config)
     sim.vote_all({A: "down"})
     assert sim.command("approve", *sim.held()).ok
     assert (A,) not in published(sim)
@@ -51,7 +51,7 @@ def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) 
 
 def test_failback_is_not_held_if_the_primary_recovers_while_the_failover_is_written() -> None:
     endpoints = [endpoint(f"tcp://{one}:80", priority=int(one != A)) for one in (A, B, C)]
-    sim = started(settings(balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
+    sim = start_sim(settings(balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
     sim.slow = True
     sim.vote_all({A: "down"})
     sent, sim.waiting = sim.waiting, []  # It is too late to cancel this write.
@@ -78,7 +78,7 @@ def test_limit_of_zero_holds_a_failback(limit: dict[str, float]) -> None:
 
 
 def test_standbys_count_if_the_primary_was_never_published() -> None:
-    sim = started(tiers(A, B), **{A: "down"})
+    sim = start_sim(tiers(A, B), **{A: "down"})
     sim.vote_all({A: "up"})
     sim.wait(5)
     assert len(sim.held()) == 5
@@ -114,7 +114,7 @@ def test_change_of_priorities_counts_although_an_address_failed_earlier(
 
 
 def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
-    sim = started(tiers(A, B))
+    sim = start_sim(tiers(A, B))
     assert sim.command("drain", A).ok
     for vote in ("down", "up"):
         sim.vote_all({A: vote})
@@ -124,7 +124,7 @@ def test_failback_after_maintenance_under_a_drain_is_not_held() -> None:
 
 
 def test_new_leader_knows_the_failover_that_it_followed() -> None:
-    leader = started(tiers(A, B))
+    leader = start_sim(tiers(A, B))
     follower = ControllerSim(leader.settings, records=leader.records, state=leader.state).start(
         lease=False
     )
@@ -141,9 +141,9 @@ def test_new_leader_knows_the_failover_that_it_followed() -> None:
 
 
 def test_restarted_instance_knows_the_recent_failovers() -> None:
-    before = started(tiers(A, B, total=1.0))
-    before.vote_all({A: "down"})
-    sim = ControllerSim(tiers(A, B), records=before.records, state=before.state).start()
+    old_sim = start_sim(tiers(A, B, total=1.0))
+    old_sim.vote_all({A: "down"})
+    sim = ControllerSim(tiers(A, B), records=old_sim.records, state=old_sim.state).start()
     sim.vote_all("up")
     sim.wait(5)
     assert published(sim) == {(A,)}
@@ -168,6 +168,6 @@ def test_limit_of_zero_holds_the_fallback(limit: dict[str, float]) -> None:
 
 
 def test_failed_endpoint_counts_although_it_is_also_the_fallback() -> None:
-    sim = started(tiers(A, B, when_all_down="fallback", fallback=(A,)))
+    sim = start_sim(tiers(A, B, when_all_down="fallback", fallback=(A,)))
     sim.vote_all({A: "down"})
     assert len(sim.held()) == 5

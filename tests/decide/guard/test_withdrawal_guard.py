@@ -28,27 +28,27 @@ def withdrawal(lb: str, count: int, share: float = 1.0, living: bool = True) -> 
 def test_percentage_limit_is_rounded_up_without_floating_point_error(base: int) -> None:
     """7 % of 100 is 7, despite binary rounding."""
     for percent in range(100):
-        asked = [withdrawal("w", base, percent / 100)]
-        kept = apply_limits(WithdrawalGuard(), asked, {"w": base}, GuardSettings(1.0), NOW)
-        exact = -(-Fraction(percent, 100) * base // 1)
-        assert base - len(kept.get(RRsetKey("w", "A"), ())) == exact, percent
+        requests = [withdrawal("w", base, percent / 100)]
+        holds = apply_limits(WithdrawalGuard(), requests, {"w": base}, GuardSettings(1.0), NOW)
+        expected = -(-Fraction(percent, 100) * base // 1)
+        assert base - len(holds.get(RRsetKey("w", "A"), ())) == expected, percent
 
 
 def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
-    asked = [withdrawal("a", 6, living=False), withdrawal("b", 6, living=True)]
-    for order in (asked, asked[::-1]):
+    requests = [withdrawal("a", 6, living=False), withdrawal("b", 6, living=True)]
+    for order in (requests, requests[::-1]):
         guard = WithdrawalGuard()
-        kept = apply_limits(guard, order, {"a": 6, "b": 6}, GuardSettings(0.5), NOW)
-        assert set(kept) == {RRsetKey("a", "A")}
-        assert len(kept[RRsetKey("a", "A")]) == 6
+        holds = apply_limits(guard, order, {"a": 6, "b": 6}, GuardSettings(0.5), NOW)
+        assert set(holds) == {RRsetKey("a", "A")}
+        assert len(holds[RRsetKey("a", "A")]) == 6
 
 
 def test_repeated_withdrawal_of_one_address_counts_once() -> None:
     """An address that is withdrawn, republished and withdrawn again counts once."""
     guard = WithdrawalGuard()
     once = [withdrawal("w", 1, 0.1)]
-    for later in range(0, 60, 10):
-        now = NOW.later(later)
+    for elapsed_s in range(0, 60, 10):
+        now = NOW.later(elapsed_s)
         assert not apply_limits(guard, once, {"w": 10}, GuardSettings(1.0, 60.0), now)
     both = [withdrawal("w", 2, 0.1)]
     assert apply_limits(guard, both, {"w": 10}, GuardSettings(1.0, 60.0), NOW.later(59))
@@ -57,11 +57,11 @@ def test_repeated_withdrawal_of_one_address_counts_once() -> None:
 def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
     guard = WithdrawalGuard()
     key = RRsetKey("w", "A")
-    asked = [withdrawal("w", 4, 0.5)]
-    held = apply_limits(guard, asked, {"w": 4}, GuardSettings(1.0), NOW)[key]
-    for later in (61, 200, 10_000, 10_000_000):
-        rest = [asked[0]._replace(addresses=held)]
-        assert apply_limits(guard, rest, {"w": 2}, GuardSettings(1.0), NOW.later(later)) == {
+    requests = [withdrawal("w", 4, 0.5)]
+    held = apply_limits(guard, requests, {"w": 4}, GuardSettings(1.0), NOW)[key]
+    for elapsed_s in (61, 200, 10_000, 10_000_000):
+        rest = [requests[0]._replace(addresses=held)]
+        assert apply_limits(guard, rest, {"w": 2}, GuardSettings(1.0), NOW.later(elapsed_s)) == {
             key: held
         }
     guard.release_held(key, held)
@@ -71,19 +71,21 @@ def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
 def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> None:
     """A successor has the same window, for the rest of it, and the same latch."""
     key = RRsetKey("w", "A")
-    first = WithdrawalGuard()
-    held = apply_limits(first, [withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW)[
-        key
-    ]
-    memory = first.to_stored({}, NOW.later(10))
-    for older, left in ((20.0, 0), (60.0, 2)):
-        then = WithdrawalGuard()
-        then.restore(memory, older, Now(5.0, 5.0, NOW.wall + 10 + older))
-        assert then.episodes[key].addresses == held
+    old_guard = WithdrawalGuard()
+    held = apply_limits(
+        old_guard, [withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW
+    )[key]
+    snapshot = old_guard.to_stored({}, NOW.later(10))
+    for age_s, budget in ((20.0, 0), (60.0, 2)):
+        new_guard = WithdrawalGuard()
+        new_guard.restore(snapshot, age_s, Now(5.0, 5.0, NOW.wall + 10 + age_s))
+        assert new_guard.episodes[key].addresses == held
         more = withdrawal("w", 4, 0.5)
         more = more._replace(addresses=frozenset(a + "x" for a in more.addresses))
-        kept = apply_limits(then, [more], {"w": 4}, GuardSettings(1.0, 60.0), Now(5.0, 5.0, 0.0))
-        assert len(more.addresses - kept[key]) == left
+        holds = apply_limits(
+            new_guard, [more], {"w": 4}, GuardSettings(1.0, 60.0), Now(5.0, 5.0, 0.0)
+        )
+        assert len(more.addresses - holds[key]) == budget
 
 
 def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
@@ -94,13 +96,15 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
     for _ in range(50):
         guard, now = WithdrawalGuard(), NOW
         for _ in range(6):
-            asked = [withdrawal(lb, rng.randint(1, 4), 0.5) for lb in rng.sample([*published], 3)]
-            memory = guard.to_stored({}, now)
+            requests = [
+                withdrawal(lb, rng.randint(1, 4), 0.5) for lb in rng.sample([*published], 3)
+            ]
+            snapshot = guard.to_stored({}, now)
             successor = WithdrawalGuard()
-            successor.restore(memory, 0.0, now)
-            assert memory.window is None or len(memory.window.base) <= 16
-            expected = apply_limits(guard, asked, published, limits, now)
-            assert apply_limits(successor, asked, published, limits, now) == expected
+            successor.restore(snapshot, 0.0, now)
+            assert snapshot.window is None or len(snapshot.window.base) <= 16
+            expected = apply_limits(guard, requests, published, limits, now)
+            assert apply_limits(successor, requests, published, limits, now) == expected
             # A successor's successor, which never saw the whole window, too.
             guard, now = successor, now.later(5)
 
@@ -115,24 +119,24 @@ def test_unread_zones_count_toward_the_total_with_their_last_written_records() -
         balancer(f"www.{zone}", *[f"192.0.{i}.{j}" for j in range(1, 9)])
         for i, zone in enumerate(zones)
     ]
-    before = ControllerSim(settings(*lbs), zones=zones).start()
-    before.vote_all("up")
-    before.wait(5)
-    after = ControllerSim(
+    old_sim = ControllerSim(settings(*lbs), zones=zones).start()
+    old_sim.vote_all("up")
+    old_sim.wait(5)
+    new_sim = ControllerSim(
         settings(*lbs),
         zones=zones,
-        records=before.records,
-        state=before.state,
-        now=before.now.later(100),
+        records=old_sim.records,
+        state=old_sim.state,
+        now=old_sim.now.later(100),
     )
-    after.hold_reads = True
-    after.start(guard_age_s=100)
-    after.vote_all({lb.addresses[j]: "down" if j < 7 else "up" for lb in lbs for j in range(8)})
-    assert len(after.reads_held) == 5
-    while after.reads_held:
-        after.finish_read()
-        after.wait(1)
-    assert sum(len(values) for _, values in after.records.values()) == 20
+    new_sim.hold_reads = True
+    new_sim.start(guard_age_s=100)
+    new_sim.vote_all({lb.addresses[j]: "down" if j < 7 else "up" for lb in lbs for j in range(8)})
+    assert len(new_sim.reads_held) == 5
+    while new_sim.reads_held:
+        new_sim.finish_read()
+        new_sim.wait(1)
+    assert sum(len(values) for _, values in new_sim.records.values()) == 20
 
 
 def twenty() -> ControllerSim:
@@ -159,27 +163,27 @@ def test_a_rolling_restart_is_not_held() -> None:
         sim.wait(1.5)
 
 
-@pytest.mark.parametrize("returns", [0.0, 0.1, 0.5])
-def test_storm_of_failing_checks_withdraws_at_most_half(returns: float) -> None:
+@pytest.mark.parametrize("recovery_rate", [0.0, 0.1, 0.5])
+def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) -> None:
     """This also holds if addresses recover meanwhile, so that they no longer count."""
     rng = random.Random(7)
     for _ in range(5):
         sim, state = twenty(), dict.fromkeys(TWENTY, "up")
-        fewest, left = 20, set()
+        fewest, withdrawn = 20, set()
         for _ in range(59):
-            turned = {
-                address: "down" if word == "up" else "up"
-                for address, word in state.items()
-                if rng.random() < (0.2 if word == "up" else returns)
+            flips = {
+                address: "down" if vote == "up" else "up"
+                for address, vote in state.items()
+                if rng.random() < (0.2 if vote == "up" else recovery_rate)
             }
-            state |= turned
-            sim.vote_all(turned)
+            state |= flips
+            sim.vote_all(flips)
             published = set(sim.dns(NAME))
-            left |= {*TWENTY} - published
+            withdrawn |= {*TWENTY} - published
             fewest = min(fewest, len(published))
             sim.wait(1)
         assert fewest == 10
-        assert returns == 0 or len(left) > 10
+        assert recovery_rate == 0 or len(withdrawn) > 10
 
 
 def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened() -> None:
@@ -212,18 +216,18 @@ def test_the_total_limit_holds_for_a_name_that_came_after_the_window_opened() ->
 
 def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     """Ten servers, each with an address at two providers: five may leave, as with one provider."""
-    limits, there = GuardSettings(0.5), ("w", "w@inside")
+    limits, names = GuardSettings(0.5), ("w", "w@inside")
     guard = WithdrawalGuard()
-    asked = [withdrawal(lb, 6) for lb in there]
-    kept = apply_limits(guard, asked, dict.fromkeys(there, 10), limits, NOW)
-    assert {key.name: len(held) for key, held in kept.items()} == dict.fromkeys(there, 1)
-    memory = guard.to_stored({}, NOW)
-    again = WithdrawalGuard()
-    again.restore(memory, 0.0, NOW)
-    assert again.to_stored({}, NOW) == memory
-    few = dict.fromkeys(there, 9)
+    requests = [withdrawal(lb, 6) for lb in names]
+    holds = apply_limits(guard, requests, dict.fromkeys(names, 10), limits, NOW)
+    assert {key.name: len(held) for key, held in holds.items()} == dict.fromkeys(names, 1)
+    snapshot = guard.to_stored({}, NOW)
+    new_guard = WithdrawalGuard()
+    new_guard.restore(snapshot, 0.0, NOW)
+    assert new_guard.to_stored({}, NOW) == snapshot
+    counts = dict.fromkeys(names, 9)
     assert not apply_limits(
-        WithdrawalGuard(), [withdrawal(lb, 6) for lb in there], few, limits, NOW
+        WithdrawalGuard(), [withdrawal(lb, 6) for lb in names], counts, limits, NOW
     )
 
 

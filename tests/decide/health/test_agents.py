@@ -7,13 +7,13 @@ from dataclasses import replace
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-def started() -> ControllerSim:
+def start_sim() -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -28,7 +28,7 @@ def test_bootstrap_raises_no_alert_while_the_agents_join_one_by_one() -> None:
     for count in (1, 2, 3):
         sim.feed(SettingsChanged(replace(base, agents=base.agents[:count])))
         sim.wait(1, keep_fresh=False)
-        assert [row for row in sim.status.attention if row.severity != "info"] == []
+        assert [alert for alert in sim.status.attention if alert.severity != "info"] == []
         sim.vote(f"a{count}", {A: "up", B: "up"})
 
 
@@ -39,13 +39,13 @@ def test_added_agent_that_never_reports_raises_an_alert() -> None:
     sim.vote("a1", {A: "up", B: "up"})
     sim.feed(SettingsChanged(replace(base, agents=("a1", "a2"))))
     sim.wait(16, keep_fresh=False)
-    firing = {(row.kind, row.subject) for row in sim.status.attention}
+    firing = {(alert.kind, alert.subject) for alert in sim.status.attention}
     assert {("no-quorum-of-agents", "agents"), ("agent-silent", "a2")} <= firing
 
 
 def test_an_old_stored_report_does_not_replace_a_younger_live_one() -> None:
     """A report that is found late, after a reconnect, has the age that its Time field gives."""
-    sim = started()
+    sim = start_sim()
     for agent in ("a1", "a2"):
         sim.vote(agent, {A: "down"}, stored=True, sent_wall=sim.now.wall - 20)
     assert sim.dns(WWW) == (A, B)
@@ -55,7 +55,7 @@ def test_an_old_stored_report_does_not_replace_a_younger_live_one() -> None:
 
 
 def test_agent_votes_again_as_soon_as_its_clock_skew_is_corrected() -> None:
-    sim = started()
+    sim = start_sim()
     for agent in ("a1", "a2"):
         sim.vote(agent, {A: "down"}, sent_wall=sim.now.wall + 3600)
     assert sim.dns(WWW) == (A, B)
@@ -68,7 +68,7 @@ def test_agent_votes_again_as_soon_as_its_clock_skew_is_corrected() -> None:
 
 def test_single_delayed_report_is_not_treated_as_clock_skew() -> None:
     """A report that is fifteen seconds late has that age, and counts until it expires."""
-    sim = started()
+    sim = start_sim()
     for agent in ("a1", "a2"):
         sim.vote(agent, {}, sent_wall=sim.now.wall)
         sim.vote(agent, {A: "down"}, sent_wall=sim.now.wall - 15)
@@ -82,7 +82,7 @@ def test_single_delayed_report_is_not_treated_as_clock_skew() -> None:
 
 def test_stored_report_from_the_same_second_replaces_the_previous_report() -> None:
     """A change between the loss of a watch and its return, too soon for its Time to show it."""
-    sim = started()
+    sim = start_sim()
     sent_wall = float(int(sim.now.wall))
     for late_s in (0.0, 0.9):
         sim.now = sim.now.later(late_s)
@@ -99,7 +99,7 @@ def test_stored_report_from_the_same_second_replaces_the_previous_report() -> No
 
 def test_report_that_is_stale_on_arrival_is_shown_as_stale_not_as_missing() -> None:
     """Behind a healthd whose clock was set back, reports arrive but none of them counts."""
-    sim = started()
+    sim = start_sim()
     sim.vote("a1", {}, sent_wall=sim.now.wall)
     sim.vote("a1", {}, sent_wall=sim.now.wall - 300)
     (a1,) = [agent for agent in sim.status.agents if agent.name == "a1"]
@@ -128,24 +128,24 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     assert suspects() == [], "half is not most"
     sim.vote("a1", {"192.0.2.3": "down"})
     assert suspects() == ["a1"]
-    (row,) = (row for row in sim.status.attention if row.kind == "agent-suspect")
-    assert row.severity == "warning"
-    assert row.sentence.startswith("a1 is the only agent that reports most endpoints down")
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "agent-suspect")
+    assert alert.severity == "warning"
+    assert alert.sentence.startswith("a1 is the only agent that reports most endpoints down")
     sim.vote("a2", {A: "down", B: "down"})
     assert suspects() == [], "it is not alone any more"
     sim.vote("a1", {"192.0.2.4": "down"})
     assert suspects() == ["a1"], "others see life, and it sees none"
     refused = dict.fromkeys(range(4), "status code is 500")
-    sim.vote("a1", {A: "down"}, reasons=decoded(refused))
-    (row,) = (row for row in sim.status.attention if row.kind == "agent-suspect")
+    sim.vote("a1", {A: "down"}, reasons=decode_reasons(refused))
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "agent-suspect")
     assert (
-        row.sentence
+        alert.sentence
         == "a1 reports all endpoints down while other agents do not: status code is 500"
     )
 
 
 def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
-    sim = started()
+    sim = start_sim()
     sim.vote("a1", {}, cut_off=True)
     sim.vote("a2", {}, cut_off=True)
     sim.vote("a3", {A: "down"})
@@ -159,13 +159,13 @@ def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
 
 
 def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
-    sim = started()
+    sim = start_sim()
     sim.wait(20)
     sim.vote("a1", {}, cut_off=True)
     sim.vote("a2", {}, cut_off=True)
     for _ in range(15):
         sim.vote("a3", {A: "up"})
-        severities = {row.kind: row.severity for row in sim.status.attention}
+        severities = {alert.kind: alert.severity for alert in sim.status.attention}
         assert severities.pop("failover-blocked", "critical") == "critical"
         assert severities == {
             "no-quorum-of-agents": "critical",
@@ -182,10 +182,10 @@ def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     sim.vote_all("up")
     sim.wait(20)
     reasons = {0: "not checked: no route", 1: "not checked: no route"}
-    sim.vote("a1", {A: "unknown", B: "unknown"}, reasons=decoded(reasons))
-    (row,) = sim.status.attention
-    assert (row.severity, row.kind, row.subject) == ("warning", "agent-suspect", "a1")
-    assert row.sentence == ("all health checks of agent a1 are inconclusive: no route")
+    sim.vote("a1", {A: "unknown", B: "unknown"}, reasons=decode_reasons(reasons))
+    (alert,) = sim.status.attention
+    assert (alert.severity, alert.kind, alert.subject) == ("warning", "agent-suspect", "a1")
+    assert alert.sentence == ("all health checks of agent a1 are inconclusive: no route")
     sim.vote("a1", {A: "unknown", B: "unknown"}, complete=False)
     assert not sim.kinds(), "it has just begun to check"
     sim.vote("a1", {A: "up"})
@@ -199,13 +199,13 @@ def test_displayed_failure_reason_follows_the_latest_report() -> None:
     sim.wait(5)
     sim.vote("a1", {A: "down"})
     reset = "read tcp 10.0.0.1:{}->192.0.2.1:80: connection reset by peer"
-    for why in ("status code is `401`", "status code is `503`", reset.format(40001)):
-        sim.vote("a1", {}, reasons=decoded({0: why}))
+    for reason in ("status code is `401`", "status code is `503`", reset.format(40001)):
+        sim.vote("a1", {}, reasons=decode_reasons({0: reason}))
         (dead, _) = sim.status.loadbalancers[WWW].endpoints
-        assert dead.reason == f"health check failed ({decoded({0: why})[0]})"
-    shown = sim.status.loadbalancers[WWW]
-    sim.vote("a1", {}, reasons=decoded({0: reset.format(40002)}))
-    assert sim.status.loadbalancers[WWW] is shown, "nothing is worth a line in the journal"
+        assert dead.reason == f"health check failed ({decode_reasons({0: reason})[0]})"
+    view = sim.status.loadbalancers[WWW]
+    sim.vote("a1", {}, reasons=decode_reasons({0: reset.format(40002)}))
+    assert sim.status.loadbalancers[WWW] is view, "nothing is worth a line in the journal"
 
 
 def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> None:
@@ -213,4 +213,4 @@ def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> No
     sim.wait(5, keep_fresh=False)
     assert sim.status.attention == ()
     sim.wait(60, keep_fresh=False)
-    assert {"critical", "warning"} <= {row.severity for row in sim.status.attention}
+    assert {"critical", "warning"} <= {alert.severity for alert in sim.status.attention}

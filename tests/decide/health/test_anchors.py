@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 ANCHORS = ("192.0.2.201", "192.0.2.202")
 ENDPOINTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -22,10 +22,10 @@ def with_anchors(*anchors: str, **options) -> object:
 
 @pytest.fixture
 def sim() -> ControllerSim:
-    made = ControllerSim(with_anchors(*ANCHORS)).start()
-    made.vote_all("up")
-    made.wait(30)
-    return made
+    new_sim = ControllerSim(with_anchors(*ANCHORS)).start()
+    new_sim.vote_all("up")
+    new_sim.wait(30)
+    return new_sim
 
 
 def cut_off(sim: ControllerSim, *agents: str) -> None:
@@ -37,10 +37,10 @@ def test_network_loss_at_one_of_three_agents_leaves_dns_unchanged(sim) -> None:
     cut_off(sim, "a1")
     sim.wait(60)
     assert sim.dns("www.example.org") == ENDPOINTS
-    (row,) = sim.status.attention
-    assert (row.kind, row.subject) == ("agent-silent", "a1")
-    assert "a1 cannot reach any anchor" in row.sentence
-    assert "that the anchors are up" not in row.next
+    (alert,) = sim.status.attention
+    assert (alert.kind, alert.subject) == ("agent-silent", "a1")
+    assert "a1 cannot reach any anchor" in alert.sentence
+    assert "that the anchors are up" not in alert.next
     for agent in ("a2", "a3"):
         sim.vote(agent, {"192.0.2.1": "down"})
     assert sim.dns("www.example.org") == ENDPOINTS[1:]
@@ -61,11 +61,11 @@ def test_alerts_advise_checking_the_anchors_when_no_agent_reaches_one(sim) -> No
         sim.vote(agent, dict.fromkeys(ANCHORS, "down"))
     sim.wait(5)
     assert sim.kinds().count("agent-silent") == 3
-    for row in sim.status.attention:
-        if row.kind in ("agent-silent", "no-quorum-of-agents"):
-            assert "that the anchors are up" in row.next
-        if row.kind == "no-quorum-of-agents":
-            assert row.sentence.startswith("0 of 3 agents reach an anchor (quorum 2)")
+    for alert in sim.status.attention:
+        if alert.kind in ("agent-silent", "no-quorum-of-agents"):
+            assert "that the anchors are up" in alert.next
+        if alert.kind == "no-quorum-of-agents":
+            assert alert.sentence.startswith("0 of 3 agents reach an anchor (quorum 2)")
 
 
 def test_agents_that_never_reported_are_not_said_to_miss_the_anchors() -> None:
@@ -73,7 +73,7 @@ def test_agents_that_never_reported_are_not_said_to_miss_the_anchors() -> None:
     sim = ControllerSim(settings(balancer("www.example.org", *ENDPOINTS), anchors=anchors)).start()
     sim.vote("a1", "up")
     sim.wait(20)
-    (alert,) = (row for row in sim.status.attention if row.kind == "no-quorum-of-agents")
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "no-quorum-of-agents")
     assert alert.sentence.startswith("1 of 3 agents reporting")
     assert alert.next.startswith("start the missing agents (a2, a3)")
 
@@ -84,7 +84,7 @@ def test_alerts_name_the_sysctl_when_no_agent_reaches_a_ping_anchor() -> None:
     sim.vote_all(dict.fromkeys(ENDPOINTS, "up"))  # The anchor stays unknown.
     sim.wait(60)
     kinds = ("agent-silent", "no-quorum-of-agents")
-    steps = [row.next for row in sim.status.attention if row.kind in kinds]
+    steps = [alert.next for alert in sim.status.attention if alert.kind in kinds]
     assert len(steps) == 4
     assert all("net.ipv4.ping_group_range" in step for step in steps)
 
@@ -107,7 +107,7 @@ def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
     sim.wait(30)
     silent = [m.host in (ENDPOINTS[0], *ANCHORS) for m in sim.status.monitors.monitors]
     messages = {index: "no answer yet" for index, is_silent in enumerate(silent) if is_silent}
-    sim.vote("a1", {"192.0.2.1": "down"}, reasons=decoded(messages))
+    sim.vote("a1", {"192.0.2.1": "down"}, reasons=decode_reasons(messages))
     sim.wait(1)
     sim.vote("a1", "down")
     sim.wait(60)
@@ -142,11 +142,11 @@ def test_later_failures_do_not_renew_the_wait_for_the_anchors(is_disputed: bool)
     sim.publish("www.example.org", *ENDPOINTS)
     sim.vote_all("up")
     sim.wait(30 if is_disputed else 0)
-    agents, began = ("a1", "a2") if is_disputed else ("a1", "a2", "a3"), sim.now.mono
+    agents, start_mono = ("a1", "a2") if is_disputed else ("a1", "a2", "a3"), sim.now.mono
     (anchor, _) = sim.settings.anchors
     wait_s = anchor.interval_s + anchor.fall * anchor.timeout_s + 1
     restarting = cycle(("down", "up"))
-    while sim.now.mono < began + wait_s:
+    while sim.now.mono < start_mono + wait_s:
         assert ENDPOINTS[0] in sim.dns("www.example.org")
         votes = {ENDPOINTS[0]: "down", ENDPOINTS[1]: next(restarting)}
         for agent in agents:
@@ -176,9 +176,9 @@ def test_watchdog_does_not_wait_for_slow_anchors() -> None:
     for agent in ("a1", "a2"):
         sim.vote(agent, {ENDPOINTS[0]: "down"})
     sim.wait(30.1)
-    (row,) = (row for row in sim.status.attention if row.kind == "failover-blocked")
-    assert row.sentence.startswith(f"{ENDPOINTS[0]} is down but not withdrawn")
-    assert row.sentence.endswith("once the agents have checked the anchors again")
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "failover-blocked")
+    assert alert.sentence.startswith(f"{ENDPOINTS[0]} is down but not withdrawn")
+    assert alert.sentence.endswith("once the agents have checked the anchors again")
     sim.wait(60)
     assert sim.dns("www.example.org") == ENDPOINTS[1:]
     assert "failover-blocked" not in sim.kinds()

@@ -25,8 +25,8 @@ def flapped(policy: Policy, times: int) -> tuple[FlapDamper, Now]:
         damper.settle(policy, True, now)
         now = now.later(1)
         damper.set_state("up", now)
-        if (due := damper.settle(policy, False, now)) is not None:
-            now = now.later(due - now.mono)
+        if (deadline := damper.settle(policy, False, now)) is not None:
+            now = now.later(deadline - now.mono)
             assert damper.settle(policy, False, now) is None
     return damper, now
 
@@ -110,10 +110,10 @@ def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
     assert (view.counts_as, view.settles_wall) == ("living", None)
 
 
-def waits(
+def recovery_delays(
     policy: Policy,
-    lives_s: float,
-    deaths: int,
+    uptime_s: float,
+    failures: int,
     *,
     is_overridden: bool = False,
     restarts: bool = False,
@@ -122,18 +122,18 @@ def waits(
 
     With ``restarts``, dnslb restarts after each recovery.
     """
-    damper, now, found = FlapDamper(), START, []
+    damper, now, delays = FlapDamper(), START, []
     damper.set_state("up", now)
     damper.settle(policy, True, now)
-    for _ in range(deaths):
-        now = now.later(lives_s)
+    for _ in range(failures):
+        now = now.later(uptime_s)
         damper.set_state("down", now, is_overridden=is_overridden)
         damper.settle(policy, True, now)
         now = now.later(2)
         damper.set_state("up", now)
-        due = damper.settle(policy, False, now)
-        found.append(0.0 if due is None else due - now.mono)
-        now = now.later(found[-1])
+        deadline = damper.settle(policy, False, now)
+        delays.append(0.0 if deadline is None else deadline - now.mono)
+        now = now.later(delays[-1])
         damper.settle(policy, False, now)
         if restarts:
             stored, damper = damper.to_flaps(now.mono), FlapDamper()
@@ -142,42 +142,44 @@ def waits(
             damper.restore(stored, 1, now.mono)
             damper.set_state("up", now)
             damper.settle(policy, True, now)
-    return found
+    return delays
 
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_stable_endpoint_recovers_immediately_and_flapping_one_is_delayed(restarts: bool) -> None:
-    assert waits(AT_ONCE, 7200, 4, restarts=restarts) == [0, 0, 0, 0]
-    assert waits(AT_ONCE, 360, 7, restarts=restarts) == pytest.approx([0, 0.5, 1, 2, 3, 3, 3])
-    assert waits(AT_ONCE, 20, 5, restarts=restarts) == pytest.approx([0, 6, 12, 24, 48])
+    assert recovery_delays(AT_ONCE, 7200, 4, restarts=restarts) == [0, 0, 0, 0]
+    assert recovery_delays(AT_ONCE, 360, 7, restarts=restarts) == pytest.approx(
+        [0, 0.5, 1, 2, 3, 3, 3]
+    )
+    assert recovery_delays(AT_ONCE, 20, 5, restarts=restarts) == pytest.approx([0, 6, 12, 24, 48])
 
 
 def test_explicit_up_after_applies_from_the_first_recovery() -> None:
-    assert waits(Policy(), 20, 4) == pytest.approx([3, 6, 12, 24])
-    assert waits(Policy(), 360, 3) == pytest.approx([3, 6, 12])
-    assert waits(Policy(up_after_s=0.0), 20, 4) == [0] * 4
+    assert recovery_delays(Policy(), 20, 4) == pytest.approx([3, 6, 12, 24])
+    assert recovery_delays(Policy(), 360, 3) == pytest.approx([3, 6, 12])
+    assert recovery_delays(Policy(up_after_s=0.0), 20, 4) == [0] * 4
 
 
 def test_failure_under_an_override_is_not_counted_as_a_flap() -> None:
-    assert waits(AT_ONCE, 20, 9, is_overridden=True) == [0] * 9
-    assert waits(Policy(), 20, 9, is_overridden=True) == pytest.approx([3] * 9)
+    assert recovery_delays(AT_ONCE, 20, 9, is_overridden=True) == [0] * 9
+    assert recovery_delays(Policy(), 20, 9, is_overridden=True) == pytest.approx([3] * 9)
 
 
 def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
-    name, one = "www.example.org", "192.0.2.1"
-    sim = ControllerSim(settings(balancer(name, one, "192.0.2.2"))).start()
+    name, address = "www.example.org", "192.0.2.1"
+    sim = ControllerSim(settings(balancer(name, address, "192.0.2.2"))).start()
     sim.vote_all("up")
     sim.wait(4)
     for clears_first in (False, True) * 4:
-        assert sim.command("drain", one).ok
-        sim.vote_all({one: "down"})
+        assert sim.command("drain", address).ok
+        sim.vote_all({address: "down"})
         if clears_first:
-            assert sim.command("clear", one).ok
+            assert sim.command("clear", address).ok
         sim.wait(5)
         sim.vote_all("up")
         if not clears_first:
-            assert sim.command("clear", one).ok
-        assert sim.dns(name) == (one, "192.0.2.2")
+            assert sim.command("clear", address).ok
+        assert sim.dns(name) == (address, "192.0.2.2")
         sim.wait(20)
     assert not any(endpoint.flaps for endpoint in sim.status.loadbalancers[name].endpoints)
 
@@ -202,7 +204,7 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
     for damper in (leader, follower):
         damper.set_state("up", now)
         damper.settle(AT_ONCE, True, now)
-    for deaths in range(1, 5):
+    for failures in range(1, 5):
         now = now.later(400)
         for damper in (leader, follower)[: 1 if leader_is_first else 2]:
             damper.set_state("down", now)
@@ -215,7 +217,7 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
         assert (
             follower.recent_failure_count(now.mono)
             == leader.recent_failure_count(now.mono)
-            == deaths
+            == failures
         )
         now = now.later(2)
         for damper in (leader, follower):

@@ -29,10 +29,10 @@ def with_empty_source(lb: LoadBalancer) -> LoadBalancer:
     return replace(lb, sources=(*lb.sources, *discovering_balancer(place=EMPTY).sources))
 
 
-def serving(lb: LoadBalancer, *found: str) -> ControllerSim:
+def serving(lb: LoadBalancer, *addresses: str) -> ControllerSim:
     sim = ControllerSim(settings(lb)).start()
-    if found:
-        discover(sim, *found)
+    if addresses:
+        discover(sim, *addresses)
     sim.vote_all("up")
     sim.wait(15)
     return sim
@@ -43,7 +43,7 @@ def reload(sim: ControllerSim, lb: LoadBalancer) -> None:
     sim.feed(SettingsChanged(sim.settings))
 
 
-def checked(sim: ControllerSim) -> set[str]:
+def checked_hosts(sim: ControllerSim) -> set[str]:
     return {monitor.host for monitor in sim.checked.monitors}
 
 
@@ -98,20 +98,20 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
 
 
 @pytest.mark.parametrize(
-    "new", [balancer(WWW, B, C, down_after_s=5), discovering_balancer(B, down_after_s=5)]
+    "new_lb", [balancer(WWW, B, C, down_after_s=5), discovering_balancer(B, down_after_s=5)]
 )
-def test_removed_address_is_checked_until_it_leaves_dns(new: LoadBalancer) -> None:
+def test_removed_address_is_checked_until_it_leaves_dns(new_lb: LoadBalancer) -> None:
     """Rule 4.10 of `safety.md`."""
     sim = serving(balancer(WWW, A, B))
-    reload(sim, new)
+    reload(sim, new_lb)
     sim.wait(30)
-    assert A in checked(sim)
+    assert A in checked_hosts(sim)
     sim.vote_all({A: "down"})
     sim.wait(4)
     assert sim.dns(WWW) == (A, B)
     sim.wait(1)
     assert sim.dns(WWW) == (B,)
-    assert A not in checked(sim)
+    assert A not in checked_hosts(sim)
 
 
 @pytest.mark.parametrize("subject", [A, "site:fra"])
@@ -155,9 +155,9 @@ def test_failed_removed_primary_fails_over_to_the_standby() -> None:
 
 
 def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint() -> None:
-    old = serving(balancer(WWW, A, B))
+    old_sim = serving(balancer(WWW, A, B))
     sim = ControllerSim(
-        settings(discovering_balancer(B)), records=old.records, state=old.state
+        settings(discovering_balancer(B)), records=old_sim.records, state=old_sim.state
     ).start()
     sim.vote_all({A: "down", B: "up"})
     sim.wait(9)
@@ -168,9 +168,11 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
 
 def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
     standby = endpoint(f"tcp://{D}:8080", priority=1)
-    old = serving(balancer(WWW, A, standby))
+    old_sim = serving(balancer(WWW, A, standby))
     new = settings(replace(discovering_balancer(), endpoints=(standby,)))
-    assert checked(ControllerSim(new, records=old.records, state=old.state).start()) == {D}
+    assert checked_hosts(
+        ControllerSim(new, records=old_sim.records, state=old_sim.state).start()
+    ) == {D}
 
 
 def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> None:
@@ -178,15 +180,15 @@ def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> No
     follower = ControllerSim(leader.settings, state=leader.state).start(lease=False)
     discover(leader, B, C, place=SOURCE)
     follower.feed(StateLoaded(leader.state, 0.0))
-    assert checked(follower) == {A, B, C}
+    assert checked_hosts(follower) == {A, B, C}
     leader.vote_all({A: "down"})
     leader.wait(5)
     follower.feed(StateLoaded(leader.state, 0.0))
-    assert checked(follower) == {B, C}
+    assert checked_hosts(follower) == {B, C}
 
 
-def restart(before: ControllerSim, lb: LoadBalancer) -> ControllerSim:
-    sim = ControllerSim(settings(lb), records=before.records, state=before.state).start()
+def restart(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
+    sim = ControllerSim(settings(lb), records=old_sim.records, state=old_sim.state).start()
     sim.vote_all("up")
     sim.wait(15)
     return sim
@@ -209,8 +211,8 @@ def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
 
 def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim, new = serving(discovering_balancer(A, B)), discovering_balancer(B, place=EMPTY)
-    sim = restart(restart(sim, new), new)
+    sim, new_lb = serving(discovering_balancer(A, B)), discovering_balancer(B, place=EMPTY)
+    sim = restart(restart(sim, new_lb), new_lb)
     assert sim.dns(WWW) == (A, B)
     sentence = sim.status.loadbalancers[WWW].sentence
     assert f"stays in DNS until {EMPTY} provides endpoints" in sentence

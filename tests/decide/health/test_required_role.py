@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 DB = "db.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
@@ -28,7 +28,7 @@ def test_address_without_a_role_check_is_never_added() -> None:
     *_, view = sim.status.loadbalancers[DB].endpoints
     assert view.verdict.state == "unknown"
     assert view.reason.endswith("no check verifies its role")
-    assert [row.kind for row in sim.status.attention if row.severity != "info"] == [
+    assert [alert.kind for alert in sim.status.attention if alert.severity != "info"] == [
         "role-unchecked"
     ]
     sim.vote_all({A: "down"})
@@ -68,7 +68,7 @@ def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
         votes = {A: "down" if first else "up", B: "down" if second else "up"}
         texts = {index: text for index, text in enumerate((first, second)) if text}
         for agent in sim.settings.agents:
-            sim.vote(agent, votes, reasons=decoded(texts))
+            sim.vote(agent, votes, reasons=decode_reasons(texts))
         sim.wait(15, keep_fresh=False)
 
     report(None, None)

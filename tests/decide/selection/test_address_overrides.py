@@ -57,7 +57,7 @@ def run(sim: ControllerSim, *down: str) -> ControllerSim:
     return sim
 
 
-def started(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
+def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
     return run(
         ControllerSim(settings(lb), state=StoredState().apply(SetOverrides(overrides))).start()
     )
@@ -71,12 +71,12 @@ def reload(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
 
 def restart(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
-    again = ControllerSim(settings(lb), records=sim.records, state=state, now=sim.now)
-    return run(again.start())
+    new_sim = ControllerSim(settings(lb), records=sim.records, state=state, now=sim.now)
+    return run(new_sim.start())
 
 
 def alert(sim: ControllerSim, kind: str) -> StatusAlert:
-    (found,) = [one for one in sim.status.attention if one.kind == kind]
+    (found,) = [alert for alert in sim.status.attention if alert.kind == kind]
     return found
 
 
@@ -92,7 +92,7 @@ each_change = pytest.mark.parametrize("change", [reload, restart])
 def test_override_holds_under_a_new_check_until_it_is_cleared(
     kind: CommandKind, change: Change, subject: str, lb: str | None
 ) -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     assert sim.command(kind, subject, lb=lb).ok
     sim = change(run(sim), www(NEW))
     assert sim.dns(WWW) == (ONE,)
@@ -105,7 +105,7 @@ def test_override_holds_under_a_new_check_until_it_is_cleared(
 @each_kind
 def test_override_beats_a_force_up_of_the_site_that_the_address_moves_to(kind: CommandKind) -> None:
     first = replace(endpoint(f"tcp://{ONE}:80"), site="fra")
-    sim = started(balancer(WWW, first, OLD))
+    sim = start_sim(balancer(WWW, first, OLD))
     assert sim.command(kind, TWO).ok
     assert sim.command("force-up", "site:fra").ok
     moved = replace(endpoint(NEW), site="fra")
@@ -113,7 +113,7 @@ def test_override_beats_a_force_up_of_the_site_that_the_address_moves_to(kind: C
 
 
 def test_force_up_stays_with_its_check() -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     assert sim.command("force-up", TWO).ok
     assert run(reload(sim, www(NEW)), TWO).dns(WWW) == (ONE,)
     assert active_command_messages(sim.status)[0]["unmatched"]
@@ -121,23 +121,23 @@ def test_force_up_stays_with_its_check() -> None:
 
 @pytest.mark.parametrize("subject", [TWO, NEW])
 def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("drain", TWO)
-    answer = reload(sim, www(NEW)).command("force-up", subject)
-    assert "this replaces the drain by kim" in answer.sentence
+    response = reload(sim, www(NEW)).command("force-up", subject)
+    assert "this replaces the drain by kim" in response.sentence
     assert run(sim, TWO).dns(WWW) == (ONE, TWO)
     assert list(sim.state.operator.overrides) == [(WWW, NEW)]
 
 
 def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
-    sim = started(www(OLD, TLS))
+    sim = start_sim(www(OLD, TLS))
     sim.command("drain", OLD)
     sim.command("force-up", TLS)
     assert run(sim).dns(WWW) == reload(sim, www(TLS)).dns(WWW) == (ONE,)
 
 
 def test_clear_of_a_url_ends_only_that_override() -> None:
-    sim = started(www(OLD, TLS))
+    sim = start_sim(www(OLD, TLS))
     sim.command("drain", OLD, by="eve")
     sim.command("drain", TLS)
     assert reload(sim, www(TLS)).command("clear", TLS).ok
@@ -152,14 +152,14 @@ def test_clear_of_a_url_ends_only_that_override() -> None:
 
 
 def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("drain", TWO)
     assert reload(sim, www(NEW)).command("clear", NEW, lb=WWW).ok
     assert run(sim).dns(WWW) == (ONE, TWO)
 
 
 def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("drain", OLD)
     assert reload(sim, www(NEW)).command("drain", NEW, expires_wall=sim.now.wall + 5).ok
     assert run(sim).dns(WWW) == (ONE,)
@@ -170,7 +170,7 @@ def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
 def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
     lb: LoadBalancer,
 ) -> None:
-    sim = started(lb)
+    sim = start_sim(lb)
     sim.command("drain", TWO)
     assert reload(sim, www(NEW)).command("drain", TWO, expires_wall=sim.now.wall + 5).ok
     assert run(sim).dns(WWW) == (ONE, TWO)
@@ -179,10 +179,10 @@ def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
 def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
     def shown() -> list[str | None]:
         views = sim.status.loadbalancers[WWW].endpoints[1:]
-        messages = [override_message(one.override) for one in views]
+        messages = [override_message(view.override) for view in views]
         return [None if one is None else one.get("subject", "its own") for one in messages]
 
-    sim = started(www(OLD, TLS))
+    sim = start_sim(www(OLD, TLS))
     sim.command("drain", OLD)
     assert shown() == ["its own", None]
     reload(sim, www(NEW, TLS))
@@ -191,7 +191,7 @@ def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
 
 @pytest.mark.parametrize("steps", [[[NEW]], [[], [OLD]], [[], [NEW], [OLD]]])
 def test_drain_of_the_same_server_has_no_last_resort(steps: list[list[str]]) -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("drain", TWO)
     for checks in steps:
         reload(sim, www(*checks))
@@ -203,7 +203,7 @@ def test_drain_of_the_same_server_has_no_last_resort(steps: list[list[str]]) -> 
 def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
     change: Change,
 ) -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("drain", TWO)
     assert "unmatched" not in active_command_messages(sim.status)[0]
     assert active_command_messages(reload(run(sim), www()).status)[0]["unmatched"]
@@ -226,7 +226,7 @@ def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning
 
 
 def test_configuration_error_is_not_an_absence() -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("drain", TWO)
     reload(sim, replace(www(), endpoints=(), fault="invalid endpoint"))
     assert run(reload(sim, www(NEW)), ONE).dns(WWW) == (ONE,)
@@ -236,7 +236,7 @@ def test_configuration_error_is_not_an_absence() -> None:
 def test_override_of_an_earlier_release_follows_its_address(
     at_upgrade: str, expected: bool
 ) -> None:
-    sim = started(www(at_upgrade), Override(WWW, OLD, "drain", "test", "kim", 1_700_000_000.0))
+    sim = start_sim(www(at_upgrade), Override(WWW, OLD, "drain", "test", "kim", 1_700_000_000.0))
     assert reload(sim, www(NEW)).dns(WWW) == (ONE,)
     assert ("address-reused" in sim.kinds()) == expected
     assert run(sim, ONE).dns(WWW) == ((TWO,) if expected else (ONE,))
@@ -245,19 +245,19 @@ def test_override_of_an_earlier_release_follows_its_address(
 def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_effect() -> None:
     drain = Override(WWW, OLD, "drain", "test", "kim", 1_699_999_000.0)
     force = Override(WWW, NEW, "force-up", "test", "kim", 1_699_999_500.0)
-    assert started(www(NEW), drain, force).dns(WWW) == (ONE, TWO)
+    assert start_sim(www(NEW), drain, force).dns(WWW) == (ONE, TWO)
 
 
 @each_kind
 def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind) -> None:
-    sim = reload(started(www(OLD)), www(THREE))
+    sim = reload(start_sim(www(OLD)), www(THREE))
     assert sim.dns(WWW) == (ONE, TWO), "the health of its replacement is unknown"
     assert sim.command(kind, TWO).ok
     assert run(sim).dns(WWW) == (ONE,)
 
 
 def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement() -> None:
-    sim = started(www(OLD))
+    sim = start_sim(www(OLD))
     sim.command("pause")
     sim.command("drain", TWO)
     sim = restart(sim, www(THREE))
@@ -266,7 +266,7 @@ def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement()
 
 
 def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
-    sim = started(www(replace(endpoint(OLD), site="fra")))
+    sim = start_sim(www(replace(endpoint(OLD), site="fra")))
     assert sim.command("drain", "site:fra").ok
     assert "drain-ignored" not in run(sim).kinds()
     assert alert(run(sim, ONE), "drain-ignored").severity == "warning"
@@ -274,11 +274,11 @@ def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
 
 
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
-    def discovering(place: str, port: int) -> LoadBalancer:
-        source = EndpointSource(place, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
+    def discovering(location: str, port: int) -> LoadBalancer:
+        source = EndpointSource(location, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
         return replace(www(), sources=(source,))
 
-    sim = started(discovering("old.example.net.", 80))
+    sim = start_sim(discovering("old.example.net.", 80))
     sim.feed(EndpointsDiscovered({"old.example.net.": (Target(TWO),)}))
     assert run(sim).command("drain", TWO).ok
     reload(sim, discovering("new.example.net.", 8080))
@@ -288,7 +288,7 @@ def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
 
 
 def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
-    sim = started(cname(80))
+    sim = start_sim(cname(80))
     assert sim.command("force-down", "tcp://a.example.net:80").ok
     assert reload(sim, cname(8080)).command("force-down", "a.example.net:80").ok
     assert not sim.command("clear", "a.example.net:81").ok
@@ -299,7 +299,7 @@ def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() 
 def override_of(sim: ControllerSim, address: str) -> Override | None:
     """Return the override that the status shows for an address."""
     views = sim.status.loadbalancers[WWW].endpoints
-    return next(one.override for one in views if one.endpoint.address == address)
+    return next(view.override for view in views if view.endpoint.address == address)
 
 
 def is_doubted(sim: ControllerSim, address: str) -> bool:
@@ -328,7 +328,7 @@ def is_doubted(sim: ControllerSim, address: str) -> bool:
 def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
     change: Change, address: str, steps: list[LoadBalancer], expected: bool
 ) -> None:
-    sim = started(steps[0])
+    sim = start_sim(steps[0])
     assert sim.command("force-down", address).ok
     for lb in steps[1:]:
         sim = change(run(sim), lb)
@@ -353,14 +353,14 @@ def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_rep
     subject: str, at_upgrade: LoadBalancer, then: LoadBalancer, expected: bool
 ) -> None:
     old = Override(WWW, subject, "force-down", "test", "kim", 1_700_000_000.0)
-    sim = restart(started(at_upgrade, old), then)
+    sim = restart(start_sim(at_upgrade, old), then)
     assert is_doubted(sim, old.target) == expected
     assert sim.command("force-down", old.target).ok
     assert not is_doubted(run(sim), old.target)
 
 
 def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -> None:
-    sim = started(bare())
+    sim = start_sim(bare())
     assert sim.command("drain", TWO).ok
     assert reload(reload(run(sim), www()), www(NEW)).dns(WWW) == (ONE,)
     assert alert(sim, "address-reused").sentence.endswith("was set for an earlier endpoint")
@@ -368,26 +368,26 @@ def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -
 
 
 @pytest.mark.parametrize(
-    ("address", "before", "after"), [(TWO, bare(), www(NEW)), (CDN, cname(80), cname(8080))]
+    ("address", "old_lb", "new_lb"), [(TWO, bare(), www(NEW)), (CDN, cname(80), cname(8080))]
 )
 def test_force_up_stored_by_address_stays_with_its_check(
-    address: str, before: LoadBalancer, after: LoadBalancer
+    address: str, old_lb: LoadBalancer, new_lb: LoadBalancer
 ) -> None:
-    sim = started(before)
+    sim = start_sim(old_lb)
     assert sim.command("force-up", address).ok
-    assert override_of(reload(run(sim), after), address) is None
+    assert override_of(reload(run(sim), new_lb), address) is None
     assert active_command_messages(sim.status)[0]["unmatched"]
-    assert override_of(reload(sim, before), address) is not None
+    assert override_of(reload(sim, old_lb), address) is not None
 
 
-@pytest.mark.parametrize("first", [www(OLD), bare()], ids=["explicit", "auto-detected"])
+@pytest.mark.parametrize("initial_lb", [www(OLD), bare()], ids=["explicit", "auto-detected"])
 @pytest.mark.parametrize("saw_change", [False, True])
 def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
-    first: LoadBalancer, saw_change: bool
+    initial_lb: LoadBalancer, saw_change: bool
 ) -> None:
-    sim = started(first)
+    sim = start_sim(initial_lb)
     assert sim.command("drain", TWO).ok
-    reload(sim, www(NEW) if saw_change else first)
+    reload(sim, www(NEW) if saw_change else initial_lb)
     force = Override(WWW, NEW, "force-up", "test", "kim", sim.now.wall)
     sim.state = sim.state.apply(SetOverrides((force,)))
     for _ in range(2):

@@ -34,7 +34,7 @@ def cname(targets: dict[str, int], name: str = WWW, **policy: object) -> LoadBal
     return balancer(name, *endpoints, record="CNAME", **policy)
 
 
-def running(*lbs: LoadBalancer, **options: object) -> ControllerSim:
+def start_sim(*lbs: LoadBalancer, **options: object) -> ControllerSim:
     sim = ControllerSim(settings(*lbs, **options)).start()
     vote(sim, "up")
     return sim
@@ -53,7 +53,7 @@ def reload(sim: ControllerSim, lb: LoadBalancer) -> None:
 
 
 def test_best_priority_is_published_and_among_equals_the_current_target_stays():
-    sim = running(cname({C: 1, A: 0, B: 0}))
+    sim = start_sim(cname({C: 1, A: 0, B: 0}))
     assert sim.dns(WWW, "CNAME") == (A,)
     assert vote(sim, {A: "down"}) == (B,)
     assert vote(sim, {A: "up"}) == (B,)
@@ -63,21 +63,21 @@ def test_best_priority_is_published_and_among_equals_the_current_target_stays():
 
 
 def test_record_stays_while_all_targets_are_down():
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     vote(sim, {A: "down"})
     assert vote(sim, {B: "down"}) == (B,)
     assert "all-down" in sim.kinds()
 
 
 def test_unknown_target_is_neither_replaced_nor_published():
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     assert vote(sim, {A: "unknown"}) == (A,)
     assert "unknown" in sim.kinds()
     assert vote(sim, {A: "down", B: "unknown"}) == (A,)
 
 
 def test_drain_by_target_name_switches_and_the_last_target_cannot_be_drained():
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     assert sim.command("drain", "a.cdn.example").ok
     assert sim.dns(WWW, "CNAME") == (B,)
     assert not sim.command("drain", "b.cdn.example").ok
@@ -86,7 +86,7 @@ def test_drain_by_target_name_switches_and_the_last_target_cannot_be_drained():
 
 
 def test_override_of_a_removed_target_can_be_cleared():
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     sim.command("drain", A)
     reload(sim, cname({B: 1}))
     assert sim.command("clear", "a.cdn.example").ok
@@ -102,7 +102,7 @@ def test_override_is_stored_under_an_id_without_a_host_name(target: str):
 
 @pytest.mark.parametrize(("kind", "published"), [("refused", A), ("unresolved", B)])
 def test_force_up_publishes_a_target_only_if_it_resolves(kind, published):
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     for agent in sim.settings.agents:
         sim.vote(agent, {A: "down"}, reasons={0: Reason(kind)})
     assert sim.command("force-up", A).ok
@@ -110,25 +110,29 @@ def test_force_up_publishes_a_target_only_if_it_resolves(kind, published):
 
 
 def test_force_up_does_not_publish_a_target_that_no_agent_has_resolved_since_the_restart():
-    before = running(cname({A: 0, B: 1}))
-    for agent in before.settings.agents:
-        before.vote(agent, {A: "down"}, reasons={0: Reason("unresolved")})
-    assert before.command("force-up", A).ok
-    sim = ControllerSim(before.settings, records=before.records, state=before.state, now=before.now)
+    old_sim = start_sim(cname({A: 0, B: 1}))
+    for agent in old_sim.settings.agents:
+        old_sim.vote(agent, {A: "down"}, reasons={0: Reason("unresolved")})
+    assert old_sim.command("force-up", A).ok
+    sim = ControllerSim(
+        old_sim.settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
+    )
     assert vote(sim.start(), {A: "unknown", B: "up"}) == (B,)
     assert vote(sim, {A: "down"}) == (A,)
 
 
 def test_forced_target_stays_published_during_a_restart():
-    before = running(cname({A: 0, B: 1}))
-    vote(before, {A: "down"})
-    assert before.command("force-up", A).ok
-    sim = ControllerSim(before.settings, records=before.records, state=before.state, now=before.now)
+    old_sim = start_sim(cname({A: 0, B: 1}))
+    vote(old_sim, {A: "down"})
+    assert old_sim.command("force-up", A).ok
+    sim = ControllerSim(
+        old_sim.settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
+    )
     assert vote(sim.start(), {A: "unknown", B: "up"}) == (A,)
 
 
 def test_operator_can_switch_targets_while_the_agents_do_not_vote():
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     vote(sim, "unknown")
     assert sim.command("force-up", B).ok
     assert sim.command("force-down", A).ok
@@ -136,22 +140,22 @@ def test_operator_can_switch_targets_while_the_agents_do_not_vote():
 
 
 def test_force_down_without_a_healthy_standby_names_the_command_that_switches():
-    sim = running(cname({A: 0, C: 2, B: 1}))
+    sim = start_sim(cname({A: 0, C: 2, B: 1}))
     vote(sim, "unknown")
-    answer = sim.command("force-down", A)
+    response = sim.command("force-down", A)
     command = Command("force-down", (A,), "kim")
-    (reply,) = describe_result({WWW: (A,)}, sim.status, command, answer)
+    (reply,) = describe_result({WWW: (A,)}, sim.status, command, response)
     assert "run dnslbctl force-up b.cdn.example " in reply
     assert sim.command("force-up", B).ok
     assert sim.dns(WWW, "CNAME") == (B,)
 
 
 def test_held_switch_keeps_the_old_target_alone_until_it_is_approved():
-    sim = running(cname({A: 0, B: 1}, max_withdraw=0.0))
+    sim = start_sim(cname({A: 0, B: 1}, max_withdraw=0.0))
     assert vote(sim, {A: "down"}) == (A,)
-    (held,) = [one for one in sim.status.changes if one.state == "held"]
-    assert (held.before, held.after) == ((A,), (B,))
-    sim.command("approve", held.id)
+    (held_change,) = [one for one in sim.status.changes if one.state == "held"]
+    assert (held_change.before, held_change.after) == ((A,), (B,))
+    sim.command("approve", held_change.id)
     assert sim.dns(WWW, "CNAME") == (B,)
 
 
@@ -161,7 +165,7 @@ def test_all_names_leave_a_failed_shared_target_and_return_without_approval(has_
     for i, lb in enumerate(lbs[:6] if has_sites else ()):
         endpoints = tuple(replace(one, site=one.address[0]) for one in lb.endpoints)
         lbs[i] = replace(lb, endpoints=endpoints)
-    sim = running(*lbs)
+    sim = start_sim(*lbs)
     for state, target in (("down", B), ("up", A)):
         vote(sim, {A: state})
         assert {sim.dns(lb.name, "CNAME") for lb in lbs} == {(target,)}
@@ -170,22 +174,24 @@ def test_all_names_leave_a_failed_shared_target_and_return_without_approval(has_
 
 def test_total_limit_of_zero_holds_every_switch():
     lbs = [cname({A: 0, B: 1}, f"n{i}.example.org") for i in range(12)]
-    made = settings(*lbs)
-    sim = ControllerSim(replace(made, guard=replace(made.guard, max_withdraw_total=0.0))).start()
+    config = settings(*lbs)
+    sim = ControllerSim(
+        replace(config, guard=replace(config.guard, max_withdraw_total=0.0))
+    ).start()
     vote(sim, "up")
     vote(sim, {A: "down"})
     assert len(sim.held()) == 12
 
 
 def test_manual_failback_is_held_only_for_a_better_priority():
-    sim = running(cname({A: 0, B: 0, C: 1}, failback="manual"))
+    sim = start_sim(cname({A: 0, B: 0, C: 1}, failback="manual"))
     vote(sim, {A: "down"})
     assert (vote(sim, {A: "up"}), sim.held()) == ((B,), [])
     vote(sim, {A: "down", B: "down"})
     assert vote(sim, {B: "up"}) == (C,)
-    (held,) = [one for one in sim.status.changes if one.state == "held"]
-    assert (held.before, held.after) == ((C,), (B,))
-    sim.command("approve", held.id)
+    (held_change,) = [one for one in sim.status.changes if one.state == "held"]
+    assert (held_change.before, held_change.after) == ((C,), (B,))
+    sim.command("approve", held_change.id)
     assert sim.dns(WWW, "CNAME") == (B,)
 
 
@@ -198,22 +204,24 @@ def test_existing_cname_is_adopted_if_it_matches_and_held_otherwise(existing: st
 
 
 def test_replaced_target_stays_until_its_replacement_is_checked():
-    sim = running(cname({A: 0, B: 1}))
+    sim = start_sim(cname({A: 0, B: 1}))
     reload(sim, cname({C: 0, B: 1}))
     assert vote(sim, {}) == (A,)
     assert vote(sim, {C: "up"}) == (C,)
 
 
 def test_new_leaders_other_target_is_held_whole():
-    before = running(cname({A: 0, B: 1}), digest="old")
-    made = settings(cname({C: 0, B: 1}), digest="new")
-    sim = ControllerSim(made, records=before.records, state=before.state, now=before.now).start()
+    old_sim = start_sim(cname({A: 0, B: 1}), digest="old")
+    config = settings(cname({C: 0, B: 1}), digest="new")
+    sim = ControllerSim(
+        config, records=old_sim.records, state=old_sim.state, now=old_sim.now
+    ).start()
     assert vote(sim, "up") == (A,)
     assert "held-configuration" in sim.kinds()
 
 
 def test_addresses_are_not_converted_until_the_operator_replaces_them():
-    sim = running(balancer(WWW, ADDRESS))
+    sim = start_sim(balancer(WWW, ADDRESS))
     reload(sim, cname({A: 0, B: 1}))
     assert (vote(sim, "up"), sim.dns(WWW)) == ((), (ADDRESS,))
     assert "cname" in sim.kinds()
@@ -226,20 +234,20 @@ def test_addresses_are_not_converted_until_the_operator_replaces_them():
 
 
 def test_cname_is_not_converted_to_addresses():
-    sim = running(cname({A: 0}))
+    sim = start_sim(cname({A: 0}))
     reload(sim, balancer(WWW, ADDRESS))
     assert (vote(sim, "up"), sim.dns(WWW)) == ((A,), ())
     assert "cname" in sim.kinds()
 
 
 def test_apex_gets_an_alert_instead_of_a_cname():
-    sim = running(cname({A: 0}, "example.org"))
+    sim = start_sim(cname({A: 0}, "example.org"))
     assert not sim.applied
     assert "cname" in sim.kinds()
 
 
 def test_released_cname_can_be_deleted():
-    sim = running(cname({A: 0}))
+    sim = start_sim(cname({A: 0}))
     reload(sim, balancer("other.example.org", ADDRESS))
     assert sim.command("release", WWW, delete=True).ok
     assert vote(sim, "up") == ()

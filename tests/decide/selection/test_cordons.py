@@ -11,20 +11,20 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.views.status import EndpointView
 from tests.decide.controller_sim import ControllerSim, endpoint, settings
 
-WWW, PLACE = "www.example.org", "k8s://nodes"
+WWW, SOURCE = "www.example.org", "k8s://nodes"
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def edge(**policy: object) -> LoadBalancer:
-    sources = (EndpointSource(PLACE, (endpoint(f"tcp://{ANY_ADDRESS}:80"),)),)
+    sources = (EndpointSource(SOURCE, (endpoint(f"tcp://{ANY_ADDRESS}:80"),)),)
     return LoadBalancer(WWW, (), Policy(**policy), sources)  # type: ignore[arg-type]
 
 
 def report(sim: ControllerSim, *addresses: str, cordoned: tuple[str, ...] = ()) -> None:
     targets = (
-        Target(a).cordoned(f"node-{a[-1]}") if a in cordoned else Target(a) for a in addresses
+        Target(a).as_cordoned(f"node-{a[-1]}") if a in cordoned else Target(a) for a in addresses
     )
-    sim.feed(EndpointsDiscovered({PLACE: tuple(targets)}))
+    sim.feed(EndpointsDiscovered({SOURCE: tuple(targets)}))
 
 
 def in_dns(sim: ControllerSim) -> tuple[str, ...]:
@@ -40,9 +40,9 @@ def publishing(*addresses: str, **policy: object) -> ControllerSim:
     return sim
 
 
-def row(sim: ControllerSim, address: str) -> EndpointView:
-    rows = sim.status.loadbalancers[WWW].endpoints
-    return next(one for one in rows if one.endpoint.address == address)
+def endpoint_view(sim: ControllerSim, address: str) -> EndpointView:
+    views = sim.status.loadbalancers[WWW].endpoints
+    return next(view for view in views if view.endpoint.address == address)
 
 
 def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
@@ -53,9 +53,9 @@ def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
     assert (view.state, sim.kinds()) == ("healthy", [])
     reason = "drained by Kubernetes (node node-2 is cordoned)"
     assert reason in sim.status.changes[0].reason
-    shown = why_message(sim.status, view, sim.now)["endpoints"][1]
-    assert shown["reason"].startswith(reason)
-    assert shown["override"]["node"] == "node-2"
+    message = why_message(sim.status, view, sim.now)["endpoints"][1]
+    assert message["reason"].startswith(reason)
+    assert message["override"]["node"] == "node-2"
     report(sim, A, B)
     assert in_dns(sim) == (A, B)
     assert "no longer drained by Kubernetes (node node-2)" in sim.status.changes[0].reason
@@ -80,7 +80,7 @@ def test_last_node_stays_without_bringing_back_those_drained_earlier() -> None:
     assert in_dns(sim) == (B,)
     sentence = sim.status.loadbalancers[WWW].sentence
     assert "node node-2 is cordoned in Kubernetes but not drained" in sentence
-    assert (row(sim, B).override, row(sim, B).counts_as) == (None, "living")
+    assert (endpoint_view(sim, B).override, endpoint_view(sim, B).counts_as) == (None, "living")
 
 
 def test_last_node_stays_until_its_replacement_is_healthy() -> None:
@@ -99,7 +99,7 @@ def test_last_node_stays_while_its_health_is_unknown(policy: str) -> None:
     sim = publishing(A, when_all_down=policy)
     report(sim, A, cordoned=(A,))
     sim.wait(120, keep_fresh=False)
-    assert row(sim, A).counts_as == "unknown"
+    assert endpoint_view(sim, A).counts_as == "unknown"
     assert in_dns(sim) == (A,)
 
 
@@ -121,7 +121,7 @@ def test_reboot_of_a_cordoned_node_needs_no_failback_approval() -> None:
         sim.vote_all({B: state})
         sim.wait(5)
     report(sim, A, B)
-    assert (in_dns(sim), row(sim, B).flaps) == ((A, B), 0)
+    assert (in_dns(sim), endpoint_view(sim, B).flaps) == ((A, B), 0)
 
 
 def test_force_up_overrules_a_cordon_and_clear_points_to_kubectl() -> None:
@@ -190,27 +190,27 @@ def test_node_that_joins_cordoned_does_not_add_an_ip_version() -> None:
 def test_cordoned_primaries_do_not_prevent_a_failover_to_the_standby() -> None:
     sim = ControllerSim(settings(edge(min_published=2))).start()
     primaries, standby = (Target(A), Target("2001:db8::1")), Target(B, priority=1)
-    sim.feed(EndpointsDiscovered({PLACE: (*primaries, standby)}))
+    sim.feed(EndpointsDiscovered({SOURCE: (*primaries, standby)}))
     sim.vote_all("up")
     sim.wait(5)
-    cordoned = (one.cordoned("node-1") for one in primaries)
-    sim.feed(EndpointsDiscovered({PLACE: (*cordoned, standby)}))
+    cordoned = (one.as_cordoned("node-1") for one in primaries)
+    sim.feed(EndpointsDiscovered({SOURCE: (*cordoned, standby)}))
     assert in_dns(sim) == (B,)
 
 
 def test_nodes_beyond_the_size_of_an_rrset_replace_cordoned_ones() -> None:
     """A rolling replacement of 1,000 dual-stack nodes briefly has more than 2,000 addresses."""
-    old = [f"198.18.{i // 250}.{i % 250 + 1}" for i in range(1000)]
-    old += [f"2001:db8::{i + 1:x}" for i in range(1000)]
+    old_addresses = [f"198.18.{i // 250}.{i % 250 + 1}" for i in range(1000)]
+    old_addresses += [f"2001:db8::{i + 1:x}" for i in range(1000)]
     sim = ControllerSim(settings(edge(up_after_s=0))).start()
-    report(sim, *old)
+    report(sim, *old_addresses)
     sim.vote_all("up")
-    report(sim, A, *old)
+    report(sim, A, *old_addresses)
     sim.vote_all("up")
-    assert set(in_dns(sim)) == set(old)
+    assert set(in_dns(sim)) == set(old_addresses)
     assert "1 more address is not published" in sim.status.loadbalancers[WWW].sentence
     (omitted,) = (one for one in sim.status.loadbalancers[WWW].endpoints if not one.published)
     assert omitted.reason.startswith("over the limit of 1000 addresses per IP version; ")
-    report(sim, A, *old, cordoned=(old[0],))
-    assert set(in_dns(sim)) == {A, *old[1:]}
+    report(sim, A, *old_addresses, cordoned=(old_addresses[0],))
+    assert set(in_dns(sim)) == {A, *old_addresses[1:]}
     assert sim.kinds() == []

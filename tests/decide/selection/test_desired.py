@@ -22,7 +22,7 @@ from tests.tidy import ROOT
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-class Selected(NamedTuple):
+class Selection(NamedTuple):
     addresses: tuple[str, ...]
     sentence: str
 
@@ -44,14 +44,14 @@ def select(
     history: AddressHistory | None = None,
     unchecked: Collection[str] = (),
     **policy: object,
-) -> Selected:
+) -> Selection:
     published = (*(c.address for c in candidates if c.published), *also_in_dns)
     inputs = SelectionInput(Policy(**policy), candidates, published, history or AddressHistory())
     desired = choose_addresses(inputs)
     healthy = frozenset(c.address for c in candidates if c.state == "healthy")
-    explained = {a for a, why in desired.why_omitted(healthy).items() if why in OMISSION_TEXTS}
+    explained = {a for a, why in desired.omission_reasons(healthy).items() if why in OMISSION_TEXTS}
     assert explained == healthy.difference(desired.addresses), "OMISSION_TEXTS lacks a reason"
-    return Selected(desired.addresses, SelectionText(inputs, desired, unchecked).sentence())
+    return Selection(desired.addresses, SelectionText(inputs, desired, unchecked).sentence())
 
 
 def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
@@ -64,9 +64,9 @@ def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
 def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -> None:
     """This happens if the agents stop reporting while the standby's withdrawal is held."""
     unknown, healthy = candidate(A, "unknown"), candidate(B, "healthy", priority=1)
-    decided = select(unknown, healthy)
-    assert decided.addresses == (A, B)
-    assert "priority 0 endpoints is unknown" in decided.sentence
+    selection = select(unknown, healthy)
+    assert selection.addresses == (A, B)
+    assert "priority 0 endpoints is unknown" in selection.sentence
 
 
 def test_preferred_priority_in_unknown_state_stays_published() -> None:
@@ -78,9 +78,12 @@ def test_preferred_priority_in_unknown_state_stays_published() -> None:
 def test_omitted_address_has_the_reason_of_the_step_that_last_removed_it() -> None:
     desired = DesiredAddresses((A,)).because(Why.BEST_PRIORITY)
     desired = desired._replace(addresses=(A, B)).because(Why.MIN_PUBLISHED)
-    assert desired.why_omitted(frozenset({A, B, C})) == {C: Why.BEST_PRIORITY}
+    assert desired.omission_reasons(frozenset({A, B, C})) == {C: Why.BEST_PRIORITY}
     desired = desired._replace(addresses=(A,)).because(Why.SIZE_LIMIT)
-    assert desired.why_omitted(frozenset({A, B, C})) == {B: Why.SIZE_LIMIT, C: Why.BEST_PRIORITY}
+    assert desired.omission_reasons(frozenset({A, B, C})) == {
+        B: Why.SIZE_LIMIT,
+        C: Why.BEST_PRIORITY,
+    }
 
 
 def test_healthy_preferred_priority_is_published_alone() -> None:
@@ -102,8 +105,8 @@ def test_force_down_does_not_withdraw_the_last_published_address() -> None:
 
 def test_explanation_names_a_published_address_of_unknown_health() -> None:
     """It stays in DNS, so "1 of 2 addresses healthy" would not explain the records."""
-    decided = select(candidate(A, "healthy"), candidate(B, "unknown"))
-    assert decided.sentence == (
+    selection = select(candidate(A, "healthy"), candidate(B, "unknown"))
+    assert selection.sentence == (
         f"1 of 2 addresses healthy; {B} stays in DNS while its health is unknown"
     )
 
@@ -119,32 +122,32 @@ def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn(
     ]
     for candidates in product(*of_each):
         published = [*(c.address for c in candidates if c.published), "192.0.2.9"]
-        decided = select(*candidates, also_in_dns=["192.0.2.9"])
-        if not {*published} <= {*decided.addresses}:
-            assert "DNS is unchanged" not in decided.sentence, (candidates, decided)
-            assert "records are kept" not in decided.sentence, (candidates, decided)
+        selection = select(*candidates, also_in_dns=["192.0.2.9"])
+        if not {*published} <= {*selection.addresses}:
+            assert "DNS is unchanged" not in selection.sentence, (candidates, selection)
+            assert "records are kept" not in selection.sentence, (candidates, selection)
 
 
-SIX, SEVEN = "2001:db8::6", "2001:db8::7"
+IPV6_A, IPV6_B = "2001:db8::6", "2001:db8::7"
 
 
 def test_min_published_percentage_applies_per_address_family() -> None:
     """The most recently healthy addresses stay; a number would count both families."""
-    four = [
+    ipv4 = [
         candidate(A, "healthy"),
         candidate(B, "unhealthy", healthy_mono=1.0),
         candidate(C, "unhealthy", healthy_mono=2.0),
     ]
-    six = [
-        candidate(SIX, "unhealthy", healthy_mono=3.0),
-        candidate(SEVEN, "unhealthy", healthy_mono=4.0),
+    ipv6 = [
+        candidate(IPV6_A, "unhealthy", healthy_mono=3.0),
+        candidate(IPV6_B, "unhealthy", healthy_mono=4.0),
     ]
-    decided = select(*four, *six, min_published=0.5)
-    assert decided.addresses == (A, C, SEVEN)
-    assert decided.sentence.endswith(f"{C}, {SEVEN} stay in DNS (min-published = 50%)")
-    assert select(*four, *six, min_published=1).addresses == (A,)
-    assert select(*four, *six, min_published=1.0).addresses == (A, B, C, SIX, SEVEN)
-    assert select(*four, *six, min_published=0.0).addresses == (A,)
+    selection = select(*ipv4, *ipv6, min_published=0.5)
+    assert selection.addresses == (A, C, IPV6_B)
+    assert selection.sentence.endswith(f"{C}, {IPV6_B} stay in DNS (min-published = 50%)")
+    assert select(*ipv4, *ipv6, min_published=1).addresses == (A,)
+    assert select(*ipv4, *ipv6, min_published=1.0).addresses == (A, B, C, IPV6_A, IPV6_B)
+    assert select(*ipv4, *ipv6, min_published=0.0).addresses == (A,)
 
 
 def test_min_published_percentage_ignores_drained_and_standby_addresses() -> None:
@@ -157,13 +160,13 @@ def test_min_published_percentage_ignores_drained_and_standby_addresses() -> Non
 
 def test_unchecked_address_is_counted_separately() -> None:
     unchecked = candidate(B, "unknown", published=False)
-    decided = select(candidate(A, "healthy"), unchecked, unchecked=[B])
-    assert decided.sentence == "1 of 2 addresses healthy, 1 not checked yet"
+    selection = select(candidate(A, "healthy"), unchecked, unchecked=[B])
+    assert selection.sentence == "1 of 2 addresses healthy, 1 not checked yet"
 
 
 def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
-    decided = select(candidate(A, "unhealthy", published=False), also_in_dns=[B])
-    assert decided.sentence == (
+    selection = select(candidate(A, "unhealthy", published=False), also_in_dns=[B])
+    assert selection.sentence == (
         f"the only address is down, so DNS keeps {B}, which is not among the endpoints "
         "(when-all-down = keep)"
     )
@@ -171,7 +174,7 @@ def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
 
 def test_restored_address_is_not_described_as_kept() -> None:
     down = [candidate(A, "unhealthy"), candidate(B, "unhealthy")]
-    decided = select(*down, history=AddressHistory(withdrawn_s={A: 5.0}))
-    assert decided.sentence == (
+    selection = select(*down, history=AddressHistory(withdrawn_s={A: 5.0}))
+    assert selection.sentence == (
         "0 of 2 addresses healthy; they stay in DNS as a last resort (when-all-down = keep)"
     )

@@ -18,14 +18,14 @@ def at(site: str, address: str, priority: int = 0) -> Endpoint:
     return replace(endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
-def live(*endpoints: str | Endpoint, **policy: object) -> ControllerSim:
+def start_sim(*endpoints: str | Endpoint, **policy: object) -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, *endpoints, failback="manual", **policy))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
-def die_and_return(sim: ControllerSim, *addresses: str) -> None:
+def fail_and_recover(sim: ControllerSim, *addresses: str) -> None:
     sim.vote_all(dict.fromkeys(addresses, "down"))
     sim.wait(5)
     sim.vote_all("up")
@@ -33,29 +33,29 @@ def die_and_return(sim: ControllerSim, *addresses: str) -> None:
 
 
 def test_the_first_publication_needs_no_approval() -> None:
-    assert live(A, B).dns(WWW) == (A, B)
+    assert start_sim(A, B).dns(WWW) == (A, B)
 
 
 def test_recovered_endpoint_is_held_until_approved() -> None:
-    sim = live(A, B)
-    die_and_return(sim, A)
+    sim = start_sim(A, B)
+    fail_and_recover(sim, A)
     assert sim.dns(WWW) == (B,)
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     view = sim.status.loadbalancers[WWW]
     assert f"{A} recovered" in view.sentence
     assert (view.endpoints[0].counts_as, view.endpoints[0].published) == ("living", False)
-    assert sim.command("approve", held).ok
+    assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A, B)
     assert not sim.held()
     assert not sim.state.operator.approvals, "the write has used it up"
 
-    die_and_return(sim, A)
+    fail_and_recover(sim, A)
     assert sim.dns(WWW) == (B,), "each death needs an approval of its own"
 
 
 def test_an_address_that_never_left_dns_needs_no_approval() -> None:
-    sim = live(A, B, min_published=2)
-    die_and_return(sim, A)
+    sim = start_sim(A, B, min_published=2)
+    fail_and_recover(sim, A)
     assert sim.dns(WWW) == (A, B)
     assert sim.command("drain", A, insist=True).ok
     assert sim.dns(WWW) == (B,)
@@ -66,27 +66,27 @@ def test_an_address_that_never_left_dns_needs_no_approval() -> None:
 
 @pytest.mark.parametrize("subject", [A, WWW, f"tcp://{A}:80", "site:fra"])
 def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None:
-    sim = live(at("fra", A), at("ams", B))
-    die_and_return(sim, A)
+    sim = start_sim(at("fra", A), at("ams", B))
+    fail_and_recover(sim, A)
     assert not sim.command("approve", "site:ams").ok
     assert sim.command("approve", subject).ok
     assert sim.dns(WWW) == (A, B)
 
 
 def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
-    sim = live(at("fra", A), at("fra", B), at("ams", C, 1))
-    die_and_return(sim, A, B)
+    sim = start_sim(at("fra", A), at("fra", B), at("ams", C, 1))
+    fail_and_recover(sim, A, B)
     assert sim.dns(WWW) == (C,)
     assert len(sim.held()) == 2
-    (row,) = [row for row in sim.status.attention if row.kind == "held-return"]
-    assert row.next.startswith("dnslbctl approve site:fra")
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "held-return"]
+    assert alert.next.startswith("dnslbctl approve site:fra")
     assert sim.command("approve", "site:fra").ok
     assert sim.dns(WWW) == (A, B)
 
 
 def test_recovered_standby_needs_no_approval() -> None:
     """Its recovery changes nothing in DNS, and a later failover needs all healthy addresses."""
-    sim = live(at("fra", A), at("ams", B, 1), at("ams", C, 1))
+    sim = start_sim(at("fra", A), at("ams", B, 1), at("ams", C, 1))
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (B, C)
@@ -105,8 +105,8 @@ def test_recovered_standby_needs_no_approval() -> None:
 
 
 def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy() -> None:
-    sim = live(A, B)
-    die_and_return(sim, A)
+    sim = start_sim(A, B)
+    fail_and_recover(sim, A)
     sim.vote_all({B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A,)
@@ -118,7 +118,7 @@ def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy
 
 
 def test_recovery_from_a_total_outage_needs_no_approval() -> None:
-    sim = live(A, B)
+    sim = start_sim(A, B)
     sim.vote_all({A: "down"})
     sim.wait(5)
     sim.vote_all({B: "down"})
@@ -131,8 +131,8 @@ def test_recovery_from_a_total_outage_needs_no_approval() -> None:
 
 
 def test_held_failback_survives_restart_and_leader_change() -> None:
-    sim = live(A, B)
-    die_and_return(sim, A)
+    sim = start_sim(A, B)
+    fail_and_recover(sim, A)
     successor = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
     successor.start(lease=False)
     successor.vote_all("up")
@@ -143,17 +143,17 @@ def test_held_failback_survives_restart_and_leader_change() -> None:
 
 
 def test_rejected_failback_stays_withdrawn_and_raises_no_warning() -> None:
-    sim = live(A, B)
-    die_and_return(sim, A)
+    sim = start_sim(A, B)
+    fail_and_recover(sim, A)
     assert sim.command("drop", A).ok
     sim.wait(700)
     assert sim.dns(WWW) == (B,)
-    assert not [row for row in sim.status.attention if row.severity != "info"]
+    assert not [alert for alert in sim.status.attention if alert.severity != "info"]
 
 
 def test_disabling_manual_failback_publishes_the_held_endpoint() -> None:
-    sim = live(A, B)
-    die_and_return(sim, A)
+    sim = start_sim(A, B)
+    fail_and_recover(sim, A)
     sim.settings = settings(balancer(WWW, A, B))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)

@@ -14,7 +14,7 @@ from tests.decide.state.discovery_setup import WWW, A, B, C, D, discover, discov
 STANDBY = endpoint(f"tcp://{D}:80", priority=1)
 
 
-def written(sim: ControllerSim) -> list[tuple[str, ...]]:
+def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
     return [c.after.values for plan in sim.applied for c in plan.changes if c.after]
 
 
@@ -87,7 +87,7 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     assert sim.dns(WWW) == ((A,) if is_adopted else (A, B))
     assert bool(sim.held()) != is_adopted
     sim.wait(5)
-    is_from_start = any("since checks began" in row.sentence for row in sim.status.attention)
+    is_from_start = any("since checks began" in alert.sentence for alert in sim.status.attention)
     assert is_from_start != is_adopted
 
 
@@ -117,23 +117,23 @@ def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> Non
 
 def with_new_name() -> ControllerSim:
     """Return a running simulation whose new name has a standby already known to be healthy."""
-    other = balancer("other.example.org", D)
-    sim = ControllerSim(settings(other)).start()
+    other_lb = balancer("other.example.org", D)
+    sim = ControllerSim(settings(other_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.applied.clear()
-    sim.feed(SettingsChanged(settings(other, balancer(WWW, A, STANDBY))))
+    sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, A, STANDBY))))
     return sim
 
 
-@pytest.mark.parametrize(("primary", "first"), [("up", A), ("down", D)])
-def test_new_name_waits_for_the_first_result_of_its_primary(primary: str, first: str) -> None:
+@pytest.mark.parametrize(("primary", "expected"), [("up", A), ("down", D)])
+def test_new_name_waits_for_the_first_result_of_its_primary(primary: str, expected: str) -> None:
     """Rule 3.3 of `safety.md`."""
     sim = with_new_name()
     sim.wait(5)
     sim.vote_all({A: primary})
     sim.wait(5)
-    assert written(sim) == [(first,)]
+    assert written_values(sim) == [(expected,)]
 
 
 def test_new_name_publishes_its_standby_if_the_primary_stays_unknown() -> None:
@@ -155,7 +155,7 @@ def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
     discover(sim, A)
     sim.vote_all("up")
     sim.wait(5)
-    assert written(sim) == [(A,)]
+    assert written_values(sim) == [(A,)]
 
 
 def restarted_after_primary_failed() -> ControllerSim:
@@ -164,24 +164,26 @@ def restarted_after_primary_failed() -> ControllerSim:
     The standby serves another name, so it does not wait for `up-after`. B has no result yet.
     """
     lbs = balancer(WWW, A, B, STANDBY), balancer("other.example.org", D)
-    before = ControllerSim(settings(*lbs)).start()
-    before.vote_all({A: "up", B: "down", D: "up"})
-    before.wait(70)
-    sim = ControllerSim(before.settings, records=before.records, state=before.state).start()
+    old_sim = ControllerSim(settings(*lbs)).start()
+    old_sim.vote_all({A: "up", B: "down", D: "up"})
+    old_sim.wait(70)
+    sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state).start()
     sim.vote_all({A: "down", D: "up"})
     sim.wait(5)
     assert sim.status.loadbalancers[WWW].living == 1
     return sim
 
 
-@pytest.mark.parametrize(("primary", "first"), [("up", B), ("down", D)])
-def test_existing_name_waits_for_its_other_primary_after_a_start(primary: str, first: str) -> None:
+@pytest.mark.parametrize(("primary", "expected"), [("up", B), ("down", D)])
+def test_existing_name_waits_for_its_other_primary_after_a_start(
+    primary: str, expected: str
+) -> None:
     """Rule 3.3 of `safety.md`."""
     sim = restarted_after_primary_failed()
     assert f"for the first health state of {B}" in sim.status.loadbalancers[WWW].sentence
     sim.vote_all({B: primary})
     sim.wait(3.1)
-    assert written(sim) == [(first,)]
+    assert written_values(sim) == [(expected,)]
 
 
 def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:

@@ -44,7 +44,7 @@ def test_database_primary_is_the_standby_for_its_replicas() -> None:
     assert sim.dns(DB) == (B, C)
     view = sim.status.loadbalancers[DB]
     assert (view.state, view.down_addresses, view.down_since) == ("healthy", (), {})
-    assert not [row for row in sim.status.attention if row.severity != "info"]
+    assert not [alert for alert in sim.status.attention if alert.severity != "info"]
     texts = {one.endpoint.label: one.reason for one in view.endpoints if one.published}
     assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].endswith(
         "but the address counts as healthy because its check at another priority passes"
@@ -115,7 +115,7 @@ def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
     sim.wait(5)
     assert sim.dns(DB) == (A,)
     view = sim.status.loadbalancers[DB]
-    assert (view.state, view.down_addresses, view.dead) == ("healthy", (), 0)
+    assert (view.state, view.down_addresses, view.down_count) == ("healthy", (), 0)
     assert not sim.status.attention
 
     sim.vote_all("down")

@@ -19,7 +19,7 @@ def at(site: str, address: str, priority: int = 0) -> Endpoint:
     return replace(endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
-def live(*loadbalancers: LoadBalancer) -> ControllerSim:
+def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
     sim = ControllerSim(settings(*loadbalancers)).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -28,13 +28,13 @@ def live(*loadbalancers: LoadBalancer) -> ControllerSim:
 
 def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
-    sim = live(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
-    answer = sim.command("drain", "site:FRA")
-    assert answer.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
+    sim = start_sim(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
+    response = sim.command("drain", "site:FRA")
+    assert response.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (AMS_2,))
 
-    later = balancer(SHOP, at("fra", "192.0.2.3"), at("ams", "198.51.100.3"))
-    sim.settings = settings(*sim.settings.loadbalancers, later)
+    new_lb = balancer(SHOP, at("fra", "192.0.2.3"), at("ams", "198.51.100.3"))
+    sim.settings = settings(*sim.settings.loadbalancers, new_lb)
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(5)
@@ -47,9 +47,9 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
 
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
-    sim = live(www, balancer(API, at("fra", FRA_2)))
-    answer = sim.command("drain", "site:fra")
-    assert answer.sentence.endswith(f"stay in DNS for {API} as a last resort")
+    sim = start_sim(www, balancer(API, at("fra", FRA_2)))
+    response = sim.command("drain", "site:fra")
+    assert response.sentence.endswith(f"stay in DNS for {API} as a last resort")
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2,))
 
     sim.vote_all({AMS_1: "down"})
@@ -63,7 +63,7 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
 
 def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown() -> None:
     """Unknown is not down, but an address of unknown health cannot be relied on alone either."""
-    sim = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
+    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
     sim.vote_all({AMS_1: "unknown"})
     assert sim.command("drain", "site:fra").ok
     sim.wait(5)
@@ -77,7 +77,7 @@ def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown(
 
 
 def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
-    sim = live(balancer(WWW, at("fra", FRA_1), at("fra", FRA_2), at("ams", AMS_1)))
+    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("fra", FRA_2), at("ams", AMS_1)))
     assert sim.command("force-up", FRA_1).ok
     assert sim.command("drain", "site:fra").ok
     assert sim.dns(WWW) == (FRA_1, AMS_1)
@@ -87,7 +87,7 @@ def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
 
 def test_a_site_can_be_drained_in_one_name_alone() -> None:
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
-    sim = live(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
+    sim = start_sim(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
     assert sim.command("drain", "site:fra", lb=WWW).ok
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_1,), (FRA_2, AMS_2))
     assert sim.command("clear", "site:fra", lb=API).ok
@@ -98,17 +98,17 @@ def test_a_site_can_be_drained_in_one_name_alone() -> None:
 
 
 def test_site_drain_below_min_published_is_refused_unless_the_operator_insists() -> None:
-    ends = (at("fra", FRA_1), at("ams", AMS_1))
-    sim = live(balancer(WWW, *ends, min_published=2))
-    answer = sim.command("drain", "site:fra")
-    assert not answer.ok
-    assert answer.sentence.startswith(f"{WWW} would have fewer healthy addresses")
+    endpoints = (at("fra", FRA_1), at("ams", AMS_1))
+    sim = start_sim(balancer(WWW, *endpoints, min_published=2))
+    response = sim.command("drain", "site:fra")
+    assert not response.ok
+    assert response.sentence.startswith(f"{WWW} would have fewer healthy addresses")
     assert sim.command("drain", "site:fra", insist=True).ok
     assert sim.dns(WWW) == (AMS_1,)
 
 
 def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
-    sim = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1), min_published=2))
+    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1), min_published=2))
     sim.vote_all({FRA_1: "down"})
     sim.wait(5)
     assert sim.command("drain", "site:fra").ok
@@ -116,24 +116,24 @@ def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
 
 @pytest.mark.parametrize("subject", ["site:", "site:no where", "site:ber"])
 def test_an_unknown_site_is_refused(subject: str) -> None:
-    sim = live(balancer(WWW, at("fra", FRA_1)))
+    sim = start_sim(balancer(WWW, at("fra", FRA_1)))
     assert not sim.command("drain", subject).ok
 
 
 def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> None:
-    sim = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
+    sim = start_sim(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
     assert sim.command("drain", "site:fra").ok
     sim.now = sim.now.later(7 * 86400)
     sim.feed(DeadlineReached())
-    (row,) = [row for row in sim.status.attention if row.kind == "endless-drain"]
-    assert row.next == "dnslbctl clear site:fra"
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "endless-drain"]
+    assert alert.next == "dnslbctl clear site:fra"
 
 
-def many(site: str, network: str, count: int, priority: int = 0) -> list[Endpoint]:
+def site_endpoints(site: str, network: str, count: int, priority: int = 0) -> list[Endpoint]:
     return [at(site, f"{network}.{i}", priority) for i in range(1, count + 1)]
 
 
-FRA, AMS = many("fra", "192.0.2", 8), many("ams", "198.51.100", 4)
+FRA, AMS = site_endpoints("fra", "192.0.2", 8), site_endpoints("ams", "198.51.100", 4)
 
 
 def fail(sim: ControllerSim, endpoints: list[Endpoint]) -> None:
@@ -142,7 +142,7 @@ def fail(sim: ControllerSim, endpoints: list[Endpoint]) -> None:
 
 def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None:
     """Without sites, the guard would not allow withdrawing 8 of 12 addresses."""
-    sim = live(balancer(WWW, *FRA, *AMS))
+    sim = start_sim(balancer(WWW, *FRA, *AMS))
     fail(sim, FRA)
     assert sorted(sim.dns(WWW)) == [e.address for e in AMS]
     assert not sim.held()
@@ -150,7 +150,7 @@ def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None
 
 @pytest.mark.parametrize("pause_s", [0, 10])
 def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
-    sim = live(balancer(WWW, *FRA, *AMS))
+    sim = start_sim(balancer(WWW, *FRA, *AMS))
     if pause_s:
         fail(sim, FRA)
         sim.wait(pause_s)
@@ -163,15 +163,15 @@ def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
 
 
 def test_withdrawal_limit_applies_to_a_name_with_only_one_site() -> None:
-    sim = live(balancer(WWW, *FRA, *many("fra", "198.51.100", 4)))
+    sim = start_sim(balancer(WWW, *FRA, *site_endpoints("fra", "198.51.100", 4)))
     fail(sim, FRA)
     assert len(sim.dns(WWW)) == 6
     assert len(sim.held()) == 1
 
 
 def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -> None:
-    standby = many("ams", "198.51.100", 8, priority=1)
-    sim = live(balancer(WWW, *FRA, *standby))
+    standby = site_endpoints("ams", "198.51.100", 8, priority=1)
+    sim = start_sim(balancer(WWW, *FRA, *standby))
     fail(sim, FRA)
     sim.wait(5)
     assert sorted(sim.dns(WWW)) == [e.address for e in standby]
@@ -182,7 +182,7 @@ def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -
 
 
 def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
-    sim = live(balancer(WWW, *FRA, *AMS, max_withdraw=0.0))
+    sim = start_sim(balancer(WWW, *FRA, *AMS, max_withdraw=0.0))
     fail(sim, FRA)
     assert len(sim.dns(WWW)) == 12
 
@@ -198,21 +198,21 @@ def test_zero_total_limit_also_applies_to_a_whole_site() -> None:
 
 def test_status_counts_endpoints_per_site_and_a_down_site_raises_one_alert() -> None:
     names = [balancer(name, *FRA[:2], *AMS[:1]) for name in (WWW, API)]
-    sim = live(*names)
+    sim = start_sim(*names)
     assert [(s.name, s.names, *s.counts) for s in sim.status.sites] == [
         ("ams", 2, 2, 2, 0, 2),
         ("fra", 2, 4, 4, 0, 4),
     ]
     fail(sim, FRA[:2])
     assert [(s.name, *s.counts) for s in sim.status.sites][1] == ("fra", 4, 0, 4, 0)
-    outage, row = [row for row in sim.status.attention if row.severity == "warning"]
-    assert (row.kind, row.subject, row.part_of) == ("site-down", "fra", outage.subject)
+    outage, alert = [alert for alert in sim.status.attention if alert.severity == "warning"]
+    assert (alert.kind, alert.subject, alert.part_of) == ("site-down", "fra", outage.subject)
 
     sim.settings = settings(names[0])
     sim.feed(SettingsChanged(sim.settings))
     assert [(s.name, s.names) for s in sim.status.sites] == [("ams", 1), ("fra", 1)]
     assert sim.command("drain", "site:fra").ok
-    assert not [row for row in sim.status.attention if row.kind == "site-down"]
+    assert not [alert for alert in sim.status.attention if alert.kind == "site-down"]
     assert [s.override is not None for s in sim.status.sites] == [False, True]
-    (row,) = [row for row in sim.status.attention if row.kind == "site-overridden"]
-    assert row.next == "dnslbctl clear site:fra"
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "site-overridden"]
+    assert alert.next == "dnslbctl clear site:fra"

@@ -13,7 +13,7 @@ from tests.decide.controller_sim import ControllerSim, balancer, endpoint, setti
 
 WWW, API = "www.example.org", "api.example.org"
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
-SIX, SEVEN = "2001:db8::6", "2001:db8::7"
+IPV6_A, IPV6_B = "2001:db8::6", "2001:db8::7"
 
 
 def healthy_sim(*addresses: str, **policy: object) -> ControllerSim:
@@ -28,27 +28,27 @@ def published(sim: ControllerSim, name: str = WWW) -> tuple[str, ...]:
     return sim.dns(name) + sim.dns(name, "AAAA")
 
 
-def die_in_turn(sim: ControllerSim, *addresses: str, gap_s: float = 1.0) -> None:
+def fail_in_turn(sim: ControllerSim, *addresses: str, gap_s: float = 1.0) -> None:
     for address in addresses:
         sim.vote_all({address: "down"})
         sim.wait(gap_s)
 
 
-def restarted(old: ControllerSim, *, down_s: float = 1.0, **options: object) -> ControllerSim:
+def restarted(old_sim: ControllerSim, *, down_s: float = 1.0, **options: object) -> ControllerSim:
     """Another process that takes over what was stored."""
-    new = ControllerSim(
-        replace(old.settings, **options),  # type: ignore[arg-type]
-        records=old.records,
-        state=old.state,
-        now=old.now.later(down_s),
+    new_sim = ControllerSim(
+        replace(old_sim.settings, **options),  # type: ignore[arg-type]
+        records=old_sim.records,
+        state=old_sim.state,
+        now=old_sim.now.later(down_s),
     )
-    return new.start(guard_age_s=down_s)
+    return new_sim.start(guard_age_s=down_s)
 
 
-@pytest.mark.parametrize("addresses", [(A, B, C), (A, B, SIX), (SIX, SEVEN), (A, SIX)])
+@pytest.mark.parametrize("addresses", [(A, B, C), (A, B, IPV6_A), (IPV6_A, IPV6_B), (A, IPV6_A)])
 def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[str, ...]) -> None:
     sim = healthy_sim(*addresses)
-    die_in_turn(sim, *addresses)
+    fail_in_turn(sim, *addresses)
     assert published(sim) == addresses
     for first in addresses:
         sim.vote_all({first: "up"})
@@ -61,25 +61,25 @@ def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[
 def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
     """Rule 4.9 of `safety.md`."""
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A, gap_s=595)
-    die_in_turn(sim, B, gap_s=15)
-    die_in_turn(sim, C)
+    fail_in_turn(sim, A, gap_s=595)
+    fail_in_turn(sim, B, gap_s=15)
+    fail_in_turn(sim, C)
     assert published(sim) == (B, C)
 
 
-@pytest.mark.parametrize("order", ["drain", "force-down"])
-def test_address_withdrawn_by_an_override_is_not_republished(order: CommandKind) -> None:
+@pytest.mark.parametrize("kind", ["drain", "force-down"])
+def test_address_withdrawn_by_an_override_is_not_republished(kind: CommandKind) -> None:
     """Rule 4.9 of `safety.md`."""
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A)
-    assert sim.command(order, A).ok
-    die_in_turn(sim, B, C)
+    fail_in_turn(sim, A)
+    assert sim.command(kind, A).ok
+    fail_in_turn(sim, B, C)
     assert published(sim) == (B, C)
 
 
 def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() -> None:
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A, B, C)
+    fail_in_turn(sim, A, B, C)
     sim.vote_all({B: "up"})
     sim.wait(12.9)
     assert published(sim) == (A, B, C)
@@ -89,7 +89,7 @@ def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() ->
 
 def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() -> None:
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A, B, C)
+    fail_in_turn(sim, A, B, C)
     for _ in range(3):
         sim.vote_all({B: "up"})
         sim.wait(2)
@@ -104,38 +104,38 @@ def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() ->
 
 def test_total_outage_does_not_republish_a_long_withdrawn_address() -> None:
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A, gap_s=601)
-    die_in_turn(sim, B, C)
+    fail_in_turn(sim, A, gap_s=601)
+    fail_in_turn(sim, B, C)
     assert published(sim) == (B, C)
 
 
 def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
-    for away_s, expected in ((300, (A, B, C)), (700, (B, C))):
+    for downtime_s, expected in ((300, (A, B, C)), (700, (B, C))):
         sim = healthy_sim(A, B, C)
-        die_in_turn(sim, A, gap_s=100)
-        sim = restarted(sim, down_s=away_s)
+        fail_in_turn(sim, A, gap_s=100)
+        sim = restarted(sim, down_s=downtime_s)
         sim.vote_all({A: "down", B: "up", C: "up"})
         sim.wait(5)
-        die_in_turn(sim, B, C)
+        fail_in_turn(sim, B, C)
         assert published(sim) == expected
 
 
 @pytest.mark.parametrize("together", [True, False])
 def test_total_outage_state_survives_a_restart(together: bool) -> None:
     """If all failed at one instant, DNS never changed, so the outage itself must be stored."""
-    sim = healthy_sim(A, B, SIX)
+    sim = healthy_sim(A, B, IPV6_A)
     if together:
         sim.vote_all("down")
     else:
-        die_in_turn(sim, A, B, SIX)
+        fail_in_turn(sim, A, B, IPV6_A)
     sim = restarted(sim)
-    sim.vote_all({A: "down", B: "up", SIX: "down"})
-    assert published(sim) == (A, B, SIX)
+    sim.vote_all({A: "down", B: "up", IPV6_A: "down"})
+    assert published(sim) == (A, B, IPV6_A)
     sim.wait(5)
-    assert published(sim) == (A, B, SIX)
-    sim.vote_all({SIX: "up"})
+    assert published(sim) == (A, B, IPV6_A)
+    sim.vote_all({IPV6_A: "up"})
     sim.wait(60)
-    assert published(sim) == (B, SIX)
+    assert published(sim) == (B, IPV6_A)
 
 
 def test_single_failure_during_a_restart_is_not_a_total_outage() -> None:
@@ -146,29 +146,29 @@ def test_single_failure_during_a_restart_is_not_a_total_outage() -> None:
 
 def test_new_leader_continues_the_recovery_grace_period() -> None:
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A, B, C)
+    fail_in_turn(sim, A, B, C)
     sim.vote_all({A: "up"})
     sim.wait(5)
-    heir = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
-    heir.start(lease=False)
-    heir.vote_all({A: "up", B: "down", C: "down"})
-    heir.wait(1)
-    heir.feed(LeaseChanged(heir.lease()))
-    heir.vote_all({})
-    heir.wait(5)
-    assert published(heir) == (A, B, C)
-    heir.wait(10)
-    assert published(heir) == (A,)
+    new_sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
+    new_sim.start(lease=False)
+    new_sim.vote_all({A: "up", B: "down", C: "down"})
+    new_sim.wait(1)
+    new_sim.feed(LeaseChanged(new_sim.lease()))
+    new_sim.vote_all({})
+    new_sim.wait(5)
+    assert published(new_sim) == (A, B, C)
+    new_sim.wait(10)
+    assert published(new_sim) == (A,)
 
 
 def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B), balancer(API, B, C))).start()
     sim.vote_all("up")
     sim.wait(5)
-    die_in_turn(sim, A, B)
+    fail_in_turn(sim, A, B)
     assert published(sim) == (A, B), "all of it is dead"
     assert published(sim, API) == (C,), "one of it lives"
-    die_in_turn(sim, C)
+    fail_in_turn(sim, C)
     assert published(sim, API) == (B, C)
     sim.vote_all({B: "up"})
     sim.wait(20)
@@ -179,9 +179,9 @@ def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
 def test_a_reload_during_the_outage_changes_nothing() -> None:
     """This also holds if it changes every check, so that health is unknown for a while."""
     sim = healthy_sim(A, B, C)
-    die_in_turn(sim, A, B, C)
-    changed = balancer(WWW, *(endpoint(f"http://{a}:80") for a in (A, B, C)))
-    sim.settings = replace(sim.settings, loadbalancers=(changed,))
+    fail_in_turn(sim, A, B, C)
+    changed_lb = balancer(WWW, *(endpoint(f"http://{a}:80") for a in (A, B, C)))
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb,))
     sim._votes.clear()
     sim.feed(SettingsChanged(sim.settings))
     assert published(sim) == (A, B, C)
@@ -193,10 +193,10 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
 def test_republished_addresses_are_withdrawn_after_the_outage_without_approval() -> None:
     """The first withdrawal was within the limit, so counting it again must not hold it now."""
     sim = healthy_sim(A, B, C, D, max_withdraw=0.25)
-    die_in_turn(sim, A, gap_s=61)
-    die_in_turn(sim, B, gap_s=61)
-    die_in_turn(sim, C, gap_s=61)
-    die_in_turn(sim, D, gap_s=61)
+    fail_in_turn(sim, A, gap_s=61)
+    fail_in_turn(sim, B, gap_s=61)
+    fail_in_turn(sim, C, gap_s=61)
+    fail_in_turn(sim, D, gap_s=61)
     assert published(sim) == (A, B, C, D)
     sim.vote_all({D: "up"})
     sim.wait(20)
@@ -208,21 +208,21 @@ def test_what_the_guard_held_is_held_after_the_outage_too() -> None:
     sim = healthy_sim(A, B, C, D, max_withdraw=0.5)
     sim.vote_all({A: "down", B: "down", C: "down"})
     assert published(sim) == (C, D)
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     sim.vote_all({D: "down"})
     assert published(sim) == (A, B, C, D)
     sim.vote_all({D: "up"})
     sim.wait(20)
     assert published(sim) == (C, D)
-    assert sim.held() == [held]
+    assert sim.held() == [held_id]
 
 
 def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
     """Otherwise an outage would double the withdrawals allowed in a window."""
     addresses = tuple(f"192.0.2.{i}" for i in range(1, 21))
     sim = healthy_sim(*sorted(addresses))
-    die_in_turn(sim, *addresses[:10], gap_s=0.1)
-    die_in_turn(sim, *addresses[10:], gap_s=0.1)
+    fail_in_turn(sim, *addresses[:10], gap_s=0.1)
+    fail_in_turn(sim, *addresses[10:], gap_s=0.1)
     assert len(published(sim)) == 20
     sim.vote_all(dict.fromkeys(addresses[10:], "up"))
     sim.wait(30)
@@ -237,7 +237,7 @@ def test_address_withdrawn_with_approval_is_not_republished() -> None:
     sim.vote_all({A: "down", B: "down"})
     assert sim.command("approve", *sim.held()).ok
     assert published(sim) == (C, D)
-    die_in_turn(sim, C, D, gap_s=61)
+    fail_in_turn(sim, C, D, gap_s=61)
     assert published(sim) == (A, C, D)
 
 
@@ -264,7 +264,7 @@ def test_a_first_start_into_an_outage_publishes_nothing() -> None:
 
 def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period() -> None:
     sim = healthy_sim(A, B, C, when_all_down="all")
-    die_in_turn(sim, A, B, C)
+    fail_in_turn(sim, A, B, C)
     sim.vote_all({C: "up"})
     sim.wait(5)
     assert published(sim) == (A, B, C)
@@ -272,20 +272,22 @@ def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period(
     assert published(sim) == (C,)
 
 
-def rows(status: Status, kind: str) -> list[str]:
-    return [row.sentence for row in status.attention if row.kind == kind]
+def alert_texts(status: Status, kind: str) -> list[str]:
+    return [alert.sentence for alert in status.attention if alert.kind == kind]
 
 
 def attention(sim: ControllerSim, kind: str) -> list[tuple[str, str]]:
-    return [(row.severity, row.sentence) for row in sim.status.attention if row.kind == kind]
+    return [
+        (alert.severity, alert.sentence) for alert in sim.status.attention if alert.kind == kind
+    ]
 
 
 def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
     """The name is served and the status would be green, but clients without IPv6 get no address."""
-    sim = healthy_sim(A, B, SIX)
+    sim = healthy_sim(A, B, IPV6_A)
     assert attention(sim, "family-down") == []
     sim.vote_all({A: "down", B: "down"})
-    assert published(sim) == (SIX,)
+    assert published(sim) == (IPV6_A,)
     ((severity, sentence),) = attention(sim, "family-down")
     assert severity == "warning"
     assert sentence == f"{WWW}: all IPv4 addresses are down, so it has no IPv4 record in DNS"
@@ -297,7 +299,7 @@ def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
 def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
     """Rule 4.10 of `safety.md`."""
     sim = healthy_sim(A, B, min_published=2)
-    die_in_turn(sim, A)
+    fail_in_turn(sim, A)
     assert published(sim) == (A, B)
     lb = balancer(WWW, B, C, min_published=2)
     sim.settings = replace(sim.settings, loadbalancers=(lb,))
@@ -327,18 +329,18 @@ def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> No
 
 def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> None:
     """Its addresses were published as the standby for a failed address of the other family."""
-    first, second, four = "2001:db8::1", "2001:db8::2", "192.0.2.2"
-    spares = [
+    first, second, ipv4 = "2001:db8::1", "2001:db8::2", "192.0.2.2"
+    standbys = [
         endpoint(f"tcp://[{second}]:80", priority=1),
-        endpoint(f"tcp://{four}:80", priority=1),
+        endpoint(f"tcp://{ipv4}:80", priority=1),
     ]
-    lb = balancer(WWW, endpoint(f"tcp://[{first}]:80"), *spares)
+    lb = balancer(WWW, endpoint(f"tcp://[{first}]:80"), *standbys)
     sim = ControllerSim(settings(lb)).start()
-    sim.vote_all({first: "down", second: "up", four: "up"})
+    sim.vote_all({first: "down", second: "up", ipv4: "up"})
     sim.wait(5)
-    assert sim.dns(WWW) == (four,)
+    assert sim.dns(WWW) == (ipv4,)
     assert attention(sim, "family-down") == []
-    sim.vote_all({four: "down"})
+    sim.vote_all({ipv4: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == ()
     assert len(attention(sim, "family-down")) == 1

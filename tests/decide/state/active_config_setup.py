@@ -22,11 +22,11 @@ def sim_with_active_config(
 
 
 def next_leader(
-    before: ControllerSim, *lbs: LoadBalancer, digest: str = "new", **options: object
+    old_sim: ControllerSim, *lbs: LoadBalancer, digest: str = "new", **options: object
 ) -> ControllerSim:
     """Let a member with another configuration take over, with all endpoints healthy."""
-    made = settings(*lbs, digest=digest, **options)
-    sim = ControllerSim(made, records=before.records, state=before.state, now=before.now)
+    config = settings(*lbs, digest=digest, **options)
+    sim = ControllerSim(config, records=old_sim.records, state=old_sim.state, now=old_sim.now)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)

@@ -33,11 +33,11 @@ def test_config_differences_of_a_new_leader_are_held() -> None:
     """Rule 3.5 of `safety.md`."""
     sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, D, ttl=300))
     assert sim.dns(WWW) == (A, B, C)
-    [row] = [row for row in sim.status.attention if row.kind == "held-configuration"]
-    assert row.severity == "warning"
-    assert row.sentence.startswith(f"the leader's new configuration of {WWW} ")
-    assert f"would withdraw {C}, add {D} and set the TTL to 300," in row.sentence
-    assert "give all Raft voters the same configuration" in row.next
+    [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
+    assert alert.severity == "warning"
+    assert alert.sentence.startswith(f"the leader's new configuration of {WWW} ")
+    assert f"would withdraw {C}, add {D} and set the TTL to 300," in alert.sentence
+    assert "give all Raft voters the same configuration" in alert.next
     assert not sim.applied
     [change] = [view for view in sim.status.changes if view.state == "held"]
     assert (change.before, change.after) == ((A, B, C), (A, B, D))
@@ -49,9 +49,9 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(end:
     """Rule 3.5 of `safety.md`."""
     api = balancer("api.example.org", A, B)
     sim = next_leader(sim_with_active_config(lb(A, B), api), lb(A, B))
-    [row] = sim.status.attention
-    assert (row.severity, row.kind) == ("critical", "leader-lacks-name")
-    assert row.sentence.startswith("api.example.org is in the cluster's active configuration but")
+    [alert] = sim.status.attention
+    assert (alert.severity, alert.kind) == ("critical", "leader-lacks-name")
+    assert alert.sentence.startswith("api.example.org is in the cluster's active configuration but")
     if end == "reload":
         reload(sim, lb(A, B), api, digest="old")
     elif end == "agreement":
@@ -62,10 +62,10 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(end:
 
 
 def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None:
-    before, api = sim_with_active_config(lb(A, B)), balancer("api.example.org", C, D)
-    before.feed(SettingsChanged(settings(lb(A, B), api, digest="newer")))
-    assert before.dns(api.name) == ()
-    sim = next_leader(before, lb(A, B), digest="old")
+    old_sim, api = sim_with_active_config(lb(A, B)), balancer("api.example.org", C, D)
+    old_sim.feed(SettingsChanged(settings(lb(A, B), api, digest="newer")))
+    assert old_sim.dns(api.name) == ()
+    sim = next_leader(old_sim, lb(A, B), digest="old")
     assert sim.kinds() == ["leader-lacks-name"]
     assert sim.command("release", api.name).ok
     assert sim.kinds() == []
@@ -82,12 +82,12 @@ def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config
 
 
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
-    before = sim_with_active_config(lb(A, B, C))
-    before.slow = True
-    reload(before, lb(A, B), digest="new")
-    before.publish(WWW, A, B)
+    old_sim = sim_with_active_config(lb(A, B, C))
+    old_sim.slow = True
+    reload(old_sim, lb(A, B), digest="new")
+    old_sim.publish(WWW, A, B)
     outdated = settings(lb(A, B, C), digest="old")
-    sim = ControllerSim(outdated, records=before.records, state=before.state).start(lease=False)
+    sim = ControllerSim(outdated, records=old_sim.records, state=old_sim.state).start(lease=False)
     sim.vote_all("up")
     sim.wait(5)
     sim.feed(LeaseChanged(sim.lease(term=1)))
@@ -98,7 +98,9 @@ def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
     sim = sim_with_active_config(lb(A, B), balancer("api.example.org", A, B))
     sim.hold_commits = True
     reload(sim, lb(A, B), digest="new")
-    assert [(row.severity, row.kind) for row in sim.status.attention] == [("warning", "released")]
+    assert [(alert.severity, alert.kind) for alert in sim.status.attention] == [
+        ("warning", "released")
+    ]
 
 
 def test_failover_continues_while_a_config_change_is_held() -> None:
@@ -116,12 +118,12 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
 
 def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, ttl=60))
-    before = sim.held()
+    held_ids = sim.held()
     sim.vote_all({B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A, C)
-    assert sim.held() == before
-    assert sim.command("approve", *before).ok
+    assert sim.held() == held_ids
+    assert sim.command("approve", *held_ids).ok
     assert sim.dns(WWW) == (A,)
 
 
@@ -143,12 +145,12 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
 def test_new_leader_with_the_active_config_needs_no_activation() -> None:
     """Rule 3.5 of `safety.md`."""
     sim = next_leader(sim_with_active_config(lb(A, B, C)), lb(A, B, C), digest="old")
-    commits = len(sim.commits)
+    commit_count = len(sim.commits)
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (B, C)
     assert not [c for one in sim.commits for c in one.changes if isinstance(c, ActivateConfig)]
-    assert len(sim.commits) > commits
+    assert len(sim.commits) > commit_count
 
 
 def test_single_instance_never_holds_a_config_change() -> None:
@@ -199,9 +201,9 @@ def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> 
     """An older member that is down may not support it. The stored one, if any, applies
     meanwhile.
     """
-    before = sim_with_active_config(lb(A, B, C), digest="old" if ruling else "")
+    old_sim = sim_with_active_config(lb(A, B, C), digest="old" if ruling else "")
     sim = ControllerSim(
-        settings(lb(A, B), digest="new"), records=before.records, state=before.state
+        settings(lb(A, B), digest="new"), records=old_sim.records, state=old_sim.state
     )
     sim.refuse_in_force = "start the newer dnslb everywhere first"
     sim.start()
@@ -263,10 +265,10 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
         *(lb(A), balancer(api, A, B), balancer(mail, A, B)),
     )
     sim.hold_commits = True
-    held = sim.held()
+    held_ids = sim.held()
     reload(sim, lb(A), balancer(api, A), balancer(mail, A, B), digest="newer")
     reload(sim, lb(A), balancer(api, A), balancer(mail, A), digest="newest")
-    sim.feed(CommandReceived(7, Command("approve", tuple(held), "kim", "test")))
+    sim.feed(CommandReceived(7, Command("approve", tuple(held_ids), "kim", "test")))
     assert {sim.dns(name) for name in (WWW, api, mail)} == {(A, B)}
     sim.finish_commits()
     sim.wait(5)
@@ -285,8 +287,8 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
         balancer(changed, A),
     )
     assert len(sim.held()) == 1
-    new = balancer("new.example.org", D)
-    reload(sim, lb(A, B), balancer(other, A), balancer(changed, A), new, digest="newer")
+    new_lb = balancer("new.example.org", D)
+    reload(sim, lb(A, B), balancer(other, A), balancer(changed, A), new_lb, digest="newer")
     assert sim.dns(WWW) == (A, B, C)
     assert sim.dns(other) == (A,)
     assert sim.dns("new.example.org") == (D,)
@@ -297,22 +299,22 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
 
 
 def test_approval_activates_the_config_of_one_name_only() -> None:
-    other = "api.example.org"
-    before = sim_with_active_config(lb(A, B), balancer(other, A, B))
-    sim = next_leader(before, lb(A), balancer(other, A))
+    other_name = "api.example.org"
+    old_sim = sim_with_active_config(lb(A, B), balancer(other_name, A, B))
+    sim = next_leader(old_sim, lb(A), balancer(other_name, A))
     ids = {view.key.name: view.id for view in sim.status.changes if view.state == "held"}
-    answer = sim.command("approve", ids[WWW])
-    assert answer.ok
-    assert answer.sentence == f"approved the configuration of {WWW}"
-    assert (sim.dns(WWW), sim.dns(other)) == ((A,), (A, B))
+    response = sim.command("approve", ids[WWW])
+    assert response.ok
+    assert response.sentence == f"approved the configuration of {WWW}"
+    assert (sim.dns(WWW), sim.dns(other_name)) == ((A,), (A, B))
     assert sim.state.checkpoint.precedent.digest not in ("", "old", "new"), "no member has it"
     # A member with the old file needs approval to revert that.
-    again = next_leader(sim, lb(A, B), balancer(other, A, B), digest="old")
-    assert (again.dns(WWW), again.dns(other)) == ((A,), (A, B))
-    assert again.kinds().count("held-configuration") == 1
-    again.feed(MemberConfigsCompared("old"))
-    again.wait(5)
-    assert again.dns(WWW) == (A, B)
+    new_sim = next_leader(sim, lb(A, B), balancer(other_name, A, B), digest="old")
+    assert (new_sim.dns(WWW), new_sim.dns(other_name)) == ((A,), (A, B))
+    assert new_sim.kinds().count("held-configuration") == 1
+    new_sim.feed(MemberConfigsCompared("old"))
+    new_sim.wait(5)
+    assert new_sim.dns(WWW) == (A, B)
 
 
 def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
@@ -325,42 +327,42 @@ def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
 def test_both_address_families_of_a_name_share_one_held_change() -> None:
     sim = next_leader(sim_with_active_config(lb(A, B, A6, B6)), lb(A, A6))
     [id_] = sim.held()
-    [row] = [row for row in sim.status.attention if row.kind == "held-configuration"]
-    assert f"withdraw {B}, {B6}" in row.sentence
+    [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
+    assert f"withdraw {B}, {B6}" in alert.sentence
     assert sim.command("approve", id_).ok
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((A,), (A6,))
 
 
 def test_name_missing_from_the_active_config_is_published_only_on_approval() -> None:
-    new = "new.example.org"
-    sim = next_leader(sim_with_active_config(lb(A)), lb(A), balancer(new, B))
-    assert sim.dns(new) == ()
+    new_name = "new.example.org"
+    sim = next_leader(sim_with_active_config(lb(A)), lb(A), balancer(new_name, B))
+    assert sim.dns(new_name) == ()
     assert sim.command("approve", *sim.held()).ok
-    assert sim.dns(new) == (B,)
+    assert sim.dns(new_name) == (B,)
 
 
 def test_name_missing_from_the_active_config_is_not_adopted_without_approval() -> None:
-    new = "new.example.org"
-    before = sim_with_active_config(lb(A))
-    before.publish(new, FOREIGN)
-    sim = next_leader(before, lb(A), balancer(new, B), adopt_existing=True)
-    assert sim.dns(new) == (FOREIGN,)
+    new_name = "new.example.org"
+    old_sim = sim_with_active_config(lb(A))
+    old_sim.publish(new_name, FOREIGN)
+    sim = next_leader(old_sim, lb(A), balancer(new_name, B), adopt_existing=True)
+    assert sim.dns(new_name) == (FOREIGN,)
     assert sim.kinds().count("held-configuration") == 1
 
 
 def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
-    other = "api.example.org"
-    sim = next_leader(sim_with_active_config(lb(A), balancer(other, B)), lb(A))
-    assert sim.dns(other) == (B,)
-    assert (sim.status.released, sim.kinds()) == ((other,), ["leader-lacks-name"])
+    other_name = "api.example.org"
+    sim = next_leader(sim_with_active_config(lb(A), balancer(other_name, B)), lb(A))
+    assert sim.dns(other_name) == (B,)
+    assert (sim.status.released, sim.kinds()) == ((other_name,), ["leader-lacks-name"])
 
 
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:
     """The member with the right file needs no approval when it takes over again."""
     www, api = balancer(WWW, endpoint(f"tcp://{A}:80")), balancer("api.example.org", B)
     first = sim_with_active_config(www, api)
-    faulty = LoadBalancer(WWW, (), fault="its configuration has a mistake: x")
-    second = next_leader(first, faulty, api)
+    invalid_lb = LoadBalancer(WWW, (), fault="its configuration has a mistake: x")
+    second = next_leader(first, invalid_lb, api)
     assert second.state.checkpoint.precedent.prints == first.state.checkpoint.precedent.prints
     assert second.dns(WWW) == (A,)
     third = next_leader(second, www, api, digest="old")

@@ -45,8 +45,8 @@ def test_unapproved_priority_change_moves_no_traffic() -> None:
 
 def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
     """The configurations differ in another setting of the name."""
-    before = sim_with_active_config(lb(at(A), at(B, 1), min_published=1))
-    sim = next_leader(before, lb(at(A), at(B, 1), up_after_s=4.0))
+    old_sim = sim_with_active_config(lb(at(A), at(B, 1), min_published=1))
+    sim = next_leader(old_sim, lb(at(A), at(B, 1), up_after_s=4.0))
     sim.slow = True
     sim.vote_all({A: "down"})
     sim.wait(5)
@@ -61,15 +61,15 @@ def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> N
 
 
 def test_fallback_works_if_both_configs_have_it() -> None:
-    both = {"when_all_down": "fallback", "fallback": (D,)}
-    sim = next_leader(sim_with_active_config(lb(A, **both)), lb(A, up_after_s=4.0, **both))
+    policy = {"when_all_down": "fallback", "fallback": (D,)}
+    sim = next_leader(sim_with_active_config(lb(A, **policy)), lb(A, up_after_s=4.0, **policy))
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (D,)
     sim.vote_all({A: "up"})
     sim.wait(20)
     assert sim.dns(WWW) == (A,)
-    sim = next_leader(sim_with_active_config(lb(A)), lb(A, **both))
+    sim = next_leader(sim_with_active_config(lb(A)), lb(A, **policy))
     sim.vote_all({A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (A,)
@@ -110,7 +110,7 @@ def test_active_config_is_stored_and_replicated() -> None:
     saved = state_codec.SavedState(sim.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved), "here").state == sim.state
     change = ActivateConfig(precedent)
-    data = state_machine.to_bytes((change,), by="n1", wall=1.0)
+    data = state_machine.to_bytes((change,), proposer="n1", wall=1.0)
     applied = state_machine.ReplicatedStateMachine().apply(1, data)
     assert applied.checkpoint.precedent == precedent
     later = sim.commits[-1].changes[0]

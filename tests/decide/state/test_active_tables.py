@@ -7,7 +7,13 @@ import pytest
 from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.loadbalancer import Policy
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.doubles.name_tables import DOMAIN, FRA, declaration, declared, name_table
+from tests.doubles.name_tables import (
+    DOMAIN,
+    FRA_SOURCE,
+    declaration,
+    name_table,
+    stored_declarations,
+)
 
 WEB, API, TABLE = f"web.{DOMAIN}", f"api.{DOMAIN}", f'discover."{DOMAIN}"'
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -15,7 +21,7 @@ A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 def settle(sim, *names):
     for name in names:
-        sim.feed(EndpointsDiscovered(declared(name, declaration(FRA, A, B))))
+        sim.feed(EndpointsDiscovered(stored_declarations(name, declaration(FRA_SOURCE, A, B))))
     sim.vote_all("up")
     sim.wait(5)
     return sim
@@ -29,14 +35,14 @@ def first_leader(*lbs, names=(WEB, API)):
     return settle(ControllerSim(settings(*lbs, digest="old", name_tables=table())).start(), *names)
 
 
-def next_leader(before, *lbs, tables=()):
-    made = settings(*lbs, digest="new", name_tables=tables)
+def next_leader(old_sim, *lbs, tables=()):
+    config = settings(*lbs, digest="new", name_tables=tables)
     return settle(
-        ControllerSim(made, records=before.records, state=before.state, now=before.now).start()
+        ControllerSim(config, records=old_sim.records, state=old_sim.state, now=old_sim.now).start()
     )
 
 
-def held(sim):
+def held_ids(sim):
     return {one.key.name: one.id for one in sim.status.changes if one.state == "held"}
 
 
@@ -56,12 +62,12 @@ def test_missing_table_is_critical_until_its_removal_is_confirmed(typed):
 
 def test_differing_table_fails_over_and_one_approval_covers_its_names():
     sim = next_leader(first_leader(), tables=table(ttl=10))
-    assert held(sim).keys() == {WEB, API}
-    assert all(f"any others that [{TABLE}] causes" in one.next for one in sim.status.attention)
+    assert held_ids(sim).keys() == {WEB, API}
+    assert all(f"any others that [{TABLE}] causes" in alert.next for alert in sim.status.attention)
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert sim.records[WEB, "A"] == (30, (B,))
-    reply = sim.command("approve", held(sim)[WEB])
+    reply = sim.command("approve", held_ids(sim)[WEB])
     assert reply.sentence == f"approved the configuration of {TABLE}"
     sim.wait(5)
     assert sim.records[WEB, "A"] == sim.records[API, "A"] == (10, (B,))
@@ -71,7 +77,7 @@ def test_declaration_does_not_replace_a_name_that_the_active_configuration_has()
     sim = next_leader(first_leader(balancer(WEB, C), names=()), tables=table())
     settle(sim, WEB)
     assert (sim.dns(WEB), sim.kinds()) == ((C,), ["held-configuration"])
-    assert sim.command("approve", held(sim)[WEB]).ok
+    assert sim.command("approve", held_ids(sim)[WEB]).ok
     sim.wait(5)
     assert (sim.dns(WEB), sim.kinds()) == ((A, B), [])
 
@@ -79,4 +85,4 @@ def test_declaration_does_not_replace_a_name_that_the_active_configuration_has()
 def test_release_of_a_declared_name_names_its_object():
     reply = first_leader().command("release", WEB)
     assert not reply.ok
-    assert f"is still declared by Ingress shop/web in {FRA}" in reply.sentence
+    assert f"is still declared by Ingress shop/web in {FRA_SOURCE}" in reply.sentence

@@ -14,7 +14,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.auto_check_servers import WWW, result
 from tests.decide.controller_sim import ControllerSim, settings
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 A, B = "192.0.2.1", "192.0.2.2"
 
@@ -31,17 +31,17 @@ def publishing(lb: LoadBalancer) -> ControllerSim:
     return sim.start()
 
 
-def see(sim: ControllerSim, statuses: Mapping[str, tuple[str, str]]) -> None:
+def report_statuses(sim: ControllerSim, statuses: Mapping[str, tuple[str, str]]) -> None:
     """Report for 15 s each address's status codes for GET and for OPTIONS."""
     for _ in range(3):
         for agent in 3 * sim.settings.agents:
             monitors, now = sim.status.monitors, sim.now
-            said = [
-                result(one, (statuses[one.host][is_options_check(one)],) * 2)
-                for one in monitors.monitors
+            results = [
+                result(monitor, (statuses[monitor.host][is_options_check(monitor)],) * 2)
+                for monitor in monitors.monitors
             ]
-            votes = bytes(DOWN if text else UP for text in said)
-            reasons = decoded({i: text for i, text in enumerate(said) if text})
+            votes = bytes(DOWN if text else UP for text in results)
+            reasons = decode_reasons({i: text for i, text in enumerate(results) if text})
             sim.feed(
                 ReportArrived(Report(agent, monitors, votes, now.mono, now.wall, reasons=reasons))
             )
@@ -50,9 +50,9 @@ def see(sim: ControllerSim, statuses: Mapping[str, tuple[str, str]]) -> None:
 
 def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> None:
     sim = publishing(site(options_path="/api/x"))
-    see(sim, {A: ("200", "404"), B: ("200", "501")})
+    report_statuses(sim, {A: ("200", "404"), B: ("200", "501")})
     assert sim.dns(WWW) == (A, B)
-    see(sim, {A: ("200", "405"), B: ("200", "502")})
+    report_statuses(sim, {A: ("200", "405"), B: ("200", "502")})
     assert sim.dns(WWW) == (A,)
     requests = [one.asks for one in sim.status.loadbalancers[WWW].endpoints]
     assert requests == [f"https://{WWW}/", f"https://{WWW}/api/x"]
@@ -61,7 +61,7 @@ def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> Non
 
 def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
     sim = publishing(site("/helth"))
-    see(sim, {A: ("404", ""), B: ("404", "")})
+    report_statuses(sim, {A: ("404", ""), B: ("404", "")})
     assert sim.dns(WWW) == (A, B)
     (alert,) = [one for one in sim.status.attention if one.kind == "visitors"]
     assert "404" in alert.sentence
@@ -70,16 +70,16 @@ def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
 
 def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:
     sim = publishing(site())
-    see(sim, {A: ("200", ""), B: ("200", "")})
+    report_statuses(sim, {A: ("200", ""), B: ("200", "")})
     assert sim.command("drain", B, lb=WWW).ok
     sim.feed(SettingsChanged(settings(site("/health", "/health"))))
-    see(sim, {A: ("200", "405"), B: ("200", "405")})
+    report_statuses(sim, {A: ("200", "405"), B: ("200", "405")})
     assert f"https://{A}:443/health" in [one.url for one in sim.status.monitors.monitors]
     assert sim.dns(WWW) == (A,)
 
 
 def test_changed_front_page_still_advises_learn_while_options_succeeds() -> None:
     sim = publishing(site(options_path="/api/x"))
-    see(sim, {A: ("200", "404"), B: ("200", "404")})
-    see(sim, {A: ("404", "404"), B: ("404", "404")})
-    assert any(f"dnslbctl learn {WWW}" in one.next for one in sim.status.attention)
+    report_statuses(sim, {A: ("200", "404"), B: ("200", "404")})
+    report_statuses(sim, {A: ("404", "404"), B: ("404", "404")})
+    assert any(f"dnslbctl learn {WWW}" in alert.next for alert in sim.status.attention)

@@ -9,7 +9,7 @@ from tests.decide.auto_check_servers import (
     CLOSED,
     REFUSED,
     WWW,
-    Answers,
+    Responses,
     auto_checked_balancer,
     report,
 )
@@ -18,13 +18,13 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def see(sim: ControllerSim, answers: Answers, seconds: float = 5.0) -> None:
+def report_for(sim: ControllerSim, responses: Responses, seconds: float = 5.0) -> None:
     """Let all agents report these responses, also for the checks that are derived from them."""
     for _ in range(3):
-        report(sim, answers)
+        report(sim, responses)
     for _ in range(int(seconds // 5)):
         sim.wait(5, keep_fresh=False)
-        report(sim, answers)
+        report(sim, responses)
 
 
 def publishing(*addresses: str, **options: object) -> ControllerSim:
@@ -40,12 +40,12 @@ def urls(sim: ControllerSim) -> list[str]:
 def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health() -> None:
     sim = publishing(A, B)
     assert urls(sim)[:2] == [f"https://{A}:443/", f"http://{A}:80/"]
-    see(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)}, 60)
+    report_for(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)}, 60)
     assert sim.dns(WWW) == (A, B)
-    (row,) = [row for row in sim.status.attention if row.kind == "visitors"]
-    assert "192.0.2.1: https connection refused" in row.sentence
-    assert "smtp://192.0.2.1" in row.next
-    see(sim, {A: ("200", "200"), B: ("200", "200")})
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
+    assert "192.0.2.1: https connection refused" in alert.sentence
+    assert "smtp://192.0.2.1" in alert.next
+    report_for(sim, {A: ("200", "200"), B: ("200", "200")})
     assert urls(sim) == [
         f"https://{A}:443/",
         f"tcp://{A}:443",
@@ -53,44 +53,44 @@ def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health
         f"tcp://{B}:443",
     ]
     assert "visitors" not in sim.kinds()
-    see(sim, {A: ("200", "200"), B: ("502", "200")})
+    report_for(sim, {A: ("200", "200"), B: ("502", "200")})
     assert sim.dns(WWW) == (A,)
 
 
 def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> None:
     sim = publishing(A, B)
-    asks = f"https://{WWW}/"
+    url = f"https://{WWW}/"
 
-    def seen() -> list[tuple[str, str, str]]:
+    def endpoint_states() -> list[tuple[str, str, str]]:
         view = sim.status.loadbalancers[WWW]
         living = [one for one in view.endpoints if one.counts_as == "living"]
         assert (view.living, view.total) == (len(living), 2)
         return [(one.endpoint.address, one.asks, one.verdict.state) for one in view.endpoints]
 
-    assert seen() == [(A, asks, "unknown"), (B, asks, "unknown")]
-    for answer, state in (("200", "up"), ("502", "down"), ("200", "up"), (CLOSED, "down")):
-        see(sim, {A: ("200", "200"), B: (answer, "200")})
-        assert seen() == [(A, asks, "up"), (B, asks, state)]
+    assert endpoint_states() == [(A, url, "unknown"), (B, url, "unknown")]
+    for response, state in (("200", "up"), ("502", "down"), ("200", "up"), (CLOSED, "down")):
+        report_for(sim, {A: ("200", "200"), B: (response, "200")})
+        assert endpoint_states() == [(A, url, "up"), (B, url, state)]
 
 
 def test_server_that_was_never_healthy_is_unknown_and_stays_published() -> None:
     """Safety rule 4.14."""
     sim = publishing(A, B)
-    see(sim, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 60)
+    report_for(sim, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 60)
     assert sim.dns(WWW) == (A, B)
-    (row,) = [row for row in sim.status.attention if row.kind == "visitors"]
-    assert row.sentence.startswith(f"{B} never passed the health check of {WWW}")
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
+    assert alert.sentence.startswith(f"{B} never passed the health check of {WWW}")
     assert sim.command("drain", B, lb=WWW).ok
     assert sim.dns(WWW) == (A,)
 
 
 def test_once_healthy_server_that_fails_is_withdrawn_even_by_a_new_leader() -> None:
     sim = publishing(A, B)
-    see(sim, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 10)
-    see(sim, {A: ("200", "200"), B: ("200", "200")}, 10)
+    report_for(sim, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 10)
+    report_for(sim, {A: ("200", "200"), B: ("200", "200")}, 10)
     successor = ControllerSim(sim.settings, state=sim.state, records=sim.records)
     successor.start()
-    see(successor, {A: ("200", "200"), B: (REFUSED, REFUSED)})
+    report_for(successor, {A: ("200", "200"), B: (REFUSED, REFUSED)})
     assert successor.dns(WWW) == (A,)
 
 
@@ -105,13 +105,13 @@ def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
 
 def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
     sim = publishing(A, B)
-    see(sim, {A: ("200", "200"), B: ("200", "200")})
-    see(sim, {A: ("404", "404"), B: ("404", "404")}, 120)
+    report_for(sim, {A: ("200", "200"), B: ("200", "200")})
+    report_for(sim, {A: ("404", "404"), B: ("404", "404")}, 120)
     assert sim.status.loadbalancers[WWW].state == "down"
-    (row,) = [row for row in sim.status.attention if row.kind == "visitors"]
-    assert row.next.endswith(f"dnslbctl learn {WWW}")
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
+    assert alert.next.endswith(f"dnslbctl learn {WWW}")
     assert sim.command("learn", WWW).ok
-    see(sim, {A: ("404", "404"), B: ("404", "404")})
+    report_for(sim, {A: ("404", "404"), B: ("404", "404")})
     assert sim.status.loadbalancers[WWW].state == "healthy"
     assert sim.dns(WWW) == (A, B)
 
@@ -120,29 +120,29 @@ def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() ->
     """Certbot listens on port 80 of a mail server for a few seconds."""
     sim = publishing(A, B)
     mail, certbot = (REFUSED, REFUSED), (REFUSED, "200")
-    see(sim, {A: mail, B: mail})
-    see(sim, {A: certbot, B: mail}, 20)
-    (row,) = [row for row in sim.status.attention if row.kind == "visitors"]
-    assert "started to respond" in row.sentence
-    see(sim, {A: mail, B: mail}, 60)
+    report_for(sim, {A: mail, B: mail})
+    report_for(sim, {A: certbot, B: mail}, 20)
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
+    assert "started to respond" in alert.sentence
+    report_for(sim, {A: mail, B: mail}, 60)
     assert f"http://{A}:80/" in urls(sim)
     assert sim.dns(WWW) == (A, B)
-    see(sim, {A: certbot, B: certbot}, 40)
+    report_for(sim, {A: certbot, B: certbot}, 40)
     assert f"https://{A}:443/" in urls(sim)
     assert "visitors" not in sim.kinds()
-    see(sim, {A: certbot, B: mail})
+    report_for(sim, {A: certbot, B: mail})
     assert sim.dns(WWW) == (A,)
 
 
 def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
     sim = publishing(A, B)
-    see(sim, {A: (REFUSED, "200"), B: (REFUSED, "200")})
+    report_for(sim, {A: (REFUSED, "200"), B: (REFUSED, "200")})
     assert f"tcp://{A}:80" in urls(sim)
-    see(sim, {A: ("200", REFUSED), B: (REFUSED, "200")}, 60)
+    report_for(sim, {A: ("200", REFUSED), B: (REFUSED, "200")}, 60)
     assert f"tcp://{A}:80" in urls(sim)
-    see(sim, {A: ("200", REFUSED), B: ("200", REFUSED)}, 25)
+    report_for(sim, {A: ("200", REFUSED), B: ("200", REFUSED)}, 25)
     assert f"tcp://{A}:80" in urls(sim)
-    see(sim, {A: ("200", REFUSED), B: ("200", REFUSED)}, 15)
+    report_for(sim, {A: ("200", REFUSED), B: ("200", REFUSED)}, 15)
     assert f"tcp://{A}:443" in urls(sim)
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
@@ -150,8 +150,8 @@ def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
 def test_auto_detected_https_check_never_downgrades_to_http() -> None:
     """Safety rule 4.14."""
     sim = publishing(A)
-    see(sim, {A: ("200", "200")})
-    see(sim, {A: (REFUSED, "200")}, 300)
+    report_for(sim, {A: ("200", "200")})
+    report_for(sim, {A: (REFUSED, "200")}, 300)
     assert sim.status.loadbalancers[WWW].state == "down"
     assert sim.dns(WWW) == (A,)
 
@@ -159,49 +159,49 @@ def test_auto_detected_https_check_never_downgrades_to_http() -> None:
 def test_auto_detected_check_never_starts_accepting_an_error_status() -> None:
     """Rule 4.14 of `safety.md`."""
     sim = publishing(A)
-    see(sim, {A: (REFUSED, "200")})
-    see(sim, {A: ("404", "502")}, 300)
+    report_for(sim, {A: (REFUSED, "200")})
+    report_for(sim, {A: ("404", "502")}, 300)
     assert sim.status.loadbalancers[WWW].state == "down"
 
 
 def test_only_the_port_is_checked_if_agents_do_not_trust_the_certificate() -> None:
     sim = publishing(A, B)
-    strange = "certificate: it is self-signed, not issued by our CA"
-    see(sim, {A: (strange, REFUSED), B: (strange, REFUSED)})
+    tls_error = "certificate: it is self-signed, not issued by our CA"
+    report_for(sim, {A: (tls_error, REFUSED), B: (tls_error, REFUSED)})
     assert sim.status.loadbalancers[WWW].state == "healthy"
-    (row,) = [row for row in sim.status.attention if row.kind == "visitors"]
-    assert "ca = " in row.next
-    see(sim, {A: (strange, REFUSED), B: (REFUSED, REFUSED)})
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
+    assert "ca = " in alert.next
+    report_for(sim, {A: (tls_error, REFUSED), B: (REFUSED, REFUSED)})
     assert sim.dns(WWW) == (A,)
-    see(sim, {A: ("200", REFUSED), B: (REFUSED, REFUSED)})
+    report_for(sim, {A: ("200", REFUSED), B: (REFUSED, REFUSED)})
     assert f"https://{A}:443/" in urls(sim)
 
 
 def test_override_survives_a_change_of_the_auto_detected_check() -> None:
     sim = publishing(A, B, adopt_existing=True)
-    see(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)})
-    answer = sim.command("drain", A)
-    assert (answer.ok, answer.sentence) == (True, f"{A} in {WWW} is drained")
+    report_for(sim, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)})
+    response = sim.command("drain", A)
+    assert (response.ok, response.sentence) == (True, f"{A} in {WWW} is drained")
     assert sim.dns(WWW) == (B,)
-    see(sim, {A: ("200", "200"), B: ("200", "200")})
+    report_for(sim, {A: ("200", "200"), B: ("200", "200")})
     assert sim.dns(WWW) == (B,)
     assert sim.command("clear", f"https://{A}").sentence == f"override cleared for {A} in {WWW}"
-    see(sim, {A: ("200", "200"), B: ("200", "200")})
+    report_for(sim, {A: ("200", "200"), B: ("200", "200")})
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.parametrize("leads", [True, False])
-def test_only_the_leader_stores_auto_detected_checks(leads: bool) -> None:
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_only_the_leader_stores_auto_detected_checks(is_leader: bool) -> None:
     sim = publishing(A)
-    if not leads:
+    if not is_leader:
         sim.feed(LeaseChanged(None))
-    see(sim, {A: ("200", "200")})
-    assert bool(sim.state.checkpoint.ways) is leads
+    report_for(sim, {A: ("200", "200")})
+    assert bool(sim.state.checkpoint.ways) is is_leader
 
 
 def test_auto_detected_check_is_forgotten_when_the_name_stops_using_it() -> None:
     sim = publishing(A)
-    see(sim, {A: ("200", "200")})
+    report_for(sim, {A: ("200", "200")})
     assert sim.state.checkpoint.ways[WWW].lived == (A,)
     sim.feed(SettingsChanged(settings(balancer(WWW, A))))
     assert sim.state.checkpoint.ways == {}
@@ -211,11 +211,11 @@ def test_auto_detected_check_is_forgotten_when_the_name_stops_using_it() -> None
 def test_failure_to_store_an_auto_detected_check_is_reported_and_retried() -> None:
     sim = publishing(A)
     sim.fail_commit.extend(["b did not say that it would understand it"] * 2)
-    see(sim, {A: ("200", "200")}, 0)
-    (row,) = [row for row in sim.status.attention if row.kind == "visitors"]
-    assert "b did not say" in row.sentence
-    assert row.next.startswith("fix the storage error")
-    see(sim, {A: ("200", "200")}, 20)
+    report_for(sim, {A: ("200", "200")}, 0)
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
+    assert "b did not say" in alert.sentence
+    assert alert.next.startswith("fix the storage error")
+    report_for(sim, {A: ("200", "200")}, 20)
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 

@@ -33,20 +33,20 @@ _numbers = count(1000)
 def sim() -> ControllerSim:
     at_site = replace(endpoint(f"tcp://{C}:80"), site="fra")
     lbs = balancer(WWW, A, B, at_site), balancer(API, A, B, f"tcp://{B}:81", at_site)
-    made = ControllerSim(settings(*lbs)).start()
-    made.vote_all("up")
-    made.wait(5)
-    return made
+    new_sim = ControllerSim(settings(*lbs)).start()
+    new_sim.vote_all("up")
+    new_sim.wait(5)
+    return new_sim
 
 
-def issue(sim: ControllerSim, line: str, **more: object) -> Command:
+def issue(sim: ControllerSim, line: str, **fields: object) -> Command:
     """Stamp a command, given as ``KIND [SUBJECT [LB]]``, without sending it."""
-    kind, *words = line.split()
+    kind, *args = line.split()
     sim.now = sim.now.later(0.001)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, sim.now.boot)
-    id_, lb = str(next(_numbers)), words[1] if words[1:] else None
-    made = Command(kind, tuple(words[:1]), "kim", id_, lb, **more)  # type: ignore[arg-type]
-    return replace(made, id=id_, stamp=stamp)
+    id_, lb = str(next(_numbers)), args[1] if args[1:] else None
+    command = Command(kind, tuple(args[:1]), "kim", id_, lb, **fields)  # type: ignore[arg-type]
+    return replace(command, id=id_, stamp=stamp)
 
 
 def send(sim: ControllerSim, command: Command) -> int:
@@ -62,11 +62,11 @@ def run(sim: ControllerSim, command: Command | str) -> RespondToCommand:
 
 def restart(sim: ControllerSim) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
-    again = ControllerSim(sim.settings, records=sim.records, state=state).start(lease=False)
-    again.feed(LeaseChanged(again.lease(term=sim.token.term + 1, nonce="n2")))
-    again.vote_all("up")
-    again.wait(5)
-    return again
+    new_sim = ControllerSim(sim.settings, records=sim.records, state=state).start(lease=False)
+    new_sim.feed(LeaseChanged(new_sim.lease(term=sim.token.term + 1, nonce="n2")))
+    new_sim.vote_all("up")
+    new_sim.wait(5)
+    return new_sim
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -89,14 +89,14 @@ def restart(sim: ControllerSim) -> ControllerSim:
 def test_late_command_is_refused_as_superseded(
     sim: ControllerSim, earlier: str, later: str, restarts: bool
 ) -> None:
-    late = issue(sim, earlier)
+    late_command = issue(sim, earlier)
     assert run(sim, later).ok
     sim = restart(sim) if restarts else sim
-    before = sim.state.operator
-    answer = run(sim, late)
-    assert not answer.ok
-    assert f"superseded by a later command ({' '.join(later.split()[:2])}, by" in answer.sentence
-    assert sim.state.operator == before
+    old_state = sim.state.operator
+    response = run(sim, late_command)
+    assert not response.ok
+    assert f"superseded by a later command ({' '.join(later.split()[:2])}, by" in response.sentence
+    assert sim.state.operator == old_state
     assert run(sim, earlier).ok, "the same command succeeds if it is issued again"
 
 
@@ -114,12 +114,12 @@ def test_late_command_is_refused_as_superseded(
 def test_late_command_on_another_subject_is_applied(
     sim: ControllerSim, earlier: str, later: str
 ) -> None:
-    late = issue(sim, earlier)
+    late_command = issue(sim, earlier)
     assert run(sim, later).ok
-    assert run(sim, late).ok
+    assert run(sim, late_command).ok
     operator = sim.state.operator
     entries = [*operator.overrides.values(), *operator.pauses.values()]
-    assert {one.reason for one in entries} == {late.reason}
+    assert {one.reason for one in entries} == {late_command.reason}
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -147,10 +147,10 @@ def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
 def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
     sim: ControllerSim,
 ) -> None:
-    late = issue(sim, f"clear {B}")
+    late_command = issue(sim, f"clear {B}")
     sim = restart(sim)
     assert run(sim, f"drain {B}").ok
-    assert "superseded" in run(sim, late).sentence
+    assert "superseded" in run(sim, late_command).sentence
     assert B not in sim.dns(WWW)
 
 
@@ -189,11 +189,11 @@ def test_command_of_unknown_order_does_not_put_an_address_back(
     sim: ControllerSim, late: str, meanwhile: str
 ) -> None:
     sim, command = delayed_across_a_leader_change(sim, late, meanwhile)
-    before = sim.state.operator
-    answer = run(sim, command)
-    assert not answer.ok
-    assert f"could undo a command that may be newer ({meanwhile}, by kim)" in answer.sentence
-    assert sim.state.operator == before
+    old_state = sim.state.operator
+    response = run(sim, command)
+    assert not response.ok
+    assert f"could undo a command that may be newer ({meanwhile}, by kim)" in response.sentence
+    assert sim.state.operator == old_state
     assert run(sim, late).ok, "the same command succeeds if it is issued again"
 
 
@@ -232,12 +232,12 @@ def test_stamp_that_a_former_leader_made_late_gives_way_to_a_backdated_one() -> 
 def test_late_command_for_the_same_state_keeps_the_later_expiry(
     sim: ControllerSim, line: str
 ) -> None:
-    late = issue(sim, line, expires_wall=sim.now.wall + 10)
+    late_command = issue(sim, line, expires_wall=sim.now.wall + 10)
     run(sim, line)
-    before = sim.state.operator
-    assert run(sim, late).ok
-    after = sim.state.operator
-    assert (after.overrides, after.pauses) == (before.overrides, before.pauses)
+    old_state = sim.state.operator
+    assert run(sim, late_command).ok
+    new_state = sim.state.operator
+    assert (new_state.overrides, new_state.pauses) == (old_state.overrides, old_state.pauses)
 
 
 def test_late_drain_applies_where_a_later_drain_did_not(sim: ControllerSim) -> None:
@@ -251,19 +251,19 @@ def test_late_drain_applies_where_a_later_drain_did_not(sim: ControllerSim) -> N
 
 def test_late_approval_does_not_write_a_rejected_change() -> None:
     sim = sim_with_held_change()
-    (held,), before = sim.held(), sim.dns(WWW)
-    late = issue(sim, f"approve {held}")
-    assert run(sim, f"drop {held}").ok
-    assert "superseded" in run(sim, late).sentence
+    (held_id,), before = sim.held(), sim.dns(WWW)
+    late_command = issue(sim, f"approve {held_id}")
+    assert run(sim, f"drop {held_id}").ok
+    assert "superseded" in run(sim, late_command).sentence
     assert sim.dns(WWW) == before
 
 
 def test_late_release_does_not_cancel_a_requested_deletion() -> None:
     sim = sim_with_released_name()
     run(sim, "pause")
-    late = issue(sim, f"release {OLD}")
+    late_command = issue(sim, f"release {OLD}")
     assert run(sim, issue(sim, f"release {OLD}", delete=True)).ok
-    assert "superseded" in run(sim, late).sentence
+    assert "superseded" in run(sim, late_command).sentence
     assert OLD in sim.state.operator.deletions
 
 
@@ -338,7 +338,8 @@ def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> No
         run(sim, "resume")
         changes = sim.commits[-1].changes
         assert (
-            state_machine.from_bytes(state_machine.to_bytes(changes, by="", wall=0))[2] == changes
+            state_machine.from_bytes(state_machine.to_bytes(changes, proposer="", wall=0))[2]
+            == changes
         )
         assert state_machine.version_needed(changes) == 1, "every release can apply it"
         (line,) = writer.lines(Committed(1, sim.state), sim.now)

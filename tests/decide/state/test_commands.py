@@ -20,9 +20,9 @@ def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> 
     sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED, A), endpoint(SHARED, B)))).start()
     sim.vote_all("up")
     sim.wait(5)
-    answer = sim.command("drain", A)
-    assert answer.ok
-    assert answer.sentence == f"{A} in {WWW} is drained"
+    response = sim.command("drain", A)
+    assert response.ok
+    assert response.sentence == f"{A} in {WWW} is drained"
     assert sim.dns(WWW) == (B,)
     assert not sim.command("drain", B, insist=True).ok
     assert sim.command("clear", A).ok
@@ -37,8 +37,8 @@ def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None
     sim = ControllerSim(settings(balancer("mail.example.org", f"tcp://{B}:25"), *lbs)).start()
     sim.vote_all("up")
     sim.wait(5)
-    refused = sim.command("drain", B).sentence
-    assert refused.endswith(
+    message = sim.command("drain", B).sentence
+    assert message.endswith(
         ". The drain is safe for api.example.org, www.example.org; pick one with --lb"
     )
     assert sim.command("drain", B, lb=names[0]).ok
@@ -49,10 +49,12 @@ def test_second_drain_extends_the_expiry_of_the_first() -> None:
     sim = ControllerSim(settings(balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
-    begun = sim.now.wall
-    assert sim.command("drain", A, expires_wall=begun + 60).ok
-    assert sim.command("drain", f"tcp://{A}:80", lb=WWW, expires_wall=begun + 600).ok
-    assert [order.expires_wall for order in sim.state.operator.overrides.values()] == [begun + 600]
+    start_wall = sim.now.wall
+    assert sim.command("drain", A, expires_wall=start_wall + 60).ok
+    assert sim.command("drain", f"tcp://{A}:80", lb=WWW, expires_wall=start_wall + 600).ok
+    assert [override.expires_wall for override in sim.state.operator.overrides.values()] == [
+        start_wall + 600
+    ]
     for later_s, addresses in ((100, (B,)), (600, (A, B))):
         sim.wait(later_s)
         assert sim.dns(WWW) == addresses
@@ -66,7 +68,7 @@ def test_drained_endpoint_is_not_counted_as_down() -> None:
     assert sim.command("drain", A).ok
     sim.vote_all({B: "down"})
     view = sim.status.loadbalancers[WWW]
-    assert (view.living, view.dead, view.total) == (1, 1, 3)
+    assert (view.living, view.down_count, view.total) == (1, 1, 3)
 
 
 def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
@@ -74,9 +76,9 @@ def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
     sim.publish(WWW, "198.51.100.1")
     sim.start().vote_all("up")
     sim.wait(5)
-    (held,) = sim.held()
+    (held_id,) = sim.held()
     assert [change.dropped for change in sim.status.changes] == [False]
-    assert sim.command("drop", held).ok
+    assert sim.command("drop", held_id).ok
     assert [change.dropped for change in sim.status.changes] == [True]
 
 
@@ -97,15 +99,15 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     sim.feed(SettingsChanged(sim.settings))
     sim.now = sim.now.later(7 * 86400)
     sim.feed(DeadlineReached())
-    (row,) = [row for row in sim.status.attention if row.kind == "endless-drain"]
-    words = shlex.split(row.next)
-    assert words[:4] == ["dnslbctl", "--lb", WWW, "clear"]
-    assert sim.command("clear", words[4], lb=words[2]).ok
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "endless-drain"]
+    args = shlex.split(alert.next)
+    assert args[:4] == ["dnslbctl", "--lb", WWW, "clear"]
+    assert sim.command("clear", args[4], lb=args[2]).ok
     assert not sim.state.operator.overrides
 
 
 @pytest.mark.parametrize(
-    "called",
+    "spelling",
     [
         "2001:DB8:0::1",
         " [2001:db8::1]",
@@ -114,13 +116,13 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
         "https://[2001:DB8::1]:443=2001:db8:0::1",
     ],
 )
-def test_commands_accept_every_spelling_of_an_endpoint(called: str) -> None:
+def test_commands_accept_every_spelling_of_an_endpoint(spelling: str) -> None:
     sim = ControllerSim(settings(balancer(WWW, endpoint("https://[2001:db8::1]:443"), A))).start()
     sim.vote_all("up")
     sim.wait(5)
-    answer = sim.command("drain", called)
-    assert answer.sentence == f"2001:db8::1 in {WWW} is drained"
-    assert sim.command("clear", called).ok
+    response = sim.command("drain", spelling)
+    assert response.sentence == f"2001:db8::1 in {WWW} is drained"
+    assert sim.command("clear", spelling).ok
 
 
 def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
@@ -131,11 +133,11 @@ def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", A).ok
-    answers = [sim.command("clear", A) for _ in range(2)]
-    assert [answer.ok for answer in answers] == [True, True]
-    assert answers[1].sentence.startswith(f"no override to clear for {A}")
-    for wrong in ("192.0.2.9", "site:ham", WWW):
-        assert not sim.command("clear", wrong).ok
+    responses = [sim.command("clear", A) for _ in range(2)]
+    assert [response.ok for response in responses] == [True, True]
+    assert responses[1].sentence.startswith(f"no override to clear for {A}")
+    for bad_subject in ("192.0.2.9", "site:ham", WWW):
+        assert not sim.command("clear", bad_subject).ok
     assert not sim.command("clear", A, lb="api.example.org").ok
     assert not sim.command("clear", A, lb=old.name).ok
 
@@ -149,9 +151,9 @@ def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     assert sim.command("pause", "example.org").ok
     assert "dnslbctl resume example.org" in sim.command("resume", WWW).sentence
     assert sim.command("pause", WWW).ok
-    answer = sim.command("resume", WWW)
-    assert answer.ok
-    assert "dnslbctl resume example.org" in answer.sentence
+    response = sim.command("resume", WWW)
+    assert response.ok
+    assert "dnslbctl resume example.org" in response.sentence
 
     sim.feed(SettingsChanged(settings(www)))
     assert [sim.command("release", old.name).ok for _ in range(2)] == [True, True]
@@ -165,11 +167,11 @@ def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.hold_reads = True
-    answer = sim.command("sync", "example.com")
-    assert not answer.ok
-    assert answer.sentence == "example.com is not a load balancer or zone that dnslb manages"
-    answer = sim.command("sync", WWW)
-    assert (answer.ok, answer.sentence) == (
+    response = sim.command("sync", "example.com")
+    assert not response.ok
+    assert response.sentence == "example.com is not a load balancer or zone that dnslb manages"
+    response = sim.command("sync", WWW)
+    assert (response.ok, response.sentence) == (
         True,
         f"requested a sync of {WWW}",
     )

@@ -96,8 +96,10 @@ def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
 
 
 def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
-    before = publishing(A, B)
-    sim = ControllerSim(before.settings, records=before.records, state=before.state, now=before.now)
+    old_sim = publishing(A, B)
+    sim = ControllerSim(
+        old_sim.settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
+    )
     sim.start(lease=False)
     assert len(sim.status.monitors) == 2
     discover(sim, C)
@@ -110,20 +112,20 @@ def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
 
 
 def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby() -> None:
-    spare = endpoint(f"tcp://{D}:80", priority=1)
-    sim = ControllerSim(settings(balancer(WWW, A, B, spare))).start()
+    standby = endpoint(f"tcp://{D}:80", priority=1)
+    sim = ControllerSim(settings(balancer(WWW, A, B, standby))).start()
     sim.vote_all("up")
     sim.wait(5)
-    plans = len(sim.applied)
+    plan_count = len(sim.applied)
     named = discovering_balancer()
-    sim.feed(SettingsChanged(settings(replace(named, endpoints=(spare,)))))
+    sim.feed(SettingsChanged(settings(replace(named, endpoints=(standby,)))))
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
     discover(sim, A, B)
     sim.vote_all("up")
     sim.wait(5)
-    assert (sim.dns(WWW), len(sim.applied)) == ((A, B), plans)
+    assert (sim.dns(WWW), len(sim.applied)) == ((A, B), plan_count)
 
 
 def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
@@ -150,8 +152,8 @@ def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     discover(sim, A)
     sim.wait(100)
     assert len(sim.dns(WWW)) == 4
-    (held,) = sim.held()
-    assert sim.command("approve", held).ok
+    (held_id,) = sim.held()
+    assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A,)
     discover(sim, A, B, C)
     sim.vote_all("up")
@@ -163,9 +165,9 @@ def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
 
 def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     """Rule 4.4 of `safety.md`."""
-    many = tuple(f"192.0.2.{i}" for i in range(10, 30))
-    sim = publishing(*many)
-    discover(sim, many[0])
+    addresses = tuple(f"192.0.2.{i}" for i in range(10, 30))
+    sim = publishing(*addresses)
+    discover(sim, addresses[0])
     sim.wait(100)
     assert len(sim.dns(WWW)) == 10
     assert "held-withdrawal" in sim.kinds()
@@ -195,12 +197,14 @@ def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
 
 def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
     """Rule 3.11 of `safety.md`."""
-    made = settings(discovering_balancer(A), digest="same")
-    before = ControllerSim(made).start()
-    before.vote_all("up")
-    before.wait(5)
-    discover(before, B)
-    sim = ControllerSim(made, records=before.records, state=before.state, now=before.now).start()
+    config = settings(discovering_balancer(A), digest="same")
+    old_sim = ControllerSim(config).start()
+    old_sim.vote_all("up")
+    old_sim.wait(5)
+    discover(old_sim, B)
+    sim = ControllerSim(
+        config, records=old_sim.records, state=old_sim.state, now=old_sim.now
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
@@ -237,8 +241,8 @@ def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     sim.vote_all("up")
     sim.wait(10)
     assert sim.dns(WWW) == (B,)
-    (held,) = sim.held()
-    assert sim.command("approve", held).ok
+    (held_id,) = sim.held()
+    assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (A, B)
 
 

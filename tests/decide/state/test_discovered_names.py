@@ -8,14 +8,21 @@ from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.doubles.name_tables import AMS, DOMAIN, FRA, declaration, declared, name_table
+from tests.doubles.name_tables import (
+    AMS_SOURCE,
+    DOMAIN,
+    FRA_SOURCE,
+    declaration,
+    name_table,
+    stored_declarations,
+)
 
 WEB = f"web.{DOMAIN}"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 def declare(sim, *declarations, name=WEB):
-    sim.feed(EndpointsDiscovered(declared(name, *declarations)))
+    sim.feed(EndpointsDiscovered(stored_declarations(name, *declarations)))
     sim.vote_all("up")
     sim.wait(5)
 
@@ -24,7 +31,7 @@ def two_clusters(**options):
     sim = ControllerSim(
         settings(name_tables=(name_table(policy=Policy(ttl=30)),), **options)
     ).start()
-    declare(sim, declaration(FRA, A), declaration(AMS, B))
+    declare(sim, declaration(FRA_SOURCE, A), declaration(AMS_SOURCE, B))
     assert sim.dns(WEB) == (A, B)
     return sim
 
@@ -38,8 +45,8 @@ def test_name_of_two_clusters_fails_over():
 
 def test_checks_send_the_name_and_the_declared_path():
     sim = two_clusters()
-    with_path = declaration(FRA, A, name="other", path="/ready")
-    declare(sim, declaration(FRA, A), with_path, declaration(AMS, B))
+    with_path = declaration(FRA_SOURCE, A, name="other", path="/ready")
+    declare(sim, declaration(FRA_SOURCE, A), with_path, declaration(AMS_SOURCE, B))
     monitors = sim.status.monitors.monitors
     assert [(one.host, one.host_header, one.path) for one in monitors] == [
         (A, WEB, "/ready"),
@@ -49,7 +56,7 @@ def test_checks_send_the_name_and_the_declared_path():
 
 def test_path_is_ignored_by_a_tcp_check():
     sim = ControllerSim(settings(name_tables=(name_table(check="tcp:80"),))).start()
-    declare(sim, declaration(FRA, A, path="/ready"))
+    declare(sim, declaration(FRA_SOURCE, A, path="/ready"))
     assert sim.dns(WEB) == (A,)
 
 
@@ -57,7 +64,7 @@ def test_undeclared_name_is_released():
     sim = two_clusters()
     declare(sim)
     assert sim.dns(WEB) == (A, B)
-    assert [(one.kind, one.subject) for one in sim.status.attention] == [("released", WEB)]
+    assert [(alert.kind, alert.subject) for alert in sim.status.attention] == [("released", WEB)]
 
 
 def test_configured_name_wins_at_once():
@@ -69,11 +76,11 @@ def test_configured_name_wins_at_once():
 
 def test_edited_source_keeps_its_addresses_until_it_has_been_read():
     sim, edited = two_clusters(), "k8s://*/ingresses?site=ber"
-    sim.feed(SettingsChanged(settings(name_tables=(name_table(edited, AMS),))))
+    sim.feed(SettingsChanged(settings(name_tables=(name_table(edited, AMS_SOURCE),))))
     sim.vote_all("up")
     sim.wait(30)
     assert sim.dns(WEB) == (A, B)
-    declare(sim, declaration(edited, C), declaration(AMS, B))
+    declare(sim, declaration(edited, C), declaration(AMS_SOURCE, B))
     assert sim.dns(WEB) == (B, C)
 
 
@@ -87,7 +94,7 @@ def test_invalid_table_freezes_its_names():
 
 def test_declarations_outlast_their_table_only_for_names_with_records():
     sim = two_clusters()
-    sim.feed(EndpointsDiscovered(declared(f"new.{DOMAIN}", declaration(FRA, C))))
+    sim.feed(EndpointsDiscovered(stored_declarations(f"new.{DOMAIN}", declaration(FRA_SOURCE, C))))
     sim.feed(SettingsChanged(settings(balancer("www.example.org", C))))
     sim.wait(5)
     assert list(sim.state.checkpoint.found) == [DECLARED + WEB]
@@ -96,18 +103,18 @@ def test_declarations_outlast_their_table_only_for_names_with_records():
 def test_active_configuration_has_the_table_and_not_its_names():
     sim = two_clusters(digest="ab")
     assert list(sim.state.checkpoint.precedent.prints) == [f'discover."{DOMAIN}"']
-    declare(sim, declaration(FRA, C), name=f"api.{DOMAIN}")
+    declare(sim, declaration(FRA_SOURCE, C), name=f"api.{DOMAIN}")
     assert sim.dns(f"api.{DOMAIN}") == (C,)
 
 
 def test_new_name_does_not_reevaluate_the_names_before_it():
     sim = two_clusters()
     sim.wait(60)
-    before = sim.status.loadbalancers[WEB]
+    old_view = sim.status.loadbalancers[WEB]
     # This name sorts last, so the other's checks keep their places in the monitor list.
-    declare(sim, declaration(FRA, C, name="www"), name=f"www.{DOMAIN}")
+    declare(sim, declaration(FRA_SOURCE, C, name="www"), name=f"www.{DOMAIN}")
     assert sim.dns(f"www.{DOMAIN}") == (C,)
-    assert sim.status.loadbalancers[WEB] is before
+    assert sim.status.loadbalancers[WEB] is old_view
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert sim.dns(WEB) == (B,)

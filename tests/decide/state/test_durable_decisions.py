@@ -69,9 +69,9 @@ def successor(sim: ControllerSim, configured: Settings | None = None) -> Control
     """Return another process on the same state and DNS, without the lease."""
     records, markers = dict(sim.records), dict(sim.markers)
     configured = configured or sim.settings
-    other = ControllerSim(configured, sim.zones, records, state=sim.state, markers=markers)
-    other.now, other.token = sim.now, sim.token
-    return other.start(lease=False)
+    new_sim = ControllerSim(configured, sim.zones, records, state=sim.state, markers=markers)
+    new_sim.now, new_sim.token = sim.now, sim.token
+    return new_sim.start(lease=False)
 
 
 def lead(sim: ControllerSim) -> ControllerSim:
@@ -81,11 +81,11 @@ def lead(sim: ControllerSim) -> ControllerSim:
 
 def restart(sim: ControllerSim, votes: Votes) -> ControllerSim:
     """Zones are read before any agent reports, and the endpoints become known one by one."""
-    again = lead(successor(sim))
-    again.wait(2)
+    new_sim = lead(successor(sim))
+    new_sim.wait(2)
     for address in ALL:
-        run(again, {address: votes[address]})
-    return again
+        run(new_sim, {address: votes[address]})
+    return new_sim
 
 
 def fail_over(sim: ControllerSim, votes: Votes) -> ControllerSim:
@@ -160,11 +160,11 @@ def test_approval_given_during_a_pause_survives_restart_and_leader_change(
     held: Held, change: Change
 ) -> None:
     sim, votes = held()
-    before = sim.dns(WWW)
+    old_addresses = sim.dns(WWW)
     assert sim.command("pause").ok
     assert sim.command("approve", *sim.held()).ok
     sim = change(sim, votes)
-    assert sim.dns(WWW) == before
+    assert sim.dns(WWW) == old_addresses
     assert sim.command("resume").ok
     assert sim.dns(WWW) == tuple(a for a in ALL if votes[a] == "up")
 
@@ -192,16 +192,16 @@ def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
     def configured(place: str, *names: str) -> Settings:
         return settings(*(balancer(name, A) for name in names), place=place)
 
-    old = "old.example.net"
-    sim = ControllerSim(configured("one", WWW, old), ("example.org", "example.net"))
+    old_name = "old.example.net"
+    sim = ControllerSim(configured("one", WWW, old_name), ("example.org", "example.net"))
     run(sim.start(), UP).feed(SettingsChanged(configured("one", WWW)))
     assert sim.command("pause").ok
-    assert sim.command("release", old, delete=True).ok
+    assert sim.command("release", old_name, delete=True).ok
     sim = run(successor(sim, configured("two", WWW)), UP)
     sim.hold_reads = True
     lead(sim).reads_held.sort(key=lambda read: read.zone != "example.org")
     sim.finish_read()
-    assert old in sim.state.operator.deletions
+    assert old_name in sim.state.operator.deletions
 
 
 def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
@@ -230,8 +230,8 @@ def test_command_that_is_not_stored_is_not_logged_as_done(
     sim.log.clear()
     sim.fail_commit.append("the disk is full")
     sim.uncertain = uncertain
-    answer = sim.command(kind, subject)
-    assert not answer.ok
+    response = sim.command(kind, subject)
+    assert not response.ok
     command = f'the command "{kind} {subject}" from kim'
     assert [entry for entry in sim.log if entry[0] != "state-store"] == [
         ("unconfirmed", f"{command} may not have been saved: the disk is full")

@@ -23,7 +23,7 @@ def run(sim: ControllerSim, *down: str) -> ControllerSim:
     return sim
 
 
-def started(*lbs: LoadBalancer, state: StoredState | None = None) -> ControllerSim:
+def start_sim(*lbs: LoadBalancer, state: StoredState | None = None) -> ControllerSim:
     return run(ControllerSim(settings(*lbs), state=state or StoredState()).start())
 
 
@@ -35,7 +35,7 @@ def reload(sim: ControllerSim, *lbs: LoadBalancer) -> ControllerSim:
 
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 def test_later_name_never_publishes_the_address_until_clear(kind: CommandKind) -> None:
-    sim = started(A)
+    sim = start_sim(A)
     assert sim.command(kind, TWO).ok
     run(sim).applied.clear()
     reload(sim, A, B)
@@ -48,35 +48,35 @@ def test_later_name_never_publishes_the_address_until_clear(kind: CommandKind) -
 
 
 def test_existing_name_that_gets_the_address_is_covered() -> None:
-    sim = started(A, balancer(B.name, ONE))
+    sim = start_sim(A, balancer(B.name, ONE))
     sim.command("drain", TWO)
     assert reload(sim, A, B).dns(B.name) == (ONE,)
 
 
 def test_name_added_during_downtime_is_covered_even_if_it_replaces_the_first() -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("drain", TWO)
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
-    again = ControllerSim(settings(B), state=state, now=sim.now).start(lease=False)
-    again.feed(LeaseChanged(again.lease(term=1)))
-    assert run(again).dns(B.name) == (ONE,)
+    new_sim = ControllerSim(settings(B), state=state, now=sim.now).start(lease=False)
+    new_sim.feed(LeaseChanged(new_sim.lease(term=1)))
+    assert run(new_sim).dns(B.name) == (ONE,)
 
 
 @pytest.mark.parametrize(("subject", "lb"), [(TWO, A.name), (f"tcp://{TWO}:80", None)])
 def test_drain_of_one_name_or_one_check_does_not_spread(subject: str, lb: str | None) -> None:
-    sim = started(A)
+    sim = start_sim(A)
     assert sim.command("drain", subject, lb=lb).ok
     assert reload(sim, A, B).dns(B.name) == (ONE, TWO)
 
 
 def test_override_of_an_earlier_release_does_not_spread() -> None:
-    old = Override(A.name, A.endpoints[1].id, "drain", "test", "kim", 1_700_000_000.0)
-    sim = started(A, B, state=StoredState().apply(SetOverrides((old,))))
+    old_override = Override(A.name, A.endpoints[1].id, "drain", "test", "kim", 1_700_000_000.0)
+    sim = start_sim(A, B, state=StoredState().apply(SetOverrides((old_override,))))
     assert (sim.dns(A.name), sim.dns(B.name)) == ((ONE,), (ONE, TWO))
 
 
 def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("drain", TWO)
     run(reload(sim, A, B, balancer(C.name, TWO)), ONE)
     assert TWO not in sim.dns(A.name)
@@ -85,7 +85,7 @@ def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
 
 
 def test_force_down_has_no_last_resort() -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("force-down", TWO)
     assert TWO not in run(reload(sim, A, B), ONE).dns(B.name)
 
@@ -95,7 +95,7 @@ def test_force_down_has_no_last_resort() -> None:
 def test_command_for_one_name_sticks_and_the_drain_still_spreads(
     kind: CommandKind, freed: LoadBalancer, other: LoadBalancer
 ) -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("drain", TWO)
     assert reload(sim, A, B).command(kind, TWO, lb=freed.name).ok
     reload(sim, A, B, C)
@@ -103,7 +103,7 @@ def test_command_for_one_name_sticks_and_the_drain_still_spreads(
 
 
 def test_drain_stops_spreading_once_no_name_has_the_address() -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("drain", TWO)
     without = balancer(A.name, ONE)
     reload(sim, without)
@@ -111,21 +111,21 @@ def test_drain_stops_spreading_once_no_name_has_the_address() -> None:
 
 
 def test_configuration_error_does_not_stop_the_spreading() -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("drain", TWO)
     reload(sim, replace(A, endpoints=(), fault="invalid endpoint"))
     assert reload(sim, A, B).dns(B.name) == (ONE,)
 
 
 def test_newer_force_up_stops_the_drain_left_in_a_removed_name() -> None:
-    sim = started(A, B)
+    sim = start_sim(A, B)
     sim.command("drain", TWO)
     assert reload(sim, B).command("force-up", TWO).ok
     assert reload(sim, B, C).dns(C.name) == (ONE, TWO)
 
 
 def test_inherited_drain_expires_with_the_original() -> None:
-    sim = started(A)
+    sim = start_sim(A)
     sim.command("drain", TWO, expires_wall=sim.now.wall + 100)
     assert reload(sim, A, B).dns(B.name) == (ONE,)
     sim.wait(100)

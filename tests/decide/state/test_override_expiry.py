@@ -13,7 +13,7 @@ A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 HOUR_S, YEAR_S = 3600.0, 365 * 86400.0
 
 
-def started(*endpoints: str) -> ControllerSim:
+def start_sim(*endpoints: str) -> ControllerSim:
     lb = balancer(WWW, *(endpoints or (A, B)), max_withdraw=0.5)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
@@ -25,10 +25,12 @@ def set_clock(sim: ControllerSim, seconds: float) -> None:
     sim.now = sim.now._replace(wall=sim.now.wall + seconds)
 
 
-def booted(before: ControllerSim, *, after_s: float, ahead_s: float = 0.0) -> ControllerSim:
+def booted(old_sim: ControllerSim, *, after_s: float, ahead_s: float = 0.0) -> ControllerSim:
     """Restart after ``after_s`` seconds of downtime, with a clock that is wrong by ``ahead_s``."""
-    now = before.now._replace(wall=before.now.wall + after_s + ahead_s)
-    sim = ControllerSim(before.settings, state=before.state, records=dict(before.records), now=now)
+    now = old_sim.now._replace(wall=old_sim.now.wall + after_s + ahead_s)
+    sim = ControllerSim(
+        old_sim.settings, state=old_sim.state, records=dict(old_sim.records), now=now
+    )
     sim.start().vote_all("up")
     return sim
 
@@ -38,9 +40,9 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     ahead_s: float,
 ) -> None:
     """Rule 5.6 of `safety.md`."""
-    before = started()
-    assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
-    sim = booted(before, after_s=60, ahead_s=ahead_s)
+    old_sim = start_sim()
+    assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
+    sim = booted(old_sim, after_s=60, ahead_s=ahead_s)
     sim.wait(30)
     set_clock(sim, -ahead_s)
     sim.wait(HOUR_S - 200)
@@ -50,9 +52,9 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
 
 
 def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
-    before = started()
-    assert before.command("pause", expires_wall=before.now.wall + HOUR_S).ok
-    sim = booted(before, after_s=60, ahead_s=2 * HOUR_S)
+    old_sim = start_sim()
+    assert old_sim.command("pause", expires_wall=old_sim.now.wall + HOUR_S).ok
+    sim = booted(old_sim, after_s=60, ahead_s=2 * HOUR_S)
     sim.wait(30)
     set_clock(sim, -2 * HOUR_S)
     sim.vote_all({A: "down"})
@@ -63,9 +65,9 @@ def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
 
 
 def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup() -> None:
-    before = started()
-    assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
-    sim = booted(before, after_s=2 * HOUR_S)
+    old_sim = start_sim()
+    assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
+    sim = booted(old_sim, after_s=2 * HOUR_S)
     sim.wait(50)
     assert sim.dns(WWW) == (B,)
     sim.wait(11)
@@ -74,9 +76,9 @@ def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup(
 
 def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> None:
     """Without a battery, a boot starts in 1970. What expired meanwhile is lifted a minute later."""
-    before = started()
-    assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
-    sim = booted(before, after_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
+    old_sim = start_sim()
+    assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
+    sim = booted(old_sim, after_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
     sim.wait(600)
     assert sim.dns(WWW) == (B,)
     set_clock(sim, 50 * YEAR_S)
@@ -87,8 +89,8 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
 
 
 def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> None:
-    before = started()
-    sim = booted(before, after_s=60, ahead_s=-8 * HOUR_S)
+    old_sim = start_sim()
+    sim = booted(old_sim, after_s=60, ahead_s=-8 * HOUR_S)
     sim.wait(10)
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok
     sim.wait(60)
@@ -100,7 +102,7 @@ def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> Non
 
 
 def test_temporary_forward_clock_jump_expires_no_override() -> None:
-    sim = started()
+    sim = start_sim()
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok
     sim.wait(600)
     set_clock(sim, 5 * HOUR_S)
@@ -115,13 +117,15 @@ def test_temporary_forward_clock_jump_expires_no_override() -> None:
 def test_override_from_another_member_expires_on_time_despite_delay_or_skew() -> None:
     """It reaches a member that was down late, and one whose clock is wrong at a wrong time."""
     for skew_s, lasts_s in ((0.0, HOUR_S - 600), (-8 * HOUR_S, HOUR_S)):
-        sim = started()
-        given = sim.now.wall - 600 + skew_s
+        sim = start_sim()
+        created_wall = sim.now.wall - 600 + skew_s
         endpoint = sim.settings.loadbalancers[0].endpoints[0]
-        order = Override(WWW, endpoint.id, "drain", "disk", "kim", given, given + HOUR_S)
+        override = Override(
+            WWW, endpoint.id, "drain", "disk", "kim", created_wall, created_wall + HOUR_S
+        )
         operator = sim.state.operator
         sim.state = type(sim.state)(
-            type(operator)(overrides={order.key: order}), sim.state.checkpoint
+            type(operator)(overrides={override.key: override}), sim.state.checkpoint
         )
         sim.feed(StateLoaded(sim.state, 0.0))
         sim.wait(lasts_s - 10)
@@ -131,16 +135,16 @@ def test_override_from_another_member_expires_on_time_despite_delay_or_skew() ->
 
 
 def test_an_approval_given_while_the_clock_was_ahead_does_not_count_hours_later() -> None:
-    sim = started(A, B, C, D)
+    sim = start_sim(A, B, C, D)
     sim.vote_all({A: "down", B: "down", C: "down"})
     sim.wait(1)
-    [held] = sim.held()
+    [held_id] = sim.held()
     assert sim.command("pause").ok
     set_clock(sim, 2 * HOUR_S)
-    assert sim.command("approve", held).ok
+    assert sim.command("approve", held_id).ok
     set_clock(sim, -2 * HOUR_S)
     sim.wait(2 * HOUR_S + 60)
     assert sim.command("resume").ok
     sim.wait(5)
     assert len(sim.dns(WWW)) == 2
-    assert sim.held() == [held]
+    assert sim.held() == [held_id]

@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.balancers.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey
-from dnslb.model.election.lease import NOBODYS_EPOCH, FencingToken
+from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
 from dnslb.model.state.stored_state import StoredState
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
@@ -19,13 +19,13 @@ FOREIGN = "198.51.100.9"
 ZONES = ("example.org", "example.net")
 MARKED = Capabilities(fenced=True, marked=True, shared=True)
 SHARED = Capabilities(shared=True)
-OURS = FencingToken("owner", 1, 0, "another run")
+OUR_TOKEN = FencingToken("owner", 1, 0, "another run")
 
 
 def sim_at(place: str, state: StoredState, *names: str, **options: object) -> ControllerSim:
     balancers = [balancer(name, *THREE) for name in names or (NAME,)]
-    given = settings(*balancers, place=place, owner_id="owner", **options)
-    return ControllerSim(given, zones=ZONES, state=state)
+    config = settings(*balancers, place=place, owner_id="owner", **options)
+    return ControllerSim(config, zones=ZONES, state=state)
 
 
 def left_at(place: str, *names: str, capabilities: Capabilities = MARKED) -> StoredState:
@@ -58,22 +58,22 @@ def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabili
     assert len(sim.held()) == 1
     assert sim.command("approve", *sim.held()).ok
     assert sim.dns(NAME) == THREE
-    again = sim_at("b", sim.state, capabilities=capabilities)
-    again.publish(NAME, FOREIGN)
-    run(again.start())
-    assert again.dns(NAME) == THREE
+    new_sim = sim_at("b", sim.state, capabilities=capabilities)
+    new_sim.publish(NAME, FOREIGN)
+    run(new_sim.start())
+    assert new_sim.dns(NAME) == THREE
 
 
 @pytest.mark.parametrize(
-    ("marker", "after"),
+    ("marker", "expected"),
     [
-        (OURS, THREE[1:]),
-        (OURS._replace(epoch=NOBODYS_EPOCH), THREE),
+        (OUR_TOKEN, THREE[1:]),
+        (OUR_TOKEN._replace(epoch=UNOWNED_EPOCH), THREE),
         (None, THREE),
     ],
 )
 def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
-    marker: FencingToken | None, after: tuple[str, ...]
+    marker: FencingToken | None, expected: tuple[str, ...]
 ) -> None:
     """A standby primary, at a moment when an address has to go."""
     sim = sim_at("b", left_at("a"), capabilities=MARKED)
@@ -81,13 +81,13 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     if marker is not None:
         sim.markers["example.org"] = marker
     run(sim.start(), THREE[0])
-    assert sim.dns(NAME) == after
-    assert len(sim.held()) == (after == THREE)
+    assert sim.dns(NAME) == expected
+    assert len(sim.held()) == (expected == THREE)
 
 
 def test_ownership_after_relocation_is_decided_per_zone() -> None:
     sim = sim_at("b", left_at("a", NAME, OTHER), NAME, OTHER, capabilities=MARKED)
-    sim.markers["example.net"] = OURS
+    sim.markers["example.net"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN)
     sim.publish(OTHER, FOREIGN)
     run(sim.start())
@@ -105,11 +105,11 @@ def test_relocation_result_is_stored_before_the_ownership_marker_is_written() ->
     sim.finish_commits()
     run(sim)
     assert sim.markers["example.org"] == sim.token
-    again = sim_at("b", sim.state, capabilities=MARKED)
-    again.markers.update(sim.markers)
-    again.publish(NAME, FOREIGN)
-    run(again.start())
-    assert again.dns(NAME) == (FOREIGN,)
+    new_sim = sim_at("b", sim.state, capabilities=MARKED)
+    new_sim.markers.update(sim.markers)
+    new_sim.publish(NAME, FOREIGN)
+    run(new_sim.start())
+    assert new_sim.dns(NAME) == (FOREIGN,)
 
 
 def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
@@ -135,55 +135,57 @@ def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     assert upgraded.state.checkpoint.places == {PLACE_OF_ALL: "a"}
 
 
-@pytest.mark.parametrize("ours", [True, False])
-def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(ours: bool) -> None:
+@pytest.mark.parametrize("has_our_marker", [True, False])
+def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
+    has_our_marker: bool,
+) -> None:
     sim = sim_at("b", left_at("a", NAME, GONE), capabilities=MARKED)
-    if ours:
-        sim.markers["example.org"] = OURS
+    if has_our_marker:
+        sim.markers["example.org"] = OUR_TOKEN
     sim.publish(GONE, *THREE)
     run(sim.start())
-    assert sim.status.released == ((GONE,) if ours else ())
-    assert sim.command("release", GONE, delete=True).ok == ours
-    assert sim.dns(GONE) == (() if ours else THREE)
+    assert sim.status.released == ((GONE,) if has_our_marker else ())
+    assert sim.command("release", GONE, delete=True).ok == has_our_marker
+    assert sim.dns(GONE) == (() if has_our_marker else THREE)
 
 
 def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
     sim = sim_at("b", left_at("a"), capabilities=MARKED)
-    sim.markers["example.org"] = OURS
+    sim.markers["example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN)
     sim.fail_marker.extend([Failure("temporary", "the server is away")] * 3)
     run(sim.start(lease=False))
     sim.feed(LeaseChanged(sim.lease()))
-    assert (sim.dns(NAME), sim.markers["example.org"]) == ((FOREIGN,), OURS)
+    assert (sim.dns(NAME), sim.markers["example.org"]) == ((FOREIGN,), OUR_TOKEN)
     assert sim.status.zones["example.org"].error == "the server is away"
     sim.wait(30)
     assert sim.dns(NAME) == THREE
 
 
-@pytest.mark.parametrize("stands", [THREE, (*THREE[:2], FOREIGN)])
+@pytest.mark.parametrize("addresses", [THREE, (*THREE[:2], FOREIGN)])
 def test_shared_directory_at_another_path_is_recognized_by_its_records(
-    stands: tuple[str, ...],
+    addresses: tuple[str, ...],
 ) -> None:
     """There is no marker, but the records match, so a failed address is withdrawn."""
     sim = sim_at("b", left_at("a", capabilities=SHARED), capabilities=SHARED)
-    sim.publish(NAME, *stands)
+    sim.publish(NAME, *addresses)
     run(sim.start(), THREE[0])
-    assert sim.dns(NAME) == (THREE[1:] if stands == THREE else stands)
+    assert sim.dns(NAME) == (THREE[1:] if addresses == THREE else addresses)
 
 
-@pytest.mark.parametrize("stands", [THREE, (*THREE[:2], FOREIGN)])
+@pytest.mark.parametrize("addresses", [THREE, (*THREE[:2], FOREIGN)])
 def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_recognized(
-    stands: tuple[str, ...],
+    addresses: tuple[str, ...],
 ) -> None:
-    before = sim_at("a", StoredState(), capabilities=SHARED)
-    before.slow = True
-    run(before.start())
-    (owned,) = before.state.checkpoint.owned.values()
+    old_sim = sim_at("a", StoredState(), capabilities=SHARED)
+    old_sim.slow = True
+    run(old_sim.start())
+    (owned,) = old_sim.state.checkpoint.owned.values()
     assert (owned.values, owned.intended) == ((), THREE)
-    sim = sim_at("b", before.state, capabilities=SHARED)
-    sim.publish(NAME, *stands)
+    sim = sim_at("b", old_sim.state, capabilities=SHARED)
+    sim.publish(NAME, *addresses)
     run(sim.start(), THREE[0])
-    assert sim.dns(NAME) == (THREE[1:] if stands == THREE else stands)
+    assert sim.dns(NAME) == (THREE[1:] if addresses == THREE else addresses)
 
 
 def test_follower_shows_records_published_by_a_member_with_another_location() -> None:
@@ -191,14 +193,14 @@ def test_follower_shows_records_published_by_a_member_with_another_location() ->
     sim = sim_at("b", left_at("a"), capabilities=MARKED)
     run(sim.start(lease=False))
     assert sim.status.loadbalancers[NAME].published == THREE
-    (before,) = sim.settings.providers
-    rotated = replace(before, place="c")
+    (provider,) = sim.settings.providers
+    rotated = replace(provider, place="c")
     sim.feed(SettingsChanged(replace(sim.settings, providers=(rotated,))))
     assert sim.status.loadbalancers[NAME].published == THREE
 
 
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
-    state, markers = left_at("a", NAME, GONE), {"example.org": OURS}
+    state, markers = left_at("a", NAME, GONE), {"example.org": OUR_TOKEN}
     for term, place in enumerate("bab", 1):
         sim = sim_at(place, state, capabilities=MARKED)
         sim.markers.update(markers)
@@ -213,14 +215,14 @@ def test_leader_change_between_different_provider_locations_needs_no_approval() 
 
 def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> None:
     """A shared directory that is mounted elsewhere on this member."""
-    other = "api.example.org"
-    state = left_at("a", NAME, other, GONE, capabilities=SHARED)
-    sim = sim_at("b", state, NAME, other, capabilities=SHARED)
+    other_name = "api.example.org"
+    state = left_at("a", NAME, other_name, GONE, capabilities=SHARED)
+    sim = sim_at("b", state, NAME, other_name, capabilities=SHARED)
     sim.publish(NAME, *THREE)
     sim.publish(GONE, *THREE)
-    sim.publish(other, FOREIGN)
+    sim.publish(other_name, FOREIGN)
     run(sim.start(), THREE[0])
-    assert (sim.dns(NAME), sim.dns(other)) == (THREE[1:], (FOREIGN,))
+    assert (sim.dns(NAME), sim.dns(other_name)) == (THREE[1:], (FOREIGN,))
     assert len(sim.held()) == 1
     assert sim.status.released == (GONE,)
 
@@ -228,7 +230,7 @@ def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> N
 def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
     sim = sim_at("b", left_at("a"), capabilities=MARKED)
     sim.zones = ("www.example.org", "example.org")
-    sim.markers["www.example.org"] = OURS
+    sim.markers["www.example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN)
     run(sim.start())
     assert sim.dns(NAME) == (FOREIGN,)
@@ -239,8 +241,8 @@ def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
     run(sim)
     sim.markers.clear()
     sim.publish(NAME, FOREIGN)
-    (before,) = sim.settings.providers
-    sim.feed(SettingsChanged(replace(sim.settings, providers=(replace(before, place="b"),))))
+    (provider,) = sim.settings.providers
+    sim.feed(SettingsChanged(replace(sim.settings, providers=(replace(provider, place="b"),))))
     run(sim)
     assert (sim.dns(NAME), sim.markers) == ((FOREIGN,), {"example.org": sim.token})
     assert len(sim.held()) == 1
@@ -257,28 +259,28 @@ def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
 
 
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
-    old = sim_at("a", StoredState(), NAME, GONE, capabilities=MARKED).start()
-    run(old)
+    old_sim = sim_at("a", StoredState(), NAME, GONE, capabilities=MARKED).start()
+    run(old_sim)
     sim = sim_at("a", StoredState(), capabilities=MARKED)
-    sim.markers, sim.listed, sim.records = old.markers, old.listed, old.records
+    sim.markers, sim.listed, sim.records = old_sim.markers, old_sim.listed, old_sim.records
     sim.start(lease=False).feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     run(sim)
     assert (sim.status.released, sim.dns(GONE)) == ((GONE,), THREE)
     assert sim.command("release", GONE).ok
     assert sim.status.released == ()
-    again = sim_at("a", sim.state, capabilities=MARKED)
-    again.markers, again.records = sim.markers, sim.records
-    again.listed = {"example.org": (NAME, GONE)}
-    again.start(lease=False).feed(LeaseChanged(again.lease(term=2, nonce="n3")))
-    run(again)
-    assert (again.status.released, again.dns(GONE)) == ((), THREE)
+    new_sim = sim_at("a", sim.state, capabilities=MARKED)
+    new_sim.markers, new_sim.records = sim.markers, sim.records
+    new_sim.listed = {"example.org": (NAME, GONE)}
+    new_sim.start(lease=False).feed(LeaseChanged(new_sim.lease(term=2, nonce="n3")))
+    run(new_sim)
+    assert (new_sim.status.released, new_sim.dns(GONE)) == ((), THREE)
 
 
 def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
-    old = sim_at("a", StoredState(), capabilities=MARKED).start()
-    run(old)
+    old_sim = sim_at("a", StoredState(), capabilities=MARKED).start()
+    run(old_sim)
     sim = sim_at("a", StoredState(), capabilities=MARKED)
-    sim.markers, sim.listed = old.markers, {"example.org": (NAME, "www.example.com")}
+    sim.markers, sim.listed = old_sim.markers, {"example.org": (NAME, "www.example.com")}
     sim.publish(NAME, FOREIGN)
     sim.start(lease=False).feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
     run(sim)

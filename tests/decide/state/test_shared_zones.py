@@ -23,16 +23,16 @@ FENCED = Capabilities(fenced=True, marked=True, shared=True)
 OUT, IN, NEW = (ProviderSettings("bind", n, (), FENCED, place=n * 2) for n in ("out", "in", "new"))
 
 
-def configured(*providers: ProviderSettings, only_at: str = "") -> Settings:
+def make_settings(*providers: ProviderSettings, only_at: str = "") -> Settings:
     """Build the settings as they are read from a file, without consulting the state."""
     at = [f"{WWW}@{one.name}" for one in providers if only_at in ("", one.name)]
     lbs = (balancer(name, *ALL, max_withdraw=0.25) for name in (at if providers[1:] else [WWW]))
     return settings(*lbs, providers=providers, owner_id="owner")
 
 
-def started(*providers: ProviderSettings, only_at: str = "") -> ControllerSim:
+def start_sim(*providers: ProviderSettings, only_at: str = "") -> ControllerSim:
     zones = (ZONE, *(f"{ZONE}@{name}" for name in ("out", "in", "new")))
-    return run(ControllerSim(configured(*providers, only_at=only_at), zones=zones).start())
+    return run(ControllerSim(make_settings(*providers, only_at=only_at), zones=zones).start())
 
 
 def run(sim: ControllerSim, *down: str) -> ControllerSim:
@@ -42,7 +42,7 @@ def run(sim: ControllerSim, *down: str) -> ControllerSim:
 
 
 def reload(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
-    sim.settings = configured(*providers)
+    sim.settings = make_settings(*providers)
     sim.feed(SettingsChanged(sim.settings))
     return sim
 
@@ -50,14 +50,14 @@ def reload(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
 def _other(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
     records, markers = dict(sim.records), dict(sim.markers)
     return ControllerSim(
-        configured(*providers), sim.zones, records, state=sim.state, markers=markers
+        make_settings(*providers), sim.zones, records, state=sim.state, markers=markers
     )
 
 
 def restart(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
-    again = _other(sim, *providers).start(lease=False)
-    again.feed(LeaseChanged(again.lease(term=sim.token.term + 1, nonce="n2")))
-    return again
+    new_sim = _other(sim, *providers).start(lease=False)
+    new_sim.feed(LeaseChanged(new_sim.lease(term=sim.token.term + 1, nonce="n2")))
+    return new_sim
 
 
 def hand_over(sim: ControllerSim, *providers: ProviderSettings) -> ControllerSim:
@@ -81,11 +81,11 @@ def names(sim: ControllerSim) -> dict[str, str]:
 
 
 def grown() -> ControllerSim:
-    return run(reload(started(OUT), OUT, IN))
+    return run(reload(start_sim(OUT), OUT, IN))
 
 
 def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
-    assert names(started(OUT, IN)) == {"out": f"{WWW}@out", "in": f"{WWW}@in"}
+    assert names(start_sim(OUT, IN)) == {"out": f"{WWW}@out", "in": f"{WWW}@in"}
 
 
 @each_change
@@ -93,7 +93,7 @@ def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
 def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
     change: Change, tables: tuple[ProviderSettings, ...]
 ) -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", ALL[0]).ok
     sim.publish(f"{WWW}@in", "198.51.100.9")
     sim = run(change(sim, *tables))
@@ -103,7 +103,7 @@ def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
 
 
 @each_change
-@pytest.mark.parametrize("begin", [grown, lambda: started(OUT, IN)], ids=["grown", "both"])
+@pytest.mark.parametrize("begin", [grown, lambda: start_sim(OUT, IN)], ids=["grown", "both"])
 @pytest.mark.parametrize(
     "tables",
     [(IN, OUT), (IN,), (OUT,), (NEW, OUT, IN), (NEW, IN)],
@@ -113,18 +113,18 @@ def test_drains_and_held_changes_stay_with_their_provider(
     change: Change, begin: Callable[[], ControllerSim], tables: tuple[ProviderSettings, ...]
 ) -> None:
     sim = begin()
-    called = names(sim)
+    lb_names = names(sim)
     assert sim.command("drain", ALL[0], lb=f"{WWW}@out").ok
     assert sim.command("drain", ALL[1], lb=f"{WWW}@in").ok
     run(sim, *ALL[2:])
-    before = {provider: sim.dns(name) for provider, name in called.items()}
-    held = {c.key.name: c.id for c in sim.status.changes if c.state == "held"}
-    assert (ALL[0] in before["out"], ALL[1] in before["in"], len(held)) == (False, False, 2)
+    before = {provider: sim.dns(name) for provider, name in lb_names.items()}
+    held_ids = {c.key.name: c.id for c in sim.status.changes if c.state == "held"}
+    assert (ALL[0] in before["out"], ALL[1] in before["in"], len(held_ids)) == (False, False, 2)
     sim = run(change(sim, *tables), *ALL[2:])
-    staying = {one.name: called[one.name] for one in tables if one is not NEW}
+    staying = {one.name: lb_names[one.name] for one in tables if one is not NEW}
     assert names(sim).items() >= staying.items()
-    assert {provider: sim.dns(name) for provider, name in called.items()} == before
-    assert sorted(sim.held()) == sorted(held[name] for name in staying.values())
+    assert {provider: sim.dns(name) for provider, name in lb_names.items()} == before
+    assert sorted(sim.held()) == sorted(held_ids[name] for name in staying.values())
     assert not sim.status.released
     run(sim)
     for provider, name in staying.items():
@@ -156,7 +156,7 @@ def test_state_without_a_provider_name_is_assigned_by_provider_location(
     before: ProviderSettings,
 ) -> None:
     """Release 0.2.0 stores the state in this way."""
-    sim = started(before)
+    sim = start_sim(before)
     assert sim.command("drain", ALL[0]).ok
     checkpoint = replace(sim.state.checkpoint, places={PLACE_OF_ALL: OUT.place})
     sim.state = replace(sim.state, checkpoint=checkpoint)
@@ -166,17 +166,17 @@ def test_state_without_a_provider_name_is_assigned_by_provider_location(
 
 
 def test_unnamed_provider_stores_only_the_default_location() -> None:
-    assert started(replace(OUT, name="")).state.checkpoint.places == {PLACE_OF_ALL: OUT.place}
+    assert start_sim(replace(OUT, name="")).state.checkpoint.places == {PLACE_OF_ALL: OUT.place}
 
 
 @each_change
 def test_a_zone_that_moves_from_one_provider_to_another_keeps_its_names(change: Change) -> None:
-    assert names(run(change(started(OUT), IN))) == {"in": WWW}
+    assert names(run(change(start_sim(OUT), IN))) == {"in": WWW}
 
 
 @each_change
 def test_added_provider_does_not_publish_a_drained_server(change: Change) -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", ALL[0]).ok
     sim.applied.clear()
     sim = run(change(sim, IN, OUT))
@@ -188,7 +188,7 @@ def test_added_provider_does_not_publish_a_drained_server(change: Change) -> Non
 
 def viewed(*providers: ProviderSettings) -> Settings:
     """Each server has another address inside, and one of each family there."""
-    lbs = list(configured(*providers).loadbalancers)
+    lbs = list(make_settings(*providers).loadbalancers)
     inside = [
         replace(endpoint(f"tcp://{address}:80"), address=f"{net}{address[-1]}")
         for address in ALL
@@ -202,7 +202,7 @@ def viewed(*providers: ProviderSettings) -> Settings:
 def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
     kind: str,
 ) -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command(kind, ALL[0]).ok
     sim.settings = viewed(IN, OUT)
     sim.feed(SettingsChanged(sim.settings))
@@ -215,7 +215,7 @@ def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
 
 
 def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
-    sim = started(OUT, IN)
+    sim = start_sim(OUT, IN)
     sim.settings = viewed(OUT, IN)
     sim.feed(SettingsChanged(sim.settings))
     assert run(sim).command("drain", "fd00::1").ok
@@ -236,7 +236,7 @@ each_way_out = pytest.mark.parametrize("leave", [reload, restart, hand_over])
 def test_readded_provider_inherits_drains_created_while_it_was_removed(
     leave: Change, change: Change
 ) -> None:
-    sim = run(started(OUT, IN), ALL[0])
+    sim = run(start_sim(OUT, IN), ALL[0])
     sim = run(leave(sim, OUT), ALL[0])
     assert sim.command("drain", ALL[0]).ok
     run(sim).applied.clear()
@@ -251,7 +251,7 @@ def test_readded_provider_inherits_drains_created_while_it_was_removed(
 def test_readded_provider_does_not_inherit_drains_that_excluded_it(
     leave: Change, change: Change
 ) -> None:
-    sim = started(OUT, IN)
+    sim = start_sim(OUT, IN)
     assert sim.command("drain", ALL[0], lb=f"{WWW}@out").ok
     sim = run(change(run(leave(run(sim), OUT)), OUT, IN))
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL[1:], ALL)
@@ -259,7 +259,7 @@ def test_readded_provider_does_not_inherit_drains_that_excluded_it(
 
 @each_change
 def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(change: Change) -> None:
-    sim = started(OUT, IN)
+    sim = start_sim(OUT, IN)
     assert sim.command("force-up", ALL[0]).ok
     assert run(reload(sim, OUT)).command("drain", ALL[0]).ok
     assert run(change(sim, OUT, IN)).dns(f"{WWW}@in") == ALL[1:]
@@ -267,7 +267,7 @@ def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(change
 
 @each_change
 def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Change) -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", ALL[0]).ok
     sim.publish(f"{WWW}@in", "198.51.100.9")
     assert run(reload(sim, OUT, IN)).command("clear", ALL[0], lb=f"{WWW}@in").ok
@@ -275,7 +275,7 @@ def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Cha
 
 
 def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", ALL[0]).ok
     sim.fail_commit.extend(["the disk is full"])
     assert reload(sim, OUT, IN).command("clear", ALL[0], lb=f"{WWW}@in").ok
@@ -286,7 +286,7 @@ def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
 def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgrade(
     tables: tuple[ProviderSettings, ...], inside: tuple[str, ...]
 ) -> None:
-    sim = started(OUT, IN)
+    sim = start_sim(OUT, IN)
     assert sim.command("drain", ALL[0], lb=f"{WWW}@out").ok
     operator = sim.state.operator
     overrides = {key: replace(one, decided_for=()) for key, one in operator.overrides.items()}
@@ -299,36 +299,36 @@ def test_advice_for_a_stale_override_clears_it_at_its_provider_only() -> None:
     sim = grown()
     assert sim.command("force-down", ALL[0], lb=f"{WWW}@out").ok
     sim.wait(3601)
-    (row,) = [row for row in sim.status.attention if row.kind == "endless-force-down"]
-    assert f"--lb {WWW}@out clear" in row.next
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "endless-force-down"]
+    assert f"--lb {WWW}@out clear" in alert.next
 
 
 def test_dry_run_shows_no_drained_server_at_an_added_provider() -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", ALL[0]).ok
-    dry = _other(sim, IN, OUT)
-    dry.settings = replace(dry.settings, dry_run=True)
-    run(dry.start(lease=False))
-    assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
+    dry_sim = _other(sim, IN, OUT)
+    dry_sim.settings = replace(dry_sim.settings, dry_run=True)
+    run(dry_sim.start(lease=False))
+    assert [(c.key.name, c.after) for c in dry_sim.status.changes] == [(f"{WWW}@in", ALL[1:])]
 
 
 def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> None:
     def finding(*providers: ProviderSettings) -> Settings:
-        listed = configured(*providers)
-        lbs = tuple(replace(discovering_balancer(), name=lb.name) for lb in listed.loadbalancers)
-        return replace(listed, loadbalancers=lbs)
+        config = make_settings(*providers)
+        lbs = tuple(replace(discovering_balancer(), name=lb.name) for lb in config.loadbalancers)
+        return replace(config, loadbalancers=lbs)
 
     sim = ControllerSim(finding(OUT), (ZONE, f"{ZONE}@in")).start()
     discover(sim, *ALL)
     assert run(sim).command("drain", ALL[0]).ok
-    dry = _other(sim, IN, OUT)
-    dry.settings = replace(finding(IN, OUT), dry_run=True)
-    run(dry.start(lease=False))
-    assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
+    dry_sim = _other(sim, IN, OUT)
+    dry_sim.settings = replace(finding(IN, OUT), dry_run=True)
+    run(dry_sim.start(lease=False))
+    assert [(c.key.name, c.after) for c in dry_sim.status.changes] == [(f"{WWW}@in", ALL[1:])]
 
 
 def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", ALL[0]).ok
     sim.fail_commit.extend(["the disk is full"] * 2)
     assert run(reload(sim, IN, OUT)).dns(f"{WWW}@in") == ALL[1:]
@@ -336,7 +336,7 @@ def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
 
 def test_state_without_locations_grants_no_ownership_but_drains_at_both_providers() -> None:
     """Release 0.1.0 stores the state in this way."""
-    sim = started(replace(OUT, name=""))
+    sim = start_sim(replace(OUT, name=""))
     assert sim.command("drain", ALL[0]).ok
     sim.state = replace(sim.state, checkpoint=replace(sim.state.checkpoint, places={}))
     sim.publish(f"{WWW}@out", *ALL[1:])
@@ -360,21 +360,21 @@ def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> N
 
 @pytest.mark.parametrize("only_at", ["", "in"])
 def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_at: str) -> None:
-    sim = started(OUT, IN, only_at=only_at)
-    called = list(names(sim).values())
+    sim = start_sim(OUT, IN, only_at=only_at)
+    lb_names = list(names(sim).values())
     assert sim.command("drain", ALL[0], lb=WWW).ok
-    assert {sim.dns(name) for name in called} == {ALL[1:]}
+    assert {sim.dns(name) for name in lb_names} == {ALL[1:]}
     for scope in (WWW, ZONE):
         assert sim.command("pause", scope).ok
         run(sim, ALL[1])
-        assert {sim.dns(name) for name in called} == {ALL[1:]}
+        assert {sim.dns(name) for name in lb_names} == {ALL[1:]}
         assert sim.command("resume", f"{WWW}@in").sentence.endswith(f"dnslbctl resume {scope}")
         run(sim)
         assert sim.command("resume", scope).ok
         assert sim.command("sync", scope).ok
     assert sim.command("clear", ALL[0], lb=WWW).ok
     run(sim)
-    assert {sim.dns(name) for name in called} == {ALL}
+    assert {sim.dns(name) for name in lb_names} == {ALL}
 
 
 def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
@@ -391,7 +391,7 @@ def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
 
 
 def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
-    sim = started(OUT, IN, only_at="in")
+    sim = start_sim(OUT, IN, only_at="in")
     assert not sim.command("pause", f"{WWW}@out").ok
     assert not sim.command("drain", ALL[0], lb=f"{WWW}@nowhere").ok
 
@@ -406,13 +406,13 @@ def test_new_provider_inherits_a_drain_whose_check_has_changed(
             address = inside if name.endswith("@in") else ALL[0]
             return balancer(name, endpoint(f"tcp://{ALL[0]}:8080", address), *ALL[1:])
 
-        listed = configured(*providers)
-        lbs = tuple(lb(one.name) for one in listed.loadbalancers)
-        sim.settings = replace(listed, loadbalancers=lbs)
+        config = make_settings(*providers)
+        lbs = tuple(lb(one.name) for one in config.loadbalancers)
+        sim.settings = replace(config, loadbalancers=lbs)
         sim.feed(SettingsChanged(sim.settings))
         run(sim)
 
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", f"{ALL[0]}:80").ok
     change_check(OUT)
     change_check(*tables)
@@ -420,9 +420,9 @@ def test_new_provider_inherits_a_drain_whose_check_has_changed(
 
 
 def test_new_provider_inherits_a_drain_for_both_the_same_check_and_the_same_address() -> None:
-    sim = started(OUT)
+    sim = start_sim(OUT)
     assert sim.command("drain", f"{ALL[0]}:80").ok
-    both = configured(OUT, IN)
+    both = make_settings(OUT, IN)
     same_check, same_address = endpoint(f"tcp://{ALL[0]}:80", "fd00::1"), f"tcp://{ALL[0]}:443"
     inside = balancer(f"{WWW}@in", same_check, same_address, *ALL[1:])
     sim.settings = replace(both, loadbalancers=(both.loadbalancers[0], inside))

@@ -16,8 +16,8 @@ LBS = [
     balancer(f"w{i}.example.org", *[f"198.51.100.{10 * i + j}" for j in range(1, 5)])
     for i in range(5)
 ]
-FIRST = {lb.addresses[j]: "down" for lb in LBS for j in (0, 1)}
-MORE = {lb.addresses[2]: "down" for lb in LBS}
+FIRST_FAILURES = {lb.addresses[j]: "down" for lb in LBS for j in (0, 1)}
+MORE_FAILURES = {lb.addresses[2]: "down" for lb in LBS}
 
 
 def in_dns(sim: ControllerSim) -> int:
@@ -29,12 +29,12 @@ def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     sim = ControllerSim(settings(*LBS)).start()
     sim.vote_all("up")
     sim.wait(3600)
-    sim.vote_all(FIRST)
+    sim.vote_all(FIRST_FAILURES)
     assert in_dns(sim) == 10
     sim.wait(1)
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
-    sim.vote_all(MORE)
+    sim.vote_all(MORE_FAILURES)
     sim.wait(1)
     assert in_dns(sim) == 10
     assert len(sim.held()) == 5
@@ -81,9 +81,9 @@ def test_any_successful_commit_resolves_the_store_alert() -> None:
     sim.vote_all("up")
     sim.wait(5)
     sim.fail_commit.append("no space left on device")
-    refused = sim.command("drain", A)
-    assert not refused.ok
-    assert "no space left on device" in refused.sentence
+    response = sim.command("drain", A)
+    assert not response.ok
+    assert "no space left on device" in response.sentence
     assert "state-store" in sim.kinds()
     assert sim.command("drain", A).ok
     assert "state-store" not in sim.kinds()
@@ -120,8 +120,8 @@ def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     sim.vote_all({A: "down", B: "down"})
     sim.hold_commits = True
     sim.vote_all({c: "down"})
-    held = sim.held()
-    assert len(held) == len(sim.commits_held) == 1
+    held_ids = sim.held()
+    assert len(held_ids) == len(sim.commits_held) == 1
     sim.feed(LeaseChanged(None))
     sim.wait(61)
     sim.feed(LeaseChanged(sim.lease(term=1, nonce="n2")))
@@ -130,7 +130,7 @@ def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     sim.finish_commits()
     sim.wait(1)
     assert sim.dns(WWW) == (c, d)
-    assert sim.held() == held
+    assert sim.held() == held_ids
 
 
 def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
@@ -139,8 +139,8 @@ def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
     sim.wait(5)
     sim.fail_commit.append("it may or may not be in force")
     sim.uncertain = True
-    told = sim.command("drain", A)
-    assert (told.ok, told.sentence) == (False, "it may or may not be in force")
+    response = sim.command("drain", A)
+    assert (response.ok, response.sentence) == (False, "it may or may not be in force")
 
 
 def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
@@ -157,10 +157,10 @@ def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
     store.on_committed(commit.ticket, StoredState(), now)
     change(B)
     assert store.propose_decisions((), now, awaited=False) == []
-    due = store.next_due(now)
-    assert due is not None
-    assert now.mono + 5 < due < now.mono + 20
-    assert store.propose_decisions((), now.later(due - now.mono), awaited=False)
+    deadline = store.next_due(now)
+    assert deadline is not None
+    assert now.mono + 5 < deadline < now.mono + 20
+    assert store.propose_decisions((), now.later(deadline - now.mono), awaited=False)
 
 
 def test_commit_that_a_write_awaits_is_not_throttled() -> None:

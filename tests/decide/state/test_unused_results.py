@@ -24,13 +24,13 @@ def successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSim:
     first, second = ("first", "second") if is_cluster else ("", "")
     source = EndpointSource(HOST, (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     api = LoadBalancer(API, (), sources=(source,))
-    before = ControllerSim(settings(auto_checked_balancer(A), api, digest=first)).start()
-    before.feed(EndpointsDiscovered({HOST: (Target(A),)}))
+    old_sim = ControllerSim(settings(auto_checked_balancer(A), api, digest=first)).start()
+    old_sim.feed(EndpointsDiscovered({HOST: (Target(A),)}))
     for _ in range(3):
-        report(before, {A: ("200", "200")})
-    assert stored(before) == {WWW, HOST}
+        report(old_sim, {A: ("200", "200")})
+    assert stored(old_sim) == {WWW, HOST}
     sim = ControllerSim(
-        settings(*lbs, digest=second), records=before.records, state=before.state
+        settings(*lbs, digest=second), records=old_sim.records, state=old_sim.state
     ).start()
     sim.vote_all("up")
     sim.wait(5)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
 
-def healthy(**policy: object) -> ControllerSim:
+def healthy_sim(**policy: object) -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, A, B, **policy))).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -22,7 +22,7 @@ def failovers_s(sim: ControllerSim) -> list[float]:
 
 
 def test_failover_time_includes_the_time_a_change_was_held() -> None:
-    sim = healthy(max_withdraw=0.0)
+    sim = healthy_sim(max_withdraw=0.0)
     sim.vote_all({B: "down"})
     sim.wait(12)
     sim.command("approve", *sim.held())
@@ -33,15 +33,15 @@ def test_failover_time_includes_the_time_a_change_was_held() -> None:
 
 
 def test_failover_time_counts_from_the_first_failed_check() -> None:
-    sim = healthy()
-    sim.vote(sim.settings.agents[0], {}, reasons=decoded({1: "no answer"}))
+    sim = healthy_sim()
+    sim.vote(sim.settings.agents[0], {}, reasons=decode_reasons({1: "no answer"}))
     sim.wait(0.5, keep_fresh=False)
     sim.vote_all({B: "down"})
     assert failovers_s(sim) == [pytest.approx(0.5, abs=0.1)]
 
 
 def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -> None:
-    sim = healthy()
+    sim = healthy_sim()
     sim.vote(sim.settings.agents[0], {B: "down"})
     sim.wait(600)
     sim.vote_all({B: "down"})
@@ -49,7 +49,7 @@ def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -
 
 
 def test_drain_is_not_counted_as_a_failover() -> None:
-    sim = healthy()
+    sim = healthy_sim()
     sim.command("drain", B)
     assert (sim.dns(WWW), failovers_s(sim)) == ((A,), [])
 
@@ -70,7 +70,9 @@ def test_long_ttl_is_reported_unless_it_is_configured(
     sim.publish(WWW, A, B, ttl=ttl)
     sim.start().vote_all("up")
     sim.wait(5)
-    alerts = [(one.severity, one.kind, "ttl = 60" in one.next) for one in sim.status.attention]
+    alerts = [
+        (alert.severity, alert.kind, "ttl = 60" in alert.next) for alert in sim.status.attention
+    ]
     assert alerts == [("info", "long-ttl", True)] * is_reported
 
 
@@ -105,7 +107,7 @@ def test_outage_alert_claims_nothing_about_dns_if_the_zone_is_unreadable() -> No
     sim.refuse_reads("connection refused")
     sim.start().vote_all({A: "up", B: "down"})
     sim.wait(5)
-    (outage,) = [one for one in sim.status.attention if one.kind == "outage"]
+    (outage,) = [alert for alert in sim.status.attention if alert.kind == "outage"]
     assert outage.sentence == (
         f"{B} in {WWW} has been down since checks began; 1 of 2 endpoints healthy"
     )

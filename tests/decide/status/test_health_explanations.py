@@ -9,7 +9,7 @@ WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
 
 
-def started() -> ControllerSim:
+def start_sim() -> ControllerSim:
     return ControllerSim(settings(balancer(WWW, A, B))).start()
 
 
@@ -18,7 +18,7 @@ def sentence(sim: ControllerSim) -> str:
 
 
 def test_normal_start_reports_what_it_waits_for() -> None:
-    sim = started()
+    sim = start_sim()
     assert sentence(sim) == "there are no health check results yet, so DNS is unchanged"
     sim.vote_all("up")
     assert sentence(sim) == (
@@ -27,28 +27,28 @@ def test_normal_start_reports_what_it_waits_for() -> None:
 
 
 def test_name_without_records_is_not_reported_as_keeping_them() -> None:
-    sim = started()
+    sim = start_sim()
     sim.vote_all("down")
     sim.wait(5)
     assert sentence(sim) == "0 of 2 addresses healthy, so no record is created"
 
 
 def test_inconclusive_check_gives_its_current_cause() -> None:
-    sim = started()
+    sim = start_sim()
     for cause in ("no such file", "permission denied"):
         for agent in sim.settings.agents:
             sim.vote(agent, {}, reasons={0: Reason("not-checked", cause)})
-        first, _ = sim.status.loadbalancers[WWW].endpoints
-        assert first.reason == f"health is unknown, because the check was inconclusive: {cause}"
+        view, _ = sim.status.loadbalancers[WWW].endpoints
+        assert view.reason == f"health is unknown, because the check was inconclusive: {cause}"
     assert sentence(sim) == "the health of both addresses is unknown, so DNS is unchanged"
 
 
 def test_failure_reason_with_parentheses_is_not_nested_in_more() -> None:
-    sim = started()
+    sim = start_sim()
     for agent in sim.settings.agents:
         sim.vote(agent, "down", reasons={0: Reason("status", " (requested /)", 500)})
-    first, _ = sim.status.loadbalancers[WWW].endpoints
-    assert first.reason == "3 of 3 agents report down: HTTP 500 (requested /)"
+    view, _ = sim.status.loadbalancers[WWW].endpoints
+    assert view.reason == "3 of 3 agents report down: HTTP 500 (requested /)"
 
 
 def test_last_address_that_stays_despite_an_override_is_explained() -> None:

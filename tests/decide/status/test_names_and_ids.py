@@ -33,7 +33,7 @@ class Recording(ControllerSim):
         return super()._carry_out(intent)
 
 
-def healthy() -> Recording:
+def healthy_sim() -> Recording:
     sim = Recording(settings(balancer(WWW, TCP, HTTP, B), unverified=None))
     sim.start().vote_all("up")
     sim.wait(5)
@@ -46,7 +46,7 @@ def transitions(sim: ControllerSim) -> list[str]:
 
 
 def test_address_with_two_checks_logs_each_transition_once():
-    sim = healthy()
+    sim = healthy_sim()
     sim.vote_all({A: "down"})
     sim.vote_all({A: "up"})
     assert transitions(sim) == [f"{A}: down", f"{A}: up"]
@@ -54,7 +54,7 @@ def test_address_with_two_checks_logs_each_transition_once():
 
 
 def test_transition_names_the_check_that_failed_alone():
-    sim = healthy()
+    sim = healthy_sim()
     monitors = sim.status.monitors
     for failing in ({HTTP}, {HTTP, TCP}, {TCP}, set()):
         votes = bytes(DOWN if one.url in failing else UP for one in monitors.monitors)
@@ -64,14 +64,14 @@ def test_transition_names_the_check_that_failed_alone():
 
 
 def test_replies_add_the_check_only_if_the_address_has_several():
-    sim = healthy()
+    sim = healthy_sim()
     assert sim.command("drain", f"tcp://{B}:80").sentence == f"{B} in {WWW} is drained"
     assert sim.command("clear", B).sentence == f"override cleared for {B} in {WWW}"
     assert sim.command("force-up", TCP).sentence == f"{A} ({TCP}) in {WWW} is forced up"
 
 
 def test_change_has_one_id_in_the_list_and_in_the_log_of_every_member():
-    leader = healthy()
+    leader = healthy_sim()
     follower = Recording(leader.settings, state=leader.state)
     follower.start(lease=False).vote_all("up")
     leader.refuse_writes(Failure("temporary", "busy"))
@@ -86,12 +86,12 @@ def test_change_has_one_id_in_the_list_and_in_the_log_of_every_member():
 
 
 def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
-    sim, key = healthy(), RRsetKey(WWW, "A")
-    before = sim.state.checkpoint
+    sim, key = healthy_sim(), RRsetKey(WWW, "A")
+    checkpoint = sim.state.checkpoint
     sim.vote_all({B: "down"})
     sim.wait(5)
     raised = replace(sim.state.checkpoint.owned[key], ttl=3600, asked_ttl=60)
-    (change,) = changes_between(before, replace(before, owned={key: raised}), 0.0, "")
+    (change,) = changes_between(checkpoint, replace(checkpoint, owned={key: raised}), 0.0, "")
     assert (change.id, change.ttl) == (sim.status.changes[0].id, 3600)
 
 
@@ -100,7 +100,7 @@ def test_approved_change_is_logged_with_the_id_under_which_it_was_held():
     sim.publish(WWW, B)
     sim.start().vote_all("up")
     sim.wait(5)
-    (held,) = sim.held()
-    sim.command("approve", held)
+    (held_id,) = sim.held()
+    sim.command("approve", held_id)
     sim.wait(5)
-    assert sim.fields["applied"]["held"] == held
+    assert sim.fields["applied"]["held"] == held_id

@@ -14,47 +14,49 @@ WWW = "www.example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def opened() -> ControllerSim:
+def start_sim() -> ControllerSim:
     sim = ControllerSim(settings(balancer(WWW, A, B, C))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
-def last(sim: ControllerSim) -> str:
+def last_change(sim: ControllerSim) -> str:
     """Return the last applied change."""
     texts = [text for kind, text in sim.log if kind == "applied"]
     return texts[-1].removeprefix(f"{WWW} A: ")
 
 
 def test_change_reason_names_a_force_up_when_it_is_set_and_cleared() -> None:
-    sim = opened()
+    sim = start_sim()
     sim.vote_all({A: "down"})
-    assert last(sim) == f"withdraws {A}: 2 of 3 addresses healthy"
+    assert last_change(sim) == f"withdraws {A}: 2 of 3 addresses healthy"
     assert sim.command("force-up", A).ok
-    assert last(sim) == f'adds {A}: forced up by kim (reason "test"); 3 of 3 addresses healthy'
+    assert (
+        last_change(sim) == f'adds {A}: forced up by kim (reason "test"); 3 of 3 addresses healthy'
+    )
     assert sim.command("clear", A).ok
-    assert last(sim) == f"withdraws {A}: no longer forced up; 2 of 3 addresses healthy"
+    assert last_change(sim) == f"withdraws {A}: no longer forced up; 2 of 3 addresses healthy"
 
 
 def test_recovery_after_a_cleared_override_is_not_attributed_to_the_override() -> None:
-    sim = opened()
+    sim = start_sim()
     assert sim.command("drain", A).ok
     sim.vote_all({A: "down"})
     assert sim.command("clear", A).ok
     sim.wait(70)
     sim.vote_all({A: "up"})
     sim.wait(70)
-    assert last(sim) == f"adds {A}: 3 of 3 addresses healthy"
+    assert last_change(sim) == f"adds {A}: 3 of 3 addresses healthy"
 
 
 def test_only_the_drained_address_is_attributed_to_the_override() -> None:
-    sim = opened()
+    sim = start_sim()
     assert sim.command("pause").ok
     sim.vote_all({B: "down"})
     assert sim.command("drain", A).ok
     assert sim.command("resume").ok
-    assert last(sim) == (
+    assert last_change(sim) == (
         f'withdraws {A}, {B}: {A} is drained by kim (reason "test"); '
         "1 of 3 addresses healthy, 1 drained"
     )
@@ -68,11 +70,11 @@ def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
     assert sim.command("drain", B).ok
     assert sim.command("clear", B).ok
     sim.vote_all({A: "down"})
-    assert last(sim).startswith(f"adds {B}, withdraws {A}: 1 of 2 addresses healthy")
+    assert last_change(sim).startswith(f"adds {B}, withdraws {A}: 1 of 2 addresses healthy")
 
 
 def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> None:
-    sim = opened()
+    sim = start_sim()
     sim.slow = True
     sim.vote_all({A: "down"})
     sim.vote_all({A: "down", B: "down"})
@@ -83,14 +85,14 @@ def test_health_count_that_changed_during_the_write_is_brought_up_to_date() -> N
 
 def _finish_sent_write_after_vote(sim: ControllerSim, vote: str) -> None:
     """Change the health of A when it is too late to recall the write, then finish the write."""
-    sent, sim.waiting = sim.waiting, []
+    sent_plans, sim.waiting = sim.waiting, []
     sim.vote_all({A: vote})
-    sim.waiting = sent
+    sim.waiting = sent_plans
     sim.finish_writes()
 
 
 def test_recovery_during_the_write_does_not_erase_the_reason_for_a_withdrawal() -> None:
-    sim = opened()
+    sim = start_sim()
     sim.slow = True
     sim.vote_all({A: "down"})
     _finish_sent_write_after_vote(sim, "up")
@@ -99,7 +101,7 @@ def test_recovery_during_the_write_does_not_erase_the_reason_for_a_withdrawal() 
 
 
 def test_failure_during_the_write_does_not_erase_the_reason_for_an_addition() -> None:
-    sim = opened()
+    sim = start_sim()
     sim.vote_all({A: "down"})
     sim.wait(5)
     sim.slow = True
@@ -150,8 +152,10 @@ def test_failed_check_is_logged_with_the_default_path(path: str, reason: Reason,
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
-    order = explanations.describe_override_briefly(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
-    assert order == f'drained by kim (reason "{"x" * 99}…")'
+    description = explanations.describe_override_briefly(
+        Override(WWW, A, "drain", "x" * 200, "kim", 0.0)
+    )
+    assert description == f'drained by kim (reason "{"x" * 99}…")'
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
     assert prefix_with_overrides(many, [], list(many), "why") == (
         "192.0.2.1 is drained by kim: 1; 192.0.2.2 is drained by kim: 2; "

@@ -213,7 +213,7 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
     (row,) = blocked(sim)
     assert row.part_of is not None
     status = replace(sim.status, attention=tuple(linked(sim)))
-    told = {p.row[1:3] for p in problems_in(status).values() if p.severity == "critical"}
+    told = {p.alert[1:3] for p in problems_in(status).values() if p.severity == "critical"}
     assert len(told) == 1
     assert ("failover-blocked", WWW) not in told
 

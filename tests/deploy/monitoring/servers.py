@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.system.ports import free_port
 from tests.tidy import ROOT
@@ -89,7 +89,9 @@ class _Server:
 
     def _get(self, path: str) -> bytes:
         try:
-            with urllib.request.urlopen(f"http://{self.address}{path}", timeout=PATIENCE_S) as body:
+            with urllib.request.urlopen(
+                f"http://{self.address}{path}", timeout=WAIT_TIMEOUT_S
+            ) as body:
                 return body.read()
         except urllib.error.HTTPError as error:
             with error:

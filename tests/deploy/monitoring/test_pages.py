@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.deploy.monitoring.servers import DASHBOARD, OLD_RULES, Alertmanager, Prometheus, Receiver
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.harness import ZONE, DaemonHarness, Endpoint
 from tests.system.ports import free_port
 from tests.system.raft.harness import Cluster
@@ -48,7 +48,7 @@ class Monitoring:
         return [one for one in bodies if (one["state"], one["severity"]) == (state, "critical")]
 
     def wait(self, condition: Callable[[], object]) -> None:
-        for in_time in poll_attempts(RESOLUTION_S + PATIENCE_S):
+        for in_time in poll_attempts(RESOLUTION_S + WAIT_TIMEOUT_S):
             if condition():
                 return
             assert in_time, self.receiver.received
@@ -111,7 +111,7 @@ def start_cluster(monitoring: Monitoring, **names: Endpoint) -> Cluster:
     monitoring.stack.callback(cluster.close)
     for endpoint in names.values():
         monitoring.stack.callback(endpoint.down)
-    cluster.form()
+    cluster.bootstrap()
     monitoring.scrape([member_host.metrics_port for member_host in cluster.member_hosts.values()])
     cluster.wait(lambda: f"192.0.2.{len(names)}\n" in (zones / "example.org.zone").read_text())
     monitoring.wait_until_evaluated("count(dnslb_leader_known == 1) == 3")
@@ -203,7 +203,7 @@ def test_page_survives_leader_changes_and_followers_add_no_warning(monitoring: M
     monitoring.wait_for(1)
     first = cluster.leader()
     cluster.raft(first, "leadership-transfer")
-    second = cluster.leader(but=first)
+    second = cluster.leader(exclude=first)
     leads = f'dnslb_lease_held{{instance="127.0.0.1:{cluster[second].metrics_port}"}} == 1'
     monitoring.wait_until_evaluated(leads)
     cluster.stop(second, signal.SIGKILL)

@@ -12,7 +12,7 @@ from dnslb.model.command_stamp import Stamp
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl.command import command_request
-from tests.dnslbctl.members import CliRunner, Member, running
+from tests.dnslbctl.members import CliRunner, Member, running_members
 from tests.doubles.operations import FakeOperations, ep, lb, make_status
 
 A, B = "192.0.2.1", "192.0.2.2"
@@ -22,9 +22,9 @@ STATUS = make_status(lb("www.example.org", ep(f"tcp://{A}:80"), ep(f"tcp://{B}:8
 @pytest.fixture
 def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
     monkeypatch.setattr(command_request, "RETRY_S", 0.01)
-    made = Member(tmp_path / "a", shown=FakeOperations(STATUS, stamps=Stamp(1, "1-a", 0)))
-    with running(made):
-        made.shown.members = ClusterView("leader", 1, ("a", made.address), ())
+    made = Member(tmp_path / "a", fake_ops=FakeOperations(STATUS, current_stamp=Stamp(1, "1-a", 0)))
+    with running_members(made):
+        made.fake_ops.members = ClusterView("leader", 1, ("a", made.address), ())
         yield made
 
 
@@ -39,12 +39,12 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         received.append(command)
-        member.shown.stamps = Stamp(9, "2-b", 0)
+        member.fake_ops.current_stamp = Stamp(9, "2-b", 0)
         if len(received) == 1:
             raise NoLeader("the leader changed")
         return CommandReply(True, ("done",))
 
-    member.shown.perform = perform  # type: ignore[method-assign]
+    member.fake_ops.perform = perform  # type: ignore[method-assign]
     where = member.address if option == "--address" else f"multi:///{member.address}"
     assert cli.ctl(option, where, "clear", A, *flags)[0] == (0 if attempts == 2 else 4)
     seen = [(one.id, one.stamp and one.stamp.lease) for one in received]
@@ -53,6 +53,6 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
 
 def test_wait_for_several_endpoints_repeats_their_ids(member: Member, cli: CliRunner) -> None:
     assert cli.ctl("--address", member.address, "clear", A, B, "--wait")[0] == 0
-    first, second, *waits = (command.id for command, _ in member.shown.commands)
+    first, second, *waits = (command.id for command, _ in member.fake_ops.commands)
     assert first != second
     assert waits == [first, second]

@@ -11,7 +11,7 @@ import pytest
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl.__main__ import main
-from tests.dnslbctl.daemon import Daemon, running
+from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.doubles.operations import ep, lb, make_status
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -21,13 +21,13 @@ Output = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Daemon]:
-    with running(tmp_path / "s", STATUS) as found:
+    with running_daemon(tmp_path / "s", STATUS) as found:
         monkeypatch.setenv("DNSLB_SOCKET", str(found.path))
         yield found
 
 
 def sent(daemon: Daemon) -> list[tuple[str, bool]]:
-    return [(" ".join(command.subjects), command.wait) for command, _ in daemon.shown.commands]
+    return [(" ".join(command.subjects), command.wait) for command, _ in daemon.fake_ops.commands]
 
 
 @pytest.mark.parametrize("words", [["drain", "--reason", "r"], ["clear"], ["undrain"]])
@@ -38,7 +38,7 @@ def test_each_endpoint_is_sent_once(daemon: Daemon, words: list[str], capsys: Ou
 
 
 def test_all_are_drained_before_waiting_for_any(daemon: Daemon, capsys: Output) -> None:
-    daemon.shown.answer = CommandReply(True, ("accepted", "effect"))
+    daemon.fake_ops.command_reply = CommandReply(True, ("accepted", "effect"))
     assert main(["drain", A, B, "--reason", "r", "--wait"]) == 0
     assert sent(daemon) == [(A, False), (B, False), (A, True), (B, True)]
     assert capsys.readouterr().out.split() == [*["accepted", "effect"] * 2, "effect", "effect"]
@@ -73,7 +73,7 @@ def test_refusal_reports_what_was_applied(
             raise CommandRefused("not now")
         return CommandReply(True, ("done",))
 
-    daemon.shown.perform = perform  # type: ignore[method-assign]
+    daemon.fake_ops.perform = perform  # type: ignore[method-assign]
     assert main(["drain", A, B, C, "--reason", "r", *flags]) == 1
     assert capsys.readouterr().err == f"dnslbctl: {refused[0]}: not now\n{progress}\n"
 
@@ -97,7 +97,7 @@ def test_drain_announces_its_wait_only_on_a_terminal(
         before_reply.extend(capsys.readouterr().err.splitlines())
         return CommandReply(True, ("done",))
 
-    daemon.shown.perform = perform  # type: ignore[method-assign]
+    daemon.fake_ops.perform = perform  # type: ignore[method-assign]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("sys.stderr.isatty", lambda: is_terminal)
         assert main(["drain", *endpoints, "--reason", "r", *flags]) == 0

@@ -15,8 +15,8 @@ from dnslb.net.watchable import Watchable
 from dnslbctl.__main__ import main
 from dnslbctl.command import watch_mode
 from dnslbctl.text import streams
-from tests.dnslbctl.daemon import Daemon, running
-from tests.dnslbctl.terminal import Screen
+from tests.dnslbctl.daemon import Daemon, running_daemon
+from tests.dnslbctl.terminal import TerminalSession
 from tests.doubles.operations import entry, ep, lb, make_status
 
 UP = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
@@ -36,11 +36,13 @@ class ScriptedDaemon:
 
     def start(self, status: Status = UP, *events: str) -> None:
         entries = [entry(event) for event in events]
-        self._running = self._daemons.enter_context(running(self.path, status, entries=entries))
+        self._running = self._daemons.enter_context(
+            running_daemon(self.path, status, entries=entries)
+        )
 
     def show(self, status: Status) -> None:
         assert self._running is not None
-        self._running.shown.status = Watchable(status)
+        self._running.fake_ops.status = Watchable(status)
 
     def stop_soon(self) -> None:
         assert self._running is not None
@@ -141,10 +143,10 @@ def test_error_on_the_first_request_exits_immediately(
 
 
 def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
-    with running(tmp_path / "s", UP) as daemon:
-        screen = Screen(daemon, "endpoints", "--watch")
+    with running_daemon(tmp_path / "s", UP) as daemon:
+        screen = TerminalSession(daemon, "endpoints", "--watch")
         screen.wait_for("✓ up")
-        daemon.shown.status = Watchable(DOWN)
+        daemon.fake_ops.status = Watchable(DOWN)
         screen.wait_for("✗ down")
         daemon.stop()
         screen.wait_for("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")

@@ -18,7 +18,7 @@ from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address
 from dnslbctl.connection.session import split_members
-from tests.dnslbctl.members import CliRunner, Member, Pki, options, running
+from tests.dnslbctl.members import CliRunner, Member, Pki, options, running_members
 from tests.doubles.operations import FakeOperations, ep, lb, make_status
 from tests.net.certificates import encrypt_key
 
@@ -37,8 +37,8 @@ def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
     if not (pki.directory / "fra-1.crt").exists():
         pki.member("fra-1", "127.0.0.1", "localhost")
     files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
-    found = Member(tmp_path / "s", files, shown=FakeOperations(STATUS, cluster_answer=LEADER))
-    with running(found):
+    found = Member(tmp_path / "s", files, fake_ops=FakeOperations(STATUS, cluster_reply=LEADER))
+    with running_members(found):
         yield found
 
 
@@ -65,8 +65,8 @@ def test_operator_role_can_read_and_send_commands(member: Member, pki: Pki, cli:
         0,
         'id: "fra-1"\n',
     )
-    assert [command.by for command, _ in member.shown.commands] == ["alice"]
-    assert [command.by for command in member.shown.cluster_commands] == ["alice"]
+    assert [command.by for command, _ in member.fake_ops.commands] == ["alice"]
+    assert [command.by for command in member.fake_ops.cluster_commands] == ["alice"]
     assert member.refusals == []
 
 
@@ -78,13 +78,13 @@ def test_other_roles_have_read_only_or_no_access(
     for words in (["status"], ["raft", "leader"]):
         assert cli.ctl(*there, *words)[0] == (0 if looks else 1)
     for words in (["sync"], ["--yes", "raft", "shutdown"]):
-        code, err = cli.refused(*there, *words)
+        code, err = cli.ctl_error(*there, *words)
         assert code == 1
         assert f"'a-{role}' at 127.0.0.1:" in err
         assert ("has read-only access" if looks else "has no access") in err
         assert f"its certificate has role {role}, but this request requires operator" in err
-    assert member.shown.commands == []
-    assert len(member.shown.cluster_commands) == int(looks)
+    assert member.fake_ops.commands == []
+    assert len(member.fake_ops.cluster_commands) == int(looks)
 
 
 def test_client_certificate_rejected_by_the_member_is_reported(
@@ -92,32 +92,34 @@ def test_client_certificate_rejected_by_the_member_is_reported(
 ) -> None:
     trusted_ca = pki.directory / "ca.crt"
     foreign = Pki(tmp_path / "foreign").issue(
-        CertificateRequest("eve", "operator"), trusting=trusted_ca
+        CertificateRequest("eve", "operator"), trusted_ca=trusted_ca
     )
-    old = Pki(tmp_path / "old", began_days_ago=9)
+    old = Pki(tmp_path / "old", age_days=9)
     expired = old.issue(CertificateRequest("bob", "operator", days=1))
     for files, why in (
         (foreign, "it rejected the client certificate: unknown CA"),
         (replace(expired, ca=trusted_ca), "it rejected the client certificate: unknown CA"),
     ):
         for words in (["status"], ["sync"]):
-            code, err = cli.refused("--address", member.address, *options(files), *words)
+            code, err = cli.ctl_error("--address", member.address, *options(files), *words)
             assert code == 3
             assert err.startswith(f"dnslbctl: cannot reach the daemon at {member.address}: {why}")
             assert "may or may not" not in err
-    assert member.shown.commands == []
+    assert member.fake_ops.commands == []
 
 
 def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_path: Path) -> None:
-    old = Pki(tmp_path / "old", began_days_ago=9)
+    old = Pki(tmp_path / "old", age_days=9)
     server = old.issue(CertificateRequest("fra-1", "member", ("127.0.0.1",)))
     expired = old.issue(CertificateRequest("bob", "operator", days=1))
     late = old.issue(CertificateRequest("fra-2", "member", ("127.0.0.1",), days=1))
-    with running(one := Member(tmp_path / "a", server), two := Member(tmp_path / "b", late)):
-        code, err = cli.refused("--address", one.address, *options(expired), "sync")
+    with running_members(
+        one := Member(tmp_path / "a", server), two := Member(tmp_path / "b", late)
+    ):
+        code, err = cli.ctl_error("--address", one.address, *options(expired), "sync")
         assert code == 3
         assert err.endswith(f"at {one.address}: it rejected the client certificate: expired\n")
-        code, err = cli.refused("--address", two.address, *options(server), "status")
+        code, err = cli.ctl_error("--address", two.address, *options(server), "status")
         assert code == 3
         assert err.endswith(f"at {two.address}: its certificate has expired\n")
 
@@ -127,7 +129,7 @@ def test_untrusted_member_certificate_is_rejected(
 ) -> None:
     foreign = Pki(tmp_path / "foreign")
     alice = foreign.issue(CertificateRequest("alice", "operator"))
-    code, err = cli.refused("--address", member.address, *options(alice), "status")
+    code, err = cli.ctl_error("--address", member.address, *options(alice), "status")
     assert code == 3
     assert "its certificate was not issued by the CA in --ca" in err
     elsewhere = pki.issue(
@@ -138,12 +140,12 @@ def test_untrusted_member_certificate_is_rejected(
         (elsewhere, "is not valid for that IP address"),
         (agent, "is not a member certificate"),
     ):
-        with running(other := Member(tmp_path / f"{files.cert}"[-9:], files)):
+        with running_members(other := Member(tmp_path / f"{files.cert}"[-9:], files)):
             there = ["--address", other.address, *person(pki, "operator", "alice")]
-            code, err = cli.refused(*there, "sync")
+            code, err = cli.ctl_error(*there, "sync")
         assert code == 3
         assert f"its certificate {why}" in err
-        assert other.shown.commands == []
+        assert other.fake_ops.commands == []
 
 
 def test_tls_close_without_close_notify_is_a_dropped_connection(pki: Pki, cli: CliRunner) -> None:
@@ -166,7 +168,7 @@ def test_tls_close_without_close_notify_is_a_dropped_connection(pki: Pki, cli: C
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         there = ["--address", address, *person(pki, "viewer")]
         assert cli.ctl(*there, "--json", "members") == (0, "[]\n", "")
-        code, err = cli.refused(*there, "--json", "members")
+        code, err = cli.ctl_error(*there, "--json", "members")
         thread.join(10)
     assert code == 3
     assert f"the daemon at {address} dropped the connection" in err
@@ -196,7 +198,7 @@ def test_error_names_the_invalid_tls_file(pki: Pki, cli: CliRunner, tmp_path: Pa
         (replace(good, key=other.key), f"--key {other.key} does not match --crt {good.cert}"),
         (replace(good, key=locked), f"--key {locked}: the key is encrypted"),
     ):
-        code, err = cli.refused("--address", "127.0.0.1:1", *options(files), "status")
+        code, err = cli.ctl_error("--address", "127.0.0.1:1", *options(files), "status")
         assert (code, err.count("\n")) == (1, 1)
         assert why in err
 
@@ -224,25 +226,25 @@ def test_without_tls_commands_are_redirected_to_the_control_socket(
     assert cli.ctl(*there, "sync") == (0, "done\n", "")
     assert cli.ctl(*there, "raft", "add_voter", "b", "b:1", "0")[0] == 0
     # Who steered is known by the socket: there is a user, where the port knows an address.
-    assert "127.0.0.1" not in plain.shown.commands[0][0].by
-    assert [command.name for command in plain.shown.cluster_commands] == ["leader", "add_voter"]
+    assert "127.0.0.1" not in plain.fake_ops.commands[0][0].by
+    assert [command.name for command in plain.fake_ops.cluster_commands] == ["leader", "add_voter"]
 
 
 def test_without_tls_command_fails_if_the_control_socket_is_missing(
     plain: Member, cli: CliRunner
 ) -> None:
     plain.socket.unlink()
-    code, err = cli.refused("--address", plain.address, "sync")
+    code, err = cli.ctl_error("--address", plain.address, "sync")
     assert code == 3
     assert f"socket {plain.socket} does not exist" in err
-    assert plain.shown.commands == []
+    assert plain.fake_ops.commands == []
 
 
 def test_tls_to_a_plaintext_member_suggests_trying_without_tls(
     plain: Member, pki: Pki, cli: CliRunner
 ) -> None:
     there = ["--address", plain.address, *person(pki, "operator", "alice")]
-    code, err = cli.refused(*there, "sync")
+    code, err = cli.ctl_error(*there, "sync")
     assert code == 3
     assert "it closed the connection; see its log, or try without TLS" in err
 
@@ -250,7 +252,7 @@ def test_tls_to_a_plaintext_member_suggests_trying_without_tls(
 def test_plaintext_to_a_tls_member_suggests_the_certificate_flags(
     member: Member, cli: CliRunner
 ) -> None:
-    code, err = cli.refused("--address", member.address, "status")
+    code, err = cli.ctl_error("--address", member.address, "status")
     assert code == 3
     assert "if it uses TLS (--raft-ca), pass --ca, --crt and --key" in err
 
@@ -277,7 +279,7 @@ def test_plaintext_to_a_tls_member_suggests_the_certificate_flags(
     ],
 )
 def test_invalid_connection_options_are_usage_errors(words: str, said: str, cli: CliRunner) -> None:
-    code, err = cli.refused(*words.split())
+    code, err = cli.ctl_error(*words.split())
     assert code == 2
     assert said in err
 
@@ -292,9 +294,9 @@ def test_addresses_and_member_lists_are_parsed() -> None:
 
 def test_destructive_commands_require_yes_without_a_terminal(plain: Member, cli: CliRunner) -> None:
     for words in (["remove_server", "b", "0"], ["demote_voter", "b", "0"], ["shutdown"]):
-        code, err = cli.refused("--address", plain.address, "raft", *words)
+        code, err = cli.ctl_error("--address", plain.address, "raft", *words)
         assert (code, err) == (
             1,
             f"dnslbctl: {words[0]} requires --yes when not run from a terminal\n",
         )
-    assert plain.shown.cluster_commands == []
+    assert plain.fake_ops.cluster_commands == []

@@ -22,8 +22,8 @@ from dnslbctl.connection.socket_discovery import (
     find_sockets,
     search_directories,
 )
-from tests.dnslbctl.daemon import running
-from tests.doubles.operations import ALONE, INFO, make_status
+from tests.dnslbctl.daemon import running_daemon
+from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER, make_status
 
 ME = os.geteuid()
 
@@ -91,7 +91,7 @@ def test_error_for_no_socket_lists_the_searched_directories(
 def test_running_instance_is_chosen_over_a_stale_socket(tmp_path: Path) -> None:
     dead_socket(tmp_path / "dead.sock")
     living = tmp_path / "living.sock"
-    with running(living, make_status()):
+    with running_daemon(living, make_status()):
         chosen = choose_instance([str(tmp_path / "dead.sock"), str(living)], 5)
     assert chosen.path == str(living)
 
@@ -106,8 +106,8 @@ def test_only_stale_sockets_are_reported_as_unreachable(tmp_path: Path) -> None:
 def test_two_running_instances_are_reported_as_ambiguous(tmp_path: Path) -> None:
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
     with (
-        running(a, make_status()),
-        running(b, make_status(), info=replace(INFO, instance_id="there")),
+        running_daemon(a, make_status()),
+        running_daemon(b, make_status(), info=replace(INSTANCE_INFO, instance_id="there")),
         pytest.raises(Ambiguous) as ambiguous,
     ):
         choose_instance([str(a), str(b)], 5)
@@ -128,7 +128,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
     dead_socket(a)
     assert find_process({}, 5).path == str(a)
-    with running(b, make_status()):
+    with running_daemon(b, make_status()):
         assert find_process({}, 5).path == str(b)
     (tmp_path / "b.sock").unlink(missing_ok=True)
     code = (
@@ -136,7 +136,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
         "print(flush=True); sys.stdin.read()"
     )
     with (
-        running(b, make_status()),
+        running_daemon(b, make_status()),
         subprocess.Popen(
             [sys.executable, "-c", code, str(tmp_path / "c.sock")],
             stdin=subprocess.PIPE,
@@ -157,20 +157,20 @@ def test_unresponsive_instance_counts_toward_ambiguity(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as hanging:
         hanging.bind(str(b))
         hanging.listen()
-        with running(a, make_status()), pytest.raises(Ambiguous, match="not responding"):
+        with running_daemon(a, make_status()), pytest.raises(Ambiguous, match="not responding"):
             choose_instance([str(a), str(b)], 0.1)
 
 
 def test_members_of_one_cluster_are_not_ambiguous_and_leader_is_preferred(tmp_path: Path) -> None:
     a, b, c = (tmp_path / f"{name}.sock" for name in "abc")
-    member = replace(INFO, election="raft")
+    member = replace(INSTANCE_INFO, election="raft")
     follower = ClusterView("follower", 1, ("b", "x"), (), cluster_id="c1")
-    leader = replace(ALONE, cluster_id="c1")
+    leader = replace(SINGLETON_CLUSTER, cluster_id="c1")
     waiting = ClusterView("waiting", None, None, ())
     with (
-        running(a, make_status(), info=member, members=follower),
-        running(b, make_status(), info=member, members=leader),
-        running(c, make_status(), info=member, members=waiting),
+        running_daemon(a, make_status(), info=member, members=follower),
+        running_daemon(b, make_status(), info=member, members=leader),
+        running_daemon(c, make_status(), info=member, members=waiting),
     ):
         assert choose_instance([str(a), str(b), str(c)], 5).path == str(b), "the leader"
         assert choose_instance([str(a), str(c)], 5).path == str(a)

@@ -10,7 +10,7 @@ import pytest
 from dnslbctl import client as control_api
 from tests.dnslbctl.console.fake_cluster import Cluster
 from tests.dnslbctl.console.sample_data import CLUSTERS, CROWD, ENTRIES, info, round_trip_s
-from tests.dnslbctl.daemon import Daemon, running
+from tests.dnslbctl.daemon import Daemon, running_daemon
 
 
 @pytest.fixture(autouse=True)
@@ -35,7 +35,7 @@ def daemon(tmp_path: Path, election: str) -> Iterator[Daemon]:
         "info": info(election),
         "round_trip_s": round_trip_s,
     }
-    with running(path, CROWD, **given) as found:
+    with running_daemon(path, CROWD, **given) as found:
         if election == "raft":
-            found.shown.execute = Cluster(found.shown).execute  # type: ignore[method-assign]
+            found.fake_ops.execute = Cluster(found.fake_ops).execute  # type: ignore[method-assign]
         yield found

@@ -29,7 +29,7 @@ from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.screens.form import FormScreen
 from dnslbctl.console.widgets import rowlist
 from dnslbctl.text.output import Terminal
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 TURNS = 25
 """A number of event loop iterations; Textual needs fewer between two messages."""
@@ -107,7 +107,7 @@ class ConsoleDriver:
 
         Use `until` to wait for what the daemon sends later.
         """
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             begun, ended = self.messages.begun, self.messages.ended
             # By itself it lays out sixty times a second, and on a busy machine later.
@@ -134,7 +134,7 @@ class ConsoleDriver:
 
     async def until(self, what: Callable[[], bool]) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        end, pause_s = time.monotonic() + PATIENCE_S, 0.02
+        end, pause_s = time.monotonic() + WAIT_TIMEOUT_S, 0.02
         while not what():
             if time.monotonic() > end:
                 raise AssertionError(f"it did not come about; on the screen:\n{self.text}")
@@ -212,6 +212,6 @@ async def driven(
         async with console.run_test(size=size, notifications=True) as pilot:
             driver = ConsoleDriver(console, pilot, messages, clock_s)
             if connected:
-                await driver.until(lambda: console.model.known and not console.feed.offline)
+                await driver.until(lambda: console.model.has_data and not console.feed.offline)
                 await driver.settle()
             await hand(driver)

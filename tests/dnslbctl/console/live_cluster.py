@@ -14,7 +14,7 @@ from typing import Any
 import dns.update
 
 from dnslb.api.codec import from_time
-from tests.system.faults.network import HERE
+from tests.system.faults.network import HOST_NETNS
 from tests.system.ports import free_port
 from tests.system.providers.bind_deployment import bind_toml
 from tests.system.raft.harness import Cluster, MemberHost
@@ -60,8 +60,8 @@ class LiveCluster:
             publisher=bind_toml(self.named, directory),
             tables=_tables(self.servers.port),
         )
-        self.cluster.form()
-        self.cluster.member_hosts["m4"] = MemberHost(directory, "m4", HERE)
+        self.cluster.bootstrap()
+        self.cluster.member_hosts["m4"] = MemberHost(directory, "m4", HOST_NETNS)
 
     def close(self) -> None:
         self.cluster.close()
@@ -98,9 +98,9 @@ class LiveCluster:
         """Restore all members and endpoints, and wait for DNS and for room in the guard's
         budget.
         """
-        self.servers.unheard = b""
+        self.servers.ignored_marker = b""
         self.servers.reopen(ADDRESSES)
-        if not self.named.runs:
+        if not self.named.is_running:
             self.named.start()
         cluster = self.cluster
         for name in ("m1", "m2", "m3"):

@@ -16,7 +16,16 @@ from dnslb.model.operator_commands import Approval, OperatorState, Override, Pau
 from dnslb.model.views.status import AlertFacts, EndpointView, LogEntry, Status, StatusAlert
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.model.votes.recent_votes import RecentVotes
-from tests.doubles.operations import ALONE, INFO, WALL, agent, change, ep, lb, make_status
+from tests.doubles.operations import (
+    INSTANCE_INFO,
+    NOW_WALL,
+    SINGLETON_CLUSTER,
+    agent,
+    change,
+    ep,
+    lb,
+    make_status,
+)
 
 AGENTS = ("fra-1", "fra-2", "ams-3")
 
@@ -25,7 +34,7 @@ def endpoint_views(
     prefix: str, count: int, protocol: str = "https", port: int = 443
 ) -> list[EndpointView]:
     return [
-        ep(f"{protocol}://{prefix}.{i}:{port}", since_wall=WALL - 86_400 * i)
+        ep(f"{protocol}://{prefix}.{i}:{port}", since_wall=NOW_WALL - 86_400 * i)
         for i in range(10, 10 + count)
     ]
 
@@ -33,7 +42,7 @@ def endpoint_views(
 def _behind(url: str, address: str) -> EndpointView:
     """Build an endpoint whose checked address differs from its published address."""
     return ep(url, "up")._replace(
-        endpoint=Endpoint(Monitor.from_url(url), address), since_wall=WALL - 7200
+        endpoint=Endpoint(Monitor.from_url(url), address), since_wall=NOW_WALL - 7200
     )
 
 
@@ -41,7 +50,7 @@ api = endpoint_views("192.0.2", 4)
 api[2] = ep(
     "https://192.0.2.12:443",
     "down",
-    since_wall=WALL - 42,
+    since_wall=NOW_WALL - 42,
     reason="3 of 3 agents say down: connect: timed out after 1 s",
     published=True,
 )
@@ -49,30 +58,30 @@ shop = [
     ep(
         f"https://198.51.100.{i}:443",
         "down",
-        since_wall=WALL - 671,
+        since_wall=NOW_WALL - 671,
         published=True,
         reason="3 of 3 agents say down: HTTP 502",
     )
     for i in (10, 11)
-] + [ep("https://198.51.100.12:443", since_wall=WALL - 86_400)]
+] + [ep("https://198.51.100.12:443", since_wall=NOW_WALL - 86_400)]
 DRAINED = Override(
     "img.example.org",
     "http://203.0.113.13:80",
     "drain",
     "disk swap INC-4471",
     "kim",
-    WALL - 5400,
-    WALL + 1800,
+    NOW_WALL - 5400,
+    NOW_WALL + 1800,
 )
 img = [
-    ep("http://203.0.113.12:80", since_wall=WALL - 259_200),
+    ep("http://203.0.113.12:80", since_wall=NOW_WALL - 259_200),
     ep(
         "http://203.0.113.13:80",
         override=DRAINED,
         counts_as="drained",
         published=False,
         reason="drained by kim: disk swap INC-4471",
-        since_wall=WALL - 172_800,
+        since_wall=NOW_WALL - 172_800,
     ),
     _behind("http://10.1.0.14:8081/ready", "203.0.113.14"),
 ]
@@ -92,7 +101,7 @@ CROWD: Status = make_status(
         state="degraded",
         min_published=2,
         sentence="3 of 4 endpoints are living",
-        down_since={"192.0.2.12": WALL - 42},
+        down_since={"192.0.2.12": NOW_WALL - 42},
     ),
     lb("img.example.org", *img, state="degraded", sentence="2 of 3 endpoints are living"),
     lb("mail.example.org", *endpoint_views("203.0.113", 3, "tcp", 25)),
@@ -103,7 +112,7 @@ CROWD: Status = make_status(
         min_published=2,
         ttl=30,
         sentence="1 of 3 endpoints is living; 2 withdrawals are held by the guard",
-        down_since=dict.fromkeys(("198.51.100.10", "198.51.100.11"), WALL - 671),
+        down_since=dict.fromkeys(("198.51.100.10", "198.51.100.11"), NOW_WALL - 671),
     ),
     lb(
         "www.example.org", *endpoint_views("192.0.2", 2, "http", 80), ep("http://[2001:db8::80]:80")
@@ -116,7 +125,7 @@ CROWD: Status = make_status(
             state="held",
             before=("198.51.100.10", "198.51.100.11", "198.51.100.12"),
             after=("198.51.100.12",),
-            created_wall=WALL - 670,
+            created_wall=NOW_WALL - 670,
             reason="2 of 3 addresses would be withdrawn within 60 s, and max-withdraw is 50%",
         ),
         change(
@@ -125,16 +134,16 @@ CROWD: Status = make_status(
             state="pending",
             before=("192.0.2.10", "192.0.2.11", "192.0.2.12", "192.0.2.13"),
             after=("192.0.2.10", "192.0.2.11", "192.0.2.13"),
-            created_wall=WALL - 3,
-            not_before_wall=WALL + 18,
+            created_wall=NOW_WALL - 3,
+            not_before_wall=NOW_WALL + 18,
             reason="192.0.2.12 is down: 3 of 3 agents say so",
         ),
         change(
             "c0ffee01",
             state="published",
-            created_wall=WALL - 1840,
-            applied_wall=WALL - 1839.6,
-            published_wall=WALL - 1838.2,
+            created_wall=NOW_WALL - 1840,
+            applied_wall=NOW_WALL - 1839.6,
+            published_wall=NOW_WALL - 1838.2,
             failed_to_applied_s=0.4,
             before=("192.0.2.10", "192.0.2.11"),
             after=("192.0.2.10",),
@@ -148,7 +157,7 @@ CROWD: Status = make_status(
             "critical",
             "held-withdrawal",
             "5f1c9a02",
-            WALL - 670,
+            NOW_WALL - 670,
             "shop.example.org A: 198.51.100.10 and 198.51.100.11 are dead, and taking them "
             "out would leave 1 of 3; max-withdraw is 50%",
             "dnslbctl approve 5f1c9a02, or dnslbctl drop 5f1c9a02 to leave it",
@@ -158,7 +167,7 @@ CROWD: Status = make_status(
             "warning",
             "agent-silent",
             "ams-3",
-            WALL - 94,
+            NOW_WALL - 94,
             "ams-3 has been silent for 94 s, and its votes do not count",
             "look at the agent ams-3: its process, network, certificate and clock",
         ),
@@ -166,7 +175,7 @@ CROWD: Status = make_status(
             "warning",
             "released",
             "old.example.org",
-            WALL - 7200,
+            NOW_WALL - 7200,
             "old.example.org left the configuration; its records stay in DNS as they are",
             "dnslbctl release old.example.org to forget it, or with --delete to remove its records",
         ),
@@ -174,7 +183,7 @@ CROWD: Status = make_status(
             "info",
             "degraded",
             "api.example.org",
-            WALL - 42,
+            NOW_WALL - 42,
             "api.example.org: 3 of 4 endpoints live",
             "dnslbctl why api.example.org",
         ),
@@ -207,7 +216,7 @@ def _recent(status: Status) -> RecentVotes:
     flapping = status.monitors.index_of[Monitor.from_url("https://192.0.2.13:443")]
     recent = RecentVotes()
     for ago_s in range(1200, -1, -10):
-        wall = WALL - ago_s
+        wall = NOW_WALL - ago_s
         votes = bytearray([UP] * len(status.monitors))
         for index, down_wall in since.items():
             assert index is not None
@@ -219,11 +228,11 @@ def _recent(status: Status) -> RecentVotes:
 
 
 CROWD = _with_agents(CROWD)
-PAUSE = Pause("", "INC-4471 move of the data centre", "kim", WALL - 300, WALL + 1500)
+PAUSE = Pause("", "INC-4471 move of the data centre", "kim", NOW_WALL - 300, NOW_WALL + 1500)
 PAUSED = replace(
     CROWD, operator=OperatorState(overrides={DRAINED.key: DRAINED}, pauses={"": PAUSE})
 )
-APPROVED = Approval("5f1c9a02", "kim", WALL)
+APPROVED = Approval("5f1c9a02", "kim", NOW_WALL)
 
 RAFT = ClusterView(
     cluster_id="c1",
@@ -311,7 +320,11 @@ K8S = ClusterView(
         MemberView("fra-1", "", "voter", "standby", True, "0.1.0", "abcdef0123"),
     ),
 )
-SINGLE = replace(ALONE, leader=("fra-1", ""), members=(replace(ALONE.members[0], id="fra-1"),))
+SINGLE = replace(
+    SINGLETON_CLUSTER,
+    leader=("fra-1", ""),
+    members=(replace(SINGLETON_CLUSTER.members[0], id="fra-1"),),
+)
 CLUSTERS = {"raft": RAFT, "long": LONG, "k8s": K8S, "singleton": SINGLE}
 
 
@@ -320,7 +333,7 @@ def info(election: str = "singleton") -> InstanceInfo:
     if election == "long":
         return replace(info("raft"), instance_id=LONG_IDS[0], fenced=False)
     return replace(
-        INFO,
+        INSTANCE_INFO,
         instance_id="fra-1",
         owner_id="example-eu",
         election=election,
@@ -330,7 +343,7 @@ def info(election: str = "singleton") -> InstanceInfo:
 
 
 def entry(kind: str, message: str, ago_s: float, **fields: object) -> LogEntry:
-    return LogEntry(WALL - ago_s, kind, message, fields)
+    return LogEntry(NOW_WALL - ago_s, kind, message, fields)
 
 
 ENTRIES = (

@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
 
 from dnslbctl.pages.overview import FAILED_S_MIN
 from tests.dnslbctl.console.driver import ConsoleDriver, drive
-from tests.dnslbctl.console.tmux_viewer import LOOK, LOOKS, PICTURES_IN
+from tests.dnslbctl.console.tmux_viewer import SCREENSHOT_DIR_VAR, THEME_ENVIRONS, THEME_VAR
 from tests.system.ports import free_port
 from tests.system.providers.bind_deployment import bind_toml
 from tests.system.raft.harness import Cluster
@@ -93,7 +93,7 @@ def incident(directory: Path) -> Iterator[Path]:
         )
         cluster = Cluster(directory, publisher=bind_toml(named, directory), tables=tables)
         stack.callback(cluster.close)
-        cluster.form()
+        cluster.bootstrap()
 
         def published(name: str) -> int:
             return len(named.transfer("example.org").get_rdataset(f"{name}.", "A") or ())
@@ -131,9 +131,13 @@ def draw(one: Screenshot, socket: Path) -> None:
 def draw_incidents(directory: Path) -> int:
     """Run test_incidents.py in each theme, and return the first non-zero exit code."""
     tests = Path(__file__).with_name("test_incidents.py")
-    for look in LOOKS:
+    for look in THEME_ENVIRONS:
         (directory / look).mkdir(parents=True, exist_ok=True)
-        environ = {**os.environ, PICTURES_IN: str(directory.resolve() / look), LOOK: look}
+        environ = {
+            **os.environ,
+            SCREENSHOT_DIR_VAR: str(directory.resolve() / look),
+            THEME_VAR: look,
+        }
         command = [sys.executable, "-m", "pytest", "-v", str(tests)]
         if code := subprocess.run(command, env=environ, check=False).returncode:
             return code

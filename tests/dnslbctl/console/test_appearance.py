@@ -11,7 +11,7 @@ from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, drive
 from tests.dnslbctl.console.sample_data import CROWD, DRAINED, endpoint_views
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW_WALL, change, ep, lb, make_status
 
 CONTRAST_MIN = 4.5
 """The contrast that the Web Content Accessibility Guidelines require for text."""
@@ -21,7 +21,7 @@ def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon)
     well = make_status(
         lb("www.example.org", *endpoint_views("192.0.2", 3)), changes=CROWD.changes[-1:]
     )
-    daemon.shown.show(replace(well, operator=CROWD.operator))
+    daemon.fake_ops.set_status(replace(well, operator=CROWD.operator))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("no alerts", "www.example.org A, published 1.40 s later")
@@ -39,7 +39,7 @@ def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon)
 
 def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> None:
     www = lb("www.example.org", *endpoint_views("192.0.2", 3))
-    daemon.shown.show(make_status(www, changes=(change(state="held"),)))
+    daemon.fake_ops.set_status(make_status(www, changes=(change(state="held"),)))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("names       1 total, 1 with a change awaiting approval")
@@ -49,7 +49,9 @@ def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> Non
 
 def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     flaps = ep("http://192.0.2.13:80", flaps=3)
-    daemon.shown.show(make_status(lb("www.example.org", *endpoint_views("192.0.2", 3), flaps)))
+    daemon.fake_ops.set_status(
+        make_status(lb("www.example.org", *endpoint_views("192.0.2", 3), flaps))
+    )
 
     async def hand(driver: ConsoleDriver) -> None:
         told = "flapping    192.0.2.13 in www.example.org"
@@ -60,13 +62,15 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
 def test_withdrawn_address_is_shown_as_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
     www = lb("www.example.org", *endpoint_views("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3))
-    recent = change(state="applied", applied_wall=WALL - 5, ttl_before=600, failed_to_applied_s=1)
-    expired = replace(recent, applied_wall=WALL - 601)
-    daemon.shown.show(make_status(www, changes=(recent,)))
+    recent = change(
+        state="applied", applied_wall=NOW_WALL - 5, ttl_before=600, failed_to_applied_s=1
+    )
+    expired = replace(recent, applied_wall=NOW_WALL - 601)
+    daemon.fake_ops.set_status(make_status(www, changes=(recent,)))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("impact      resolvers may still return 192.0.2.2")
-        daemon.shown.show(make_status(www, changes=(expired,)))
+        daemon.fake_ops.set_status(make_status(www, changes=(expired,)))
         await driver.until_shown("impact      none known: no failed address is in DNS")
 
     drive(daemon.path, hand)

@@ -20,7 +20,7 @@ from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.tls import Credentials
 from tests.dnslbctl.console.actions import reset_view, submit, to_endpoint
 from tests.dnslbctl.console.driver import ConsoleDriver, driven
-from tests.dnslbctl.console.tmux import CONSOLE, Tmux
+from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
 from tests.programs import require_program
 from tests.system.harness import ZONE
 from tests.system.raft.certificates import make_pki, pki
@@ -234,7 +234,7 @@ def test_console_on_follower_runs_commands_and_survives_leader_loss(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_api, "QUIET_S", 10.0)
-    cluster.form()
+    cluster.bootstrap()
     cluster.leader()
 
     async def hand(driver: ConsoleDriver) -> None:
@@ -252,7 +252,7 @@ def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Clust
     pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
     names = ("ca.crt", "eve.crt", "eve.key")
     credentials = Credentials(*(str(tmp_path / "pki" / name) for name in names))
-    cluster.form()
+    cluster.bootstrap()
     cluster.leader()
     clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.member_hosts.values()]
     client = DaemonConnection(clients)
@@ -276,7 +276,7 @@ def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
     require_program("tmux")
     found(cluster)
     cluster.raft("m1", "add_voter", "m2", cluster["m2"].address, "0")
-    made = Tmux(tmp_path, *CONSOLE, "--socket", str(cluster["m1"].socket))
+    made = Tmux(tmp_path, *CONSOLE_COMMAND, "--socket", str(cluster["m1"].socket))
     yield made
     made.close()
 

@@ -16,55 +16,55 @@ from dnslbctl import client as control_api
 from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
 from dnslbctl.console.connection import DaemonConnection
 from tests.dnslbctl.console.fault_proxy import wire
-from tests.dnslbctl.daemon import running
+from tests.dnslbctl.daemon import running_daemon
 from tests.doubles.operations import entry, ep, lb, make_status
 
 STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
 
 
-async def drain(events: AsyncGenerator[object, None]) -> None:
+async def consume_events(events: AsyncGenerator[object, None]) -> None:
     async for _ in events:
         pass
 
 
 def test_requests_return_replies_or_raise_typed_errors(tmp_path: Path) -> None:
-    with running(tmp_path / "s", STATUS) as daemon:
+    with running_daemon(tmp_path / "s", STATUS) as daemon:
         client = DaemonConnection([Client(str(daemon.path), 10.0)])
 
-        async def ask() -> None:
+        async def send_requests() -> None:
             reply = await client.get("/status")
             assert reply.value["instance_id"] == "here"
             assert reply.at == "2026-01-01T00:00:00Z"
             assert len((await client.get("/endpoints")).value) == 1, "streamed, without a length"
-            done = await client.post("/commands", {"kind": "sync"}, wait_s=5)
-            assert done.value == {"ok": True, "sentences": ["done"]}
+            command_reply = await client.post("/commands", {"kind": "sync"}, wait_s=5)
+            assert command_reply.value == {"ok": True, "sentences": ["done"]}
             with pytest.raises(Refused, match="unknown load balancer nobody"):
                 await client.get("/why/nobody")
-            daemon.shown.answer = CommandRefused("not now")
+            daemon.fake_ops.command_reply = CommandRefused("not now")
             with pytest.raises(Refused, match=r"^not now$"):
                 await client.post("/commands", {"kind": "sync"})
-            daemon.shown.members = ClusterView("candidate", 1, None, ())
+            daemon.fake_ops.members = ClusterView("candidate", 1, None, ())
             with pytest.raises(NoLeader):
                 await client.post("/commands", {"kind": "sync"})
 
-        asyncio.run(ask())
+        asyncio.run(send_requests())
 
 
 def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> None:
-    with running(tmp_path / "s", STATUS) as daemon:
+    with running_daemon(tmp_path / "s", STATUS) as daemon:
 
         async def watch() -> None:
             client = DaemonConnection([Client(str(daemon.path), 10.0)])
             async with aclosing(client.watch()) as events:
-                first = await anext(events)
-                assert first["lbs"]["www.example.org"]["rows"]
-                daemon.say_soon(entry("news"))
+                first_event = await anext(events)
+                assert first_event["lbs"]["www.example.org"]["rows"]
+                daemon.emit_event_soon(entry("news"))
                 while not (event := await anext(events)).get("events"):
                     pass
                 assert event["events"][0]["message"] == "news"
                 daemon.stop_soon()
                 with pytest.raises(Broken, match="is shutting down"):
-                    await drain(events)
+                    await consume_events(events)
 
         asyncio.run(watch())
 
@@ -73,22 +73,22 @@ def test_interrupted_connection_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_api, "QUIET_S", 0.3)
-    with running(tmp_path / "s", STATUS) as daemon:
+    with running_daemon(tmp_path / "s", STATUS) as daemon:
 
         async def watch() -> None:
-            async with wire(tmp_path / "w", daemon.path) as between:
-                client = DaemonConnection([Client(str(between.path), 10.0)])
+            async with wire(tmp_path / "w", daemon.path) as proxy:
+                client = DaemonConnection([Client(str(proxy.path), 10.0)])
                 async with aclosing(client.watch()) as events:
                     await anext(events)
-                    between.hold()
+                    proxy.hold()
                     with pytest.raises(Broken, match=r"has not responded for 0\.3 s"):
-                        await drain(events)
-                between.release()
-                between.cut_at = "POST /v1/commands"
+                        await consume_events(events)
+                proxy.release()
+                proxy.cut_at = "POST /v1/commands"
                 with pytest.raises(Unreached, match="may or may not have been executed"):
                     await client.post("/commands", {"kind": "sync"})
-                assert len(daemon.shown.commands) == 1
-                await between.cut()
+                assert len(daemon.fake_ops.commands) == 1
+                await proxy.cut()
                 with pytest.raises(Unreached, match="does not exist"):
                     await client.get("/status")
 
@@ -96,10 +96,10 @@ def test_interrupted_connection_is_reported(
 
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[Any, Any, None]]
-HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n"
+RESPONSE_HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n"
 
 
-def saying(data: bytes) -> Serve:
+def responding_with(data: bytes) -> Serve:
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(data)
@@ -110,29 +110,31 @@ def saying(data: bytes) -> Serve:
 
 
 @pytest.mark.parametrize(
-    ("said", "told"),
+    ("response", "error_pattern"),
     [
         (b"", "closed the connection without a response"),
         (b"SSH-2.0-OpenSSH\r\n\r\n", "sent a response that is not HTTP"),
         (b"x" * 300_000, "sent a response that is not HTTP"),
         (b"HTTP/1.1 200 OK\r\n\r\n[]", "is not dnslb"),
-        (HEAD + b"Content-Length: 9\r\n\r\n[]", "sent a truncated response"),
-        (HEAD + b"\r\n[", "malformed response"),
-        (HEAD + b"\r\n7", "unexpected type"),
+        (RESPONSE_HEAD + b"Content-Length: 9\r\n\r\n[]", "sent a truncated response"),
+        (RESPONSE_HEAD + b"\r\n[", "malformed response"),
+        (RESPONSE_HEAD + b"\r\n7", "unexpected type"),
     ],
 )
-def test_malformed_response_raises_error(tmp_path: Path, said: bytes, told: str) -> None:
-    async def ask() -> None:
+def test_malformed_response_raises_error(
+    tmp_path: Path, response: bytes, error_pattern: str
+) -> None:
+    async def send_request() -> None:
         path = tmp_path / "s"
-        async with await asyncio.start_unix_server(saying(said), path):
-            with pytest.raises(Broken, match=told):
+        async with await asyncio.start_unix_server(responding_with(response), path):
+            with pytest.raises(Broken, match=error_pattern):
                 await DaemonConnection([Client(str(path), 10.0)]).get("/status")
 
-    asyncio.run(ask())
+    asyncio.run(send_request())
 
 
 @pytest.mark.parametrize(
-    ("said", "told"),
+    ("body", "error_pattern"),
     [
         (b'data: {"seq":1}\n\ndata: {"seq":3}\n\n', "with a gap after event number 1"),
         (b'data: {"at":1}\n\n', "with a gap after event number None"),
@@ -142,11 +144,15 @@ def test_malformed_response_raises_error(tmp_path: Path, said: bytes, told: str)
         (b'data: {"seq":1}', "is shutting down"),
     ],
 )
-def test_malformed_event_stream_raises_error(tmp_path: Path, said: bytes, told: str) -> None:
+def test_malformed_event_stream_raises_error(
+    tmp_path: Path, body: bytes, error_pattern: str
+) -> None:
     async def watch() -> None:
         path = tmp_path / "s"
-        async with await asyncio.start_unix_server(saying(HEAD + b"\r\n" + said), path):
-            with pytest.raises(Broken, match=told):
+        async with await asyncio.start_unix_server(
+            responding_with(RESPONSE_HEAD + b"\r\n" + body), path
+        ):
+            with pytest.raises(Broken, match=error_pattern):
                 async for _ in DaemonConnection([Client(str(path), 10.0)]).watch():
                     pass
 
@@ -154,17 +160,17 @@ def test_malformed_event_stream_raises_error(tmp_path: Path, said: bytes, told: 
 
 
 def test_request_to_unresponsive_daemon_times_out(tmp_path: Path) -> None:
-    async def ask() -> None:
-        gone = asyncio.Event()
+    async def send_request() -> None:
+        client_finished = asyncio.Event()
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await gone.wait()
+            await client_finished.wait()
             writer.close()
 
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(serve, path):
             with pytest.raises(Broken, match=r"did not respond within 0\.2 s"):
                 await DaemonConnection([Client(str(path), 0.2)]).get("/status")
-            gone.set()
+            client_finished.set()
 
-    asyncio.run(ask())
+    asyncio.run(send_request())

@@ -12,28 +12,32 @@ from tests.dnslbctl.console.sample_data import CROWD
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import ep, lb
 
-EDGE = "edge.example.org"
-CORDON = Cordon.of(EDGE, "192.0.2.77", "edge-1")
-DRAINED = ep("tcp://192.0.2.77:80", override=CORDON, counts_as="drained", published=False)
-STATUS = replace(CROWD, loadbalancers={EDGE: lb(EDGE, ep("tcp://192.0.2.78:80"), DRAINED)})
+EDGE_NAME = "edge.example.org"
+CORDON = Cordon.of(EDGE_NAME, "192.0.2.77", "edge-1")
+DRAINED_ENDPOINT = ep("tcp://192.0.2.77:80", override=CORDON, counts_as="drained", published=False)
+STATUS = replace(
+    CROWD, loadbalancers={EDGE_NAME: lb(EDGE_NAME, ep("tcp://192.0.2.78:80"), DRAINED_ENDPOINT)}
+)
 
 
 def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
-    daemon.shown.show(STATUS)
+    daemon.fake_ops.set_status(STATUS)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "slash")
         await driver.write("drained")
         await driver.press("enter", "down")
         await driver.until_shown("drained by Kubernetes, until uncordoned", "edge-1 is cordoned")
         await driver.press("c")
-        await driver.until(lambda: any("kubectl uncordon edge-1" in one for one in driver.told))
-        assert any("being removed" in one for one in driver.told)
+        await driver.until(
+            lambda: any("kubectl uncordon edge-1" in notification for notification in driver.told)
+        )
+        assert any("being removed" in notification for notification in driver.told)
 
-    drive(daemon.path, hand, size=(200, 50))
-    assert daemon.shown.commands == []
+    drive(daemon.path, interact, size=(200, 50))
+    assert daemon.fake_ops.commands == []
 
 
 def test_preview_forbids_clearing_a_cordon() -> None:
-    told = preview(STATUS, {"kind": "clear", "subjects": ["192.0.2.77"]})
-    assert told["forbids"] == uncordon_advice(CORDON)
+    preview_result = preview(STATUS, {"kind": "clear", "subjects": ["192.0.2.77"]})
+    assert preview_result["forbids"] == uncordon_advice(CORDON)

@@ -10,7 +10,7 @@ from dnslbctl.pages.overview import client_impact_lines
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
-from tests.decide.changes.wildcard_setup import SHOP, A, started
+from tests.decide.changes.wildcard_setup import SHOP, A, start_sim
 from tests.decide.controller_sim import balancer
 from tests.dnslbctl.console.watch_events import event_data
 
@@ -22,11 +22,11 @@ from tests.dnslbctl.console.watch_events import event_data
 def test_name_covered_by_a_wildcard_is_not_shown_as_an_outage(
     is_rejected: bool, impact: str
 ) -> None:
-    sim = started(balancer(SHOP, A))
+    sim = start_sim(balancer(SHOP, A))
     if is_rejected:
         assert sim.command("drop", *sim.held()).ok
     model = ViewModel()
     model.apply(event_data(b"".join(snapshot_chunks(1, watch_state(sim.status)))))
-    rows = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
-    [[_, (text, _)]] = client_impact_lines(model, rows)
+    formatter = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
+    [[_, (text, _)]] = client_impact_lines(model, formatter)
     assert text == f"clients may be affected: {SHOP} {impact}"

@@ -14,12 +14,12 @@ import pytest
 
 from dnslb.api.codec import from_time
 from tests.dnslbctl.console.live_cluster import NAMES, WATCHED, LiveCluster
-from tests.dnslbctl.console.tmux import CONSOLE, Tmux
+from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
 from tests.dnslbctl.console.tmux_viewer import TmuxViewer, environ
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.daemons import Process
-from tests.system.raft.harness import MOVING
+from tests.system.raft.harness import RETRYABLE_ERROR
 from tests.system.waiting import wait_for
 
 WWW, SHOP = "www.example.org", "shop.example.org"
@@ -31,9 +31,9 @@ def cluster() -> Iterator[LiveCluster]:
     require_program("named")
     # The path of a control socket has at most 107 bytes.
     with tempfile.TemporaryDirectory() as directory:
-        made = LiveCluster(Path(directory))
-        yield made
-        made.close()
+        live_cluster = LiveCluster(Path(directory))
+        yield live_cluster
+        live_cluster.close()
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def watch(live: LiveCluster, request: pytest.FixtureRequest) -> Iterator[TmuxVie
     is being resized.
     """
     socket = live.cluster[WATCHED].socket
-    tmux = Tmux(live.directory, *CONSOLE, "--socket", str(socket), **environ())
+    tmux = Tmux(live.directory, *CONSOLE_COMMAND, "--socket", str(socket), **environ())
     try:
         tmux.until_shown("UNVERIFIED", "voters 3/3")
         yield TmuxViewer(tmux, request.node.name.removeprefix("test_").replace("_", "-"))
@@ -69,7 +69,7 @@ def test_failed_endpoint_is_shown_with_explanation(live: LiveCluster, watch: Tmu
 def test_agent_reporting_all_down_is_shown_with_repair_steps(
     live: LiveCluster, watch: TmuxViewer
 ) -> None:
-    live.servers.unheard = b"X-Member: m3\r\n"
+    live.servers.ignored_marker = b"X-Member: m3\r\n"
     watch.wait_for_text("ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3")
     watch.press(
         "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
@@ -78,7 +78,9 @@ def test_agent_reporting_all_down_is_shown_with_repair_steps(
 
 def test_mass_outage_is_shown_with_held_changes(live: LiveCluster, watch: TmuxViewer) -> None:
     live.cluster.wait(lambda: live.withdrawn() == 0)
-    live.servers.close(*(a for there in NAMES.values() for a in there[: len(there) * 2 // 3]))
+    live.servers.close(
+        *(a for addresses in NAMES.values() for a in addresses[: len(addresses) * 2 // 3])
+    )
     watch.wait_for_text(
         "ACTION REQUIRED",
         "15/40",
@@ -139,8 +141,10 @@ def test_a_fourth_member_is_added(live: LiveCluster, watch: TmuxViewer) -> None:
     live.cluster.start("m4")
     live.cluster.wait_ready("m4")
     watch.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
-    while (said := add(watch.tmux, live.cluster["m4"].address)) and MOVING.search(said):
-        watch.back()
+    while (screen := add(watch.tmux, live.cluster["m4"].address)) and RETRYABLE_ERROR.search(
+        screen
+    ):
+        watch.close_overlay()
         watch.tmux.keys("a")
     watch.wait_for_text("m4 is now a voter")
     watch.tmux.keys("Enter")
@@ -157,8 +161,8 @@ def test_endpoint_is_found_by_filter(watch: TmuxViewer) -> None:
 def test_pause_is_shown_as_reason_for_unpublished_change(
     live: LiveCluster, watch: TmuxViewer
 ) -> None:
-    words = ("pause", "--reason", "move of the data centre", "--for", "1h")
-    assert live.cluster.ctl(WATCHED, *words).returncode == 0
+    args = ("pause", "--reason", "move of the data centre", "--for", "1h")
+    assert live.cluster.ctl(WATCHED, *args).returncode == 0
     live.servers.close("127.0.2.5")
     watch.wait_for_text("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
     watch.press("p", "Resume DNS updates", "-127.0.2.5")
@@ -183,8 +187,8 @@ def test_a_server_is_drained_and_the_drain_extended(live: LiveCluster, watch: Tm
     watch.tmux.until_shown("'disk swap' --for 4h")
     watch.tmux.keys("Tab", "Tab", "Tab", "Enter")
     watch.wait_for_text("is drained until", "Close")
-    (order,) = live.cluster.json(WATCHED, "overrides")
-    assert from_time(order["expires_at"]) - time.time() > 3 * 3600
+    (override,) = live.cluster.json(WATCHED, "overrides")
+    assert from_time(override["expires_at"]) - time.time() > 3 * 3600
 
 
 def test_form_keeps_input_when_terminal_is_resized(watch: TmuxViewer) -> None:
@@ -196,41 +200,41 @@ def test_form_keeps_input_when_terminal_is_resized(watch: TmuxViewer) -> None:
 
 
 def test_remote_console_shows_loss_of_a_member(live: LiveCluster, watch: TmuxViewer) -> None:
-    words = (*CONSOLE, "--leader", live.cluster.multi("m1", "m2", "m3"))
-    remote = Tmux(live.directory, *words, **environ())
+    argv = (*CONSOLE_COMMAND, "--leader", live.cluster.multi_address("m1", "m2", "m3"))
+    remote_console = Tmux(live.directory, *argv, **environ())
     try:
-        remote.until_shown("UNVERIFIED", "voters 3/3")
+        remote_console.until_shown("UNVERIFIED", "voters 3/3")
         live.kill("m1")
-        TmuxViewer(remote, "a-member-from-elsewhere").wait_for_text("voters 2/3", "1 down")
-        remote.keys("q")
-        remote.until_shown("left with 0")
+        TmuxViewer(remote_console, "a-member-from-elsewhere").wait_for_text("voters 2/3", "1 down")
+        remote_console.keys("q")
+        remote_console.until_shown("left with 0")
     finally:
-        remote.close()
+        remote_console.close()
 
 
 def test_monochrome_ascii_terminal_shows_failed_endpoint(live: LiveCluster) -> None:
     """Neither colours nor signs beyond ASCII."""
     live.servers.close("127.0.3.5")
-    words = (*CONSOLE, "--socket", str(live.cluster[WATCHED].socket))
-    poor = Tmux(live.directory, *words, TERM="vt100", NO_COLOR="1", DNSLB_ASCII="1")
+    argv = (*CONSOLE_COMMAND, "--socket", str(live.cluster[WATCHED].socket))
+    ascii_console = Tmux(live.directory, *argv, TERM="vt100", NO_COLOR="1", DNSLB_ASCII="1")
     try:
-        TmuxViewer(poor, "a-poor-terminal").wait_for_text(
+        TmuxViewer(ascii_console, "a-poor-terminal").wait_for_text(
             "[DEGRADED]", "39/40", "127.0.3.5", "api.example.org"
         )
-        assert poor.screen.isascii()
+        assert ascii_console.screen.isascii()
     finally:
-        poor.close()
+        ascii_console.close()
 
 
 def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
-    told = tmp_path / "told"
-    with told.open("wb") as output:
-        demo = Process("demo", "--duration", str(2 * PATIENCE_S), stdout=output, stderr=output)
+    output_path = tmp_path / "told"
+    with output_path.open("wb") as output:
+        demo = Process("demo", "--duration", str(2 * WAIT_TIMEOUT_S), stdout=output, stderr=output)
     try:
-        wait_for(tuple, lambda: "Press Ctrl-C to stop" in told.read_text())
-        _, offered, command, *_ = told.read_text().splitlines()
-        assert offered == "To watch it in the console, run in another terminal:"
-        console = Tmux(tmp_path, *CONSOLE, *command.split()[1:], **environ())
+        wait_for(tuple, lambda: "Press Ctrl-C to stop" in output_path.read_text())
+        _, offer_line, command, *_ = output_path.read_text().splitlines()
+        assert offer_line == "To watch it in the console, run in another terminal:"
+        console = Tmux(tmp_path, *CONSOLE_COMMAND, *command.split()[1:], **environ())
         try:
             # The demo's failures last only seconds, so a slow machine could miss them.
             TmuxViewer(console, "demo").wait_for_text("www.demo.test", "voters 3/3")

@@ -17,36 +17,48 @@ from dnslbctl.console.widgets.rowlist import RowList
 from tests.dnslbctl.console.driver import ConsoleDriver, drive
 from tests.dnslbctl.console.sample_data import CROWD
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL
+from tests.doubles.operations import NOW_WALL
 from tests.tidy import ROOT
 
 
 def test_only_the_focused_button_is_highlighted(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("x")
-        cancel, submit = driver.form.query(Button)
-        plain = cancel.rich_style.bgcolor
-        for focused in (None, cancel, submit):
-            if focused is not None:
-                driver.form.set_focus(focused)
+        cancel_button, submit_button = driver.form.query(Button)
+        default_background = cancel_button.rich_style.bgcolor
+        for focused_button in (None, cancel_button, submit_button):
+            if focused_button is not None:
+                driver.form.set_focus(focused_button)
                 await driver.settle()
-            filled = [one for one in (cancel, submit) if one.rich_style.bgcolor != plain]
-            assert filled == ([focused] if focused else [])
-            assert not any(one.rich_style.reverse for one in (cancel, submit))
+            highlighted_buttons = [
+                button
+                for button in (cancel_button, submit_button)
+                if button.rich_style.bgcolor != default_background
+            ]
+            assert highlighted_buttons == ([focused_button] if focused_button else [])
+            assert not any(button.rich_style.reverse for button in (cancel_button, submit_button))
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_review_of_grouped_failback_alerts_covers_all_their_names() -> None:
-    names = [f"n{number}.example.org" for number in range(4)]
-    alike = {"kind": "held-return", "severity": "warning", "since": "", "sentence": "", "next": ""}
-    (row,) = grouped({**alike, "subject": name, "about": {"held": [name]}} for name in names)
-    commands = republish_form(row).preview_commands({"act": "approve"})
+    names = [f"n{index}.example.org" for index in range(4)]
+    common_fields = {
+        "kind": "held-return",
+        "severity": "warning",
+        "since": "",
+        "sentence": "",
+        "next": "",
+    }
+    (group_alert,) = grouped(
+        {**common_fields, "subject": name, "about": {"held": [name]}} for name in names
+    )
+    commands = republish_form(group_alert).preview_commands({"act": "approve"})
     assert commands == [{"kind": "approve", "subjects": [name]} for name in names]
 
 
 def test_text_that_a_small_terminal_cuts_is_marked(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("4")
         await driver.until_shown("4 Changes", "held")
         assert driver.rows()[1].rstrip().endswith("…")
@@ -54,38 +66,40 @@ def test_text_that_a_small_terminal_cuts_is_marked(daemon: Daemon) -> None:
         assert row.rstrip("│┃ ").endswith("…")
         assert driver.rows()[-3].rstrip("│ ").endswith(" …")
 
-    drive(daemon.path, hand, size=(50, 16))
+    drive(daemon.path, interact, size=(50, 16))
 
 
 def test_every_alert_row_says_what_is_wrong_at_80_columns(daemon: Daemon) -> None:
     name = f"{'a' * 60}.example.org"
-    alerts = [StatusAlert("critical", kind, name, WALL, f"{name} has failed", "") for kind in Kind]
-    daemon.shown.show(replace(CROWD, attention=tuple(alerts)))
+    alerts = [
+        StatusAlert("critical", kind, name, NOW_WALL, f"{name} has failed", "") for kind in Kind
+    ]
+    daemon.fake_ops.set_status(replace(CROWD, attention=tuple(alerts)))
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.until_shown("CRITICAL")
-        shown = re.findall(r"(?m)^│[> ] ✗ CRITICAL  (.*?): (?:change )?a+…", driver.text)
-        assert sorted(shown) == sorted(kind.entry.title for kind in Kind)
+        alert_titles = re.findall(r"(?m)^│[> ] ✗ CRITICAL  (.*?): (?:change )?a+…", driver.text)
+        assert sorted(alert_titles) == sorted(kind.entry.title for kind in Kind)
 
-    drive(daemon.path, hand, size=(80, 3 * len(alerts)))
+    drive(daemon.path, interact, size=(80, 3 * len(alerts)))
 
 
 def test_filter_finds_an_alert_by_its_title(daemon: Daemon) -> None:
-    alert = StatusAlert("critical", Kind.RESIGNED, "dnslb", WALL, "another writer", "")
-    daemon.shown.show(replace(CROWD, attention=(alert, *CROWD.attention)))
+    alert = StatusAlert("critical", Kind.RESIGNED, "dnslb", NOW_WALL, "another writer", "")
+    daemon.fake_ops.set_status(replace(CROWD, attention=(alert, *CROWD.attention)))
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("slash", *"fenced", "enter")
         await driver.until(lambda: "WARNING" not in driver.text)
         assert "fenced out: another writer" in driver.text
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_manual_lists_exactly_the_bound_keys() -> None:
     page = (ROOT / "docs/operations/console.md").read_text()
-    listed = re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\| (.+?) \|", page)))
-    bound = Binding.make_bindings([*Console.BINDINGS, *RowList.BINDINGS])
-    assert {one.key for one in Binding.make_bindings((key, "") for key in listed)} == {
-        one.key for one in bound
-    }
+    documented_keys = re.findall(r"`(.+?)`", " ".join(re.findall(r"(?m)^\| (.+?) \|", page)))
+    bindings = Binding.make_bindings([*Console.BINDINGS, *RowList.BINDINGS])
+    assert {
+        binding.key for binding in Binding.make_bindings((key, "") for key in documented_keys)
+    } == {binding.key for binding in bindings}

@@ -19,28 +19,33 @@ from tests.dnslbctl.console.watch_events import event_data
 from tests.doubles.operations import make_status
 
 
-def counted(*others: bool | None, needs: tuple[Attention, ...] = ()) -> tuple[str, str]:
+def quorum_texts(
+    *peers_reached: bool | None, alerts: tuple[Attention, ...] = ()
+) -> tuple[str, str]:
     """Return the header's and the pane's text, with two more voters in these states."""
-    here, *rest = RAFT.members[:3]
-    voters = (here, *(replace(m, reached=r, lag=0) for m, r in zip(rest, others, strict=True)))
+    local_member, *peers = RAFT.members[:3]
+    voters = (
+        local_member,
+        *(replace(m, reached=r, lag=0) for m, r in zip(peers, peers_reached, strict=True)),
+    )
     cluster = replace(RAFT, members=voters)
-    found = ViewModel()
-    seen = replace(watch_state(make_status()), cluster=cluster)
-    found.apply(event_data(b"".join(snapshot_chunks(1, seen))))
-    found.status["election"] = "raft"
-    found.status["attention"] += needs
-    return words(found)
+    model = ViewModel()
+    state = replace(watch_state(make_status()), cluster=cluster)
+    model.apply(event_data(b"".join(snapshot_chunks(1, state))))
+    model.status["election"] = "raft"
+    model.status["attention"] += alerts
+    return header_and_pane_text(model)
 
 
-def words(found: ViewModel) -> tuple[str, str]:
-    rows = RowFormatter(found, Terminal(width=120, colour=True, unicode=True))
-    head = "".join(text for text, _ in header_content.header_fields(rows, 200))
-    [line] = details.cluster_summary(rows)
-    return head, "".join(text for text, _ in line)
+def header_and_pane_text(model: ViewModel) -> tuple[str, str]:
+    formatter = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
+    header_text = "".join(text for text, _ in header_content.header_fields(formatter, 200))
+    [line] = details.cluster_summary(formatter)
+    return header_text, "".join(text for text, _ in line)
 
 
 @pytest.mark.parametrize(
-    ("others", "head", "pane"),
+    ("peers_reached", "expected_header", "expected_pane"),
     [
         (
             (True, True),
@@ -70,28 +75,33 @@ def words(found: ViewModel) -> tuple[str, str]:
     ],
 )
 def test_unobserved_member_is_not_counted_as_up(
-    others: tuple[bool | None, bool | None], head: str, pane: str
+    peers_reached: tuple[bool | None, bool | None], expected_header: str, expected_pane: str
 ) -> None:
-    in_header, in_pane = counted(*others)
-    assert head in in_header
-    assert pane in in_pane
+    header_text, pane_text = quorum_texts(*peers_reached)
+    assert expected_header in header_text
+    assert expected_pane in pane_text
 
 
 def test_follower_shows_that_leader_reads_the_zones() -> None:
-    found = ViewModel()
-    found.apply(event_data(b"".join(snapshot_chunks(1, watch_state(make_status())))))
-    rows = RowFormatter(found, Terminal(width=120, colour=True, unicode=True))
-    for role, words in (("leader", "ago, 1 zone"), ("follower", "known only to the leader fra-2")):
-        found.status["role"] = role
-        found.status["leader"] = {"id": "fra-2", "address": ""}
-        lines = ["".join(text for text, _ in line) for line in overview(rows.model, rows)]
-        (compared,) = (line for line in lines if line.startswith("last read"))
-        assert compared.endswith(words)
+    model = ViewModel()
+    model.apply(event_data(b"".join(snapshot_chunks(1, watch_state(make_status())))))
+    formatter = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
+    for role, expected_text in (
+        ("leader", "ago, 1 zone"),
+        ("follower", "known only to the leader fra-2"),
+    ):
+        model.status["role"] = role
+        model.status["leader"] = {"id": "fra-2", "address": ""}
+        lines = ["".join(text for text, _ in line) for line in overview(formatter.model, formatter)]
+        (last_read_line,) = (line for line in lines if line.startswith("last read"))
+        assert last_read_line.endswith(expected_text)
 
 
 def test_failure_tolerance_is_zero_if_voters_cannot_reach_each_other() -> None:
     kind, subject = "raft-no-reserve", "cluster"
-    row = Attention(severity="warning", kind=kind, subject=subject, since="", sentence="", next="")
-    in_header, in_pane = counted(True, True, needs=(row,))
-    assert "voters 3/3, failure tolerance 0" in in_header
-    assert "3 of 3 voters up; quorum 2, failure tolerance 0" in in_pane
+    alert = Attention(
+        severity="warning", kind=kind, subject=subject, since="", sentence="", next=""
+    )
+    header_text, pane_text = quorum_texts(True, True, alerts=(alert,))
+    assert "voters 3/3, failure tolerance 0" in header_text
+    assert "3 of 3 voters up; quorum 2, failure tolerance 0" in pane_text

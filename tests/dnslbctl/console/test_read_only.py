@@ -21,9 +21,9 @@ def test_no_key_of_a_read_only_console_changes_anything(
     monkeypatch.chdir(tmp_path)
 
     async def main() -> None:
-        async with wire(tmp_path / "w", daemon.path) as between:
+        async with wire(tmp_path / "w", daemon.path) as proxy:
 
-            async def hand(driver: ConsoleDriver) -> None:
+            async def interact(driver: ConsoleDriver) -> None:
                 for pane in "12345":
                     for key in _KEYS:
                         if key in ("q", "colon"):
@@ -32,11 +32,11 @@ def test_no_key_of_a_read_only_console_changes_anything(
                         while driver.forms or driver.console.focused.id == "words":
                             await driver.press("escape")
                         assert "READ-ONLY" in driver.rows()[0]
-                assert any("read-only" in said for said in driver.told)
+                assert any("read-only" in notification for notification in driver.told)
 
-            client = DaemonConnection([Client(str(between.path), 10.0)], read_only=True)
-            await driven(client, hand, read_only=True)
-            assert not [first for first in between.requests if "POST" in first]
+            client = DaemonConnection([Client(str(proxy.path), 10.0)], read_only=True)
+            await driven(client, interact, read_only=True)
+            assert not [request_line for request_line in proxy.requests if "POST" in request_line]
 
     asyncio.run(main())
     assert [path.name for path in tmp_path.glob("*.txt")] == []
@@ -47,19 +47,19 @@ def test_the_screen_is_saved_as_text(
 ) -> None:
     monkeypatch.chdir(tmp_path)
 
-    def saved() -> str:
+    def saved_text() -> str:
         (path,) = tmp_path.glob("dnslb-*.txt")
         return path.rename(tmp_path / "read").read_text()
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("e")
         assert f"saved as {tmp_path}/dnslb-" in driver.told[0]
-        text = saved()
+        text = saved_text()
         assert "ACTION REQUIRED" in text
         assert "ams-3 has been silent" in text
         await driver.press("w")
         await driver.until_shown("in DNS   198.51.100.10")
         await driver.press("e")
-        assert "in DNS   198.51.100.10" in saved()
+        assert "in DNS   198.51.100.10" in saved_text()
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)

@@ -20,76 +20,76 @@ from dnslbctl.tls import Credentials
 from tests.dnslbctl.console.actions import drain, submit
 from tests.dnslbctl.console.driver import ConsoleDriver, driven
 from tests.dnslbctl.console.sample_data import CROWD, ENTRIES, RAFT
-from tests.dnslbctl.members import Member, Pki, running
+from tests.dnslbctl.members import Member, Pki, running_members
 from tests.doubles.operations import FakeOperations
 
 
 @pytest.fixture(scope="module")
 def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
-    made = Pki(tmp_path_factory.mktemp("pki"))
-    made.member("fra-1", "127.0.0.1")
-    made.issue(CertificateRequest("alice", "operator", ()))
-    return made
+    new_pki = Pki(tmp_path_factory.mktemp("pki"))
+    new_pki.member("fra-1", "127.0.0.1")
+    new_pki.issue(CertificateRequest("alice", "operator", ()))
+    return new_pki
 
 
 @pytest.fixture
 def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
     files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
-    found = Member(tmp_path / "s", files, shown=FakeOperations(CROWD, ENTRIES, RAFT))
-    with running(found):
-        yield found
+    tls_member = Member(tmp_path / "s", files, fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    with running_members(tls_member):
+        yield tls_member
 
 
-def alice(pki: Pki) -> Credentials:
+def alice_credentials(pki: Pki) -> Credentials:
     return Credentials(*(str(pki.directory / f) for f in ("ca.crt", "alice.crt", "alice.key")))
 
 
 def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -> None:
-    client = DaemonConnection([RemoteClient(member.address, 10.0, alice(pki))])
+    client = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await drain(driver)
         await submit(driver)
         await driver.until_shown("done", "Close")
         await driver.press("enter", "w")
         await driver.until_shown("dnslbctl why www.example.org", "in DNS   192.0.2.10")
 
-    asyncio.run(driven(client, hand))
-    ((found, _),) = member.shown.commands
-    assert (found.kind, found.by) == ("drain", "alice")
+    asyncio.run(driven(client, interact))
+    ((command, _),) = member.fake_ops.commands
+    assert (command.kind, command.by) == ("drain", "alice")
 
 
 def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
-    member = Member(tmp_path / "s", shown=FakeOperations(CROWD, ENTRIES, RAFT))
-    with running(member):
+    member = Member(tmp_path / "s", fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    with running_members(member):
         client = DaemonConnection([RemoteClient(member.address, 10.0)])
 
-        async def hand(driver: ConsoleDriver) -> None:
+        async def interact(driver: ConsoleDriver) -> None:
             await drain(driver)
             await submit(driver)
             await driver.until_shown("done", "Close")
 
-        asyncio.run(driven(client, hand))
-    assert len(member.shown.commands) == 1
+        asyncio.run(driven(client, interact))
+    assert len(member.fake_ops.commands) == 1
 
 
 def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> None:
-    async def why(client: RemoteClient) -> str:
-        with pytest.raises(Unreached) as raised:
+    async def connection_error(client: RemoteClient) -> str:
+        with pytest.raises(Unreached) as exc_info:
             async with aclosing(DaemonConnection([client]).watch()) as events:
                 await anext(events)
-        return str(raised.value)
+        return str(exc_info.value)
 
-    for credentials in (None, alice(pki)):
-        nobody = RemoteClient("127.0.0.1:1", 10.0, credentials)
-        told = asyncio.run(why(nobody))
-        assert told.startswith("cannot reach the daemon: connection refused at 127.0.0.1:1")
-    wrong = RemoteClient(f"localhost:{member.port}", 10.0, alice(pki))
-    assert "is not valid for that host name" in asyncio.run(why(wrong))
+    for credentials in (None, alice_credentials(pki)):
+        unreachable_client = RemoteClient("127.0.0.1:1", 10.0, credentials)
+        message = asyncio.run(connection_error(unreachable_client))
+        assert message.startswith("cannot reach the daemon: connection refused at 127.0.0.1:1")
+    wrong_host_client = RemoteClient(f"localhost:{member.port}", 10.0, alice_credentials(pki))
+    assert "is not valid for that host name" in asyncio.run(connection_error(wrong_host_client))
 
 
 def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:
-    client = DaemonConnection([RemoteClient(member.address, 10.0, alice(pki))])
+    client = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
     with pytest.raises(Failed, match="unknown load balancer nobody"):
         asyncio.run(client.get("/why/nobody"))
 
@@ -97,50 +97,52 @@ def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: P
 def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
     """Commands go to that member too."""
     (tmp_path / "b").mkdir()
-    first = Member(tmp_path / "s", shown=FakeOperations(CROWD, ENTRIES, RAFT))
-    second = Member(tmp_path / "b" / "s", shown=FakeOperations(CROWD, ENTRIES, RAFT))
-    with running(second), ExitStack() as stack:
-        stack.enter_context(running(first))
-        here, there = (RemoteClient(member.address, 10.0) for member in (first, second))
-        client = DaemonConnection([here, there])
+    first_member = Member(tmp_path / "s", fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    second_member = Member(tmp_path / "b" / "s", fake_ops=FakeOperations(CROWD, ENTRIES, RAFT))
+    with running_members(second_member), ExitStack() as stack:
+        stack.enter_context(running_members(first_member))
+        first_client, second_client = (
+            RemoteClient(member.address, 10.0) for member in (first_member, second_member)
+        )
+        client = DaemonConnection([first_client, second_client])
 
-        async def hand(driver: ConsoleDriver) -> None:
-            assert driver.console.feed.client.path == first.address
+        async def interact(driver: ConsoleDriver) -> None:
+            assert driver.console.feed.client.path == first_member.address
             await drain(driver)
             await asyncio.to_thread(stack.close)
             await driver.until(
-                lambda: client.path == second.address and not driver.console.feed.offline
+                lambda: client.path == second_member.address and not driver.console.feed.offline
             )
             await driver.until_shown("healthy endpoints drop from 3 to 2")
             assert "disk swap" in driver.text, "the form is still there, with what was typed"
             await submit(driver)
             await driver.until_shown("done", "Close")
 
-        asyncio.run(driven(client, hand))
-    assert (len(first.shown.commands), len(second.shown.commands)) == (0, 1)
+        asyncio.run(driven(client, interact))
+    assert (len(first_member.fake_ops.commands), len(second_member.fake_ops.commands)) == (0, 1)
 
 
 def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path) -> None:
     """Without a leader, the operator needs the cluster's status most."""
-    leaderless = replace(RAFT, role="candidate", leader=None)
-    member = Member(tmp_path / "s", shown=FakeOperations(CROWD, ENTRIES, leaderless))
-    with running(member):
+    leaderless_cluster = replace(RAFT, role="candidate", leader=None)
+    member = Member(tmp_path / "s", fake_ops=FakeOperations(CROWD, ENTRIES, leaderless_cluster))
+    with running_members(member):
         call = cli.parse(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
-        found = DaemonConnection(CommandSession(call).console_clients())
-        assert found.path == member.address
+        connection = DaemonConnection(CommandSession(call).console_clients())
+        assert connection.path == member.address
 
-        async def hand(driver: ConsoleDriver) -> None:
+        async def interact(driver: ConsoleDriver) -> None:
             await driver.until_shown("NO LEADER", "commands are refused.")
 
-        asyncio.run(driven(found, hand))
+        asyncio.run(driven(connection, interact))
 
 
 def test_error_lists_each_unreachable_member_with_reason() -> None:
-    with pytest.raises(Unreached) as raised:
+    with pytest.raises(Unreached) as exc_info:
         CommandSession(
             cli.parse(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])
         ).console_clients()
-    text = str(raised.value)
+    text = str(exc_info.value)
     assert text.startswith("cannot reach any cluster member:\n  127.0.0.1:1: connection refused")
     assert "\n  127.0.0.1:2: connection refused" in text
     with pytest.raises(Unreached, match=r"connection refused at 127\.0\.0\.1:1"):

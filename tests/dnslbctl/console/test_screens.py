@@ -28,19 +28,19 @@ from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
 from tests.dnslbctl.console.fault_proxy import wire
 from tests.dnslbctl.console.sample_data import CROWD, LONG_IDS, PAUSED, RAFT
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL
+from tests.doubles.operations import NOW_WALL
 
-GOLDEN = Path(__file__).with_name("golden")
-SMALL, LARGE = (80, 24), (200, 60)
+GOLDEN_DIR = Path(__file__).with_name("golden")
+SMALL_SIZE, LARGE_SIZE = (80, 24), (200, 60)
 
 
-def hold(driver: ConsoleDriver, name: str) -> None:
+def assert_matches_golden(driver: ConsoleDriver, name: str) -> None:
     """Compare the current screen with the golden file of this name."""
-    shown = "\n".join(driver.rows()) + "\n"
-    path = GOLDEN / f"{name}.txt"
+    screen_text = "\n".join(driver.rows()) + "\n"
+    path = GOLDEN_DIR / f"{name}.txt"
     if os.environ.get("DNSLB_GOLDEN") == "write":
-        path.write_text(shown)
-    assert shown == path.read_text(), f"{path.name} differs; the screen is:\n{shown}"
+        path.write_text(screen_text)
+    assert screen_text == path.read_text(), f"{path.name} differs; the screen is:\n{screen_text}"
 
 
 async def resize(driver: ConsoleDriver, size: tuple[int, int]) -> None:
@@ -50,56 +50,56 @@ async def resize(driver: ConsoleDriver, size: tuple[int, int]) -> None:
 
 @pytest.mark.parametrize("election", ["raft", "k8s", "singleton"])
 def test_panes_match_golden_screens_at_small_and_large_size(daemon: Daemon, election: str) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         for key in "12345":
             await driver.press(key)
-            hold(driver, f"{election}-80-{key}")
-        await resize(driver, LARGE)
+            assert_matches_golden(driver, f"{election}-80-{key}")
+        await resize(driver, LARGE_SIZE)
         await driver.press("2", "down", "down")
         await driver.until_shown(
             "fra-1  ✓ up", "not reporting; its last vote was up", "ttl 30  5f1c9a02"
         )
-        hold(driver, f"{election}-200")
-        await resize(driver, SMALL)
-        hold(driver, f"{election}-80-back")
+        assert_matches_golden(driver, f"{election}-200")
+        await resize(driver, SMALL_SIZE)
+        assert_matches_golden(driver, f"{election}-80-back")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 @pytest.mark.parametrize("election", ["long"])
 def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
         for name in LONG_IDS:
             assert f"{name} " in driver.text
         assert "voters 2/3" in driver.rows()[0]
-        hold(driver, "long-80-3")
-        await resize(driver, LARGE)
+        assert_matches_golden(driver, "long-80-3")
+        await resize(driver, LARGE_SIZE)
         assert "voters 2/3" in driver.rows()[0]
         await driver.until_shown("not reporting; its last vote was down", "ttl 30  5f1c9a02")
-        hold(driver, "long-200")
+        assert_matches_golden(driver, "long-200")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_screen_matches_golden_with_delayed_message_handling(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """`ConsoleDriver.settle` waits for all of it."""
-    handle = MessagePump._dispatch_message
+    real_dispatch = MessagePump._dispatch_message
 
-    async def handle_late(pump: MessagePump, message: Message) -> None:
+    async def delayed_dispatch(pump: MessagePump, message: Message) -> None:
         for _ in range(100):
             await asyncio.sleep(0)
-        await handle(pump, message)
+        await real_dispatch(pump, message)
 
-    monkeypatch.setattr(MessagePump, "_dispatch_message", handle_late)
+    monkeypatch.setattr(MessagePump, "_dispatch_message", delayed_dispatch)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
-        hold(driver, "raft-80-3")
+        assert_matches_golden(driver, "raft-80-3")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
@@ -116,25 +116,25 @@ def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
         ("endpoint", ("2", "g", "down", "enter")),
     ]
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         for name, keys in steps:
             await driver.press(*keys)
             await driver.until(lambda: "loading" not in driver.text)
-            hold(driver, name)
+            assert_matches_golden(driver, name)
             await driver.press("escape", "1", "g")
         await driver.press("2", "slash")
         await driver.write("api down")
-        hold(driver, "filter")
+        assert_matches_golden(driver, "filter")
         await driver.press("enter", "escape", "s")
-        hold(driver, "by-name")
+        assert_matches_golden(driver, "by-name")
         await driver.press("left")
-        hold(driver, "folded")
+        assert_matches_golden(driver, "folded")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         for pane in "24":
             await driver.press(pane, "slash")
             await driver.write("100% [/x")
@@ -143,11 +143,11 @@ def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
             assert "filter: 100% [/x] [bold]y" in driver.text
             await driver.press("escape")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         for key in "12345":
             await driver.press(key)
             assert driver.text.isascii(), driver.text
@@ -160,7 +160,7 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
         driver.console.clear_notifications()
         await driver.until(lambda: "select a" not in driver.text)
         await driver.press("4", "x")
-        hold(driver, "ascii-decide")
+        assert_matches_golden(driver, "ascii-decide")
         await driver.press("escape", "colon")
         await driver.until_shown("Add a voter")
         assert driver.text.isascii(), driver.text
@@ -171,12 +171,12 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
         assert driver.text.isascii(), driver.text
         driver.console.clear_notifications()
         await driver.until(lambda: "told" not in driver.text)
-        await resize(driver, LARGE)
+        await resize(driver, LARGE_SIZE)
         await driver.until_shown("not reporting; its last vote was")
-        hold(driver, "ascii-200")
+        assert_matches_golden(driver, "ascii-200")
         assert driver.text.isascii(), driver.text
 
-    drive(daemon.path, hand, unicode=False)
+    drive(daemon.path, interact, unicode=False)
 
 
 def test_no_color_mode_renders_without_colour(
@@ -185,72 +185,72 @@ def test_no_color_mode_renders_without_colour(
     """Problems must stand out without colour."""
     monkeypatch.setenv("NO_COLOR", "1")
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2")
-        exported = driver.console.export_screenshot()
+        svg = driver.console.export_screenshot()
         # The three dots of the window that Rich draws around it are not ours.
-        found = {*re.findall(r"fill[:=] ?\"?(#[0-9a-f]{6})", exported)}
-        found -= {"#ff5f57", "#febc2e", "#28c840"}
-        assert len(found) > 2
-        for code in found:
+        fill_colours = {*re.findall(r"fill[:=] ?\"?(#[0-9a-f]{6})", svg)}
+        fill_colours -= {"#ff5f57", "#febc2e", "#28c840"}
+        assert len(fill_colours) > 2
+        for code in fill_colours:
             red, green, blue = Color.parse(code).rgb
             assert max(red, green, blue) - min(red, green, blue) <= 3, code
         assert "[ACTION REQUIRED]" in driver.text
         assert "[2 Endpoints]" in driver.text
 
-    drive(daemon.path, hand, colour=False)
+    drive(daemon.path, interact, colour=False)
 
 
 def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         for size in ((20, 6), (40, 12), (200, 60)):
             await resize(driver, size)
             for key in ("1", "2", "d", "escape", "z", "question_mark", "escape", "z"):
                 await driver.press(key)
             assert len(driver.rows()) == size[1]
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_paused_screen_matches_golden(daemon: Daemon) -> None:
-    daemon.shown.show(PAUSED)
+    daemon.fake_ops.set_status(PAUSED)
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("4")
-        hold(driver, "paused")
+        assert_matches_golden(driver, "paused")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
     """They appear with the other information that must not be overlooked."""
     shop = CROWD.loadbalancers["shop.example.org"]
-    dead = {"198.51.100.10": WALL - 671, "198.51.100.11": WALL - 2}
-    lbs = {**CROWD.loadbalancers, shop.name: replace(shop, down_since=dead)}
-    daemon.shown.show(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
+    down_since = {"198.51.100.10": NOW_WALL - 671, "198.51.100.11": NOW_WALL - 2}
+    lbs = {**CROWD.loadbalancers, shop.name: replace(shop, down_since=down_since)}
+    daemon.fake_ops.set_status(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
 
-    async def hand(driver: ConsoleDriver) -> None:
-        told = "3 failed addresses are in DNS for shop.example.org and api.example.org."
-        await driver.until_shown(told, "no full round yet")
-        just_died = replace(shop, down_since={"198.51.100.11": WALL - 2})
-        daemon.shown.show(replace(CROWD, loadbalancers={shop.name: just_died}))
+    async def interact(driver: ConsoleDriver) -> None:
+        expected_text = "3 failed addresses are in DNS for shop.example.org and api.example.org."
+        await driver.until_shown(expected_text, "no full round yet")
+        just_failed_lb = replace(shop, down_since={"198.51.100.11": NOW_WALL - 2})
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers={shop.name: just_failed_lb}))
         await driver.until_shown("impact      clients are affected: some clients of shop")
         assert "in DNS for" not in driver.text
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 @pytest.mark.parametrize("election", ["k8s"])
 def test_unknown_lease_holder_is_shown_as_unknown(daemon: Daemon) -> None:
-    us = MemberView("fra-1", "", "voter", "candidate", True, "0.1.0")
-    daemon.shown.members = ClusterView("candidate", 7, None, (us,))
-    daemon.shown.show(replace(CROWD, attention=()))
+    local_member = MemberView("fra-1", "", "voter", "candidate", True, "0.1.0")
+    daemon.fake_ops.members = ClusterView("candidate", 7, None, (local_member,))
+    daemon.fake_ops.set_status(replace(CROWD, attention=()))
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
         assert "no instance is known to hold the Lease" in driver.text
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 @pytest.mark.parametrize("election", ["raft"])
@@ -259,41 +259,43 @@ def test_reopened_pane_never_shows_stale_content(
 ) -> None:
     """On a busy machine its first picture may stand for a second."""
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3", "1")
         members = tuple(replace(m, reached=m.is_self) for m in RAFT.members)
-        daemon.shown.members = replace(RAFT, role="candidate", leader=None, members=members)
+        daemon.fake_ops.members = replace(RAFT, role="candidate", leader=None, members=members)
         await driver.until_shown("quorum 2 not met")
         monkeypatch.setattr(driver.console, "call_after_refresh", lambda *_: True)
         await driver.press("3")
         assert "quorum 2 not met" in driver.text
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_closed_write_gate_is_shown_only_on_leader(daemon: Daemon) -> None:
     """A follower's gate does not affect DNS, because only the leader writes."""
-    daemon.shown.show(replace(CROWD, gate="no full round yet"))
-    leads = daemon.shown.members
+    daemon.fake_ops.set_status(replace(CROWD, gate="no full round yet"))
+    leader_view = daemon.fake_ops.members
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.until_shown("updates have not started", "no full round yet")
-        daemon.shown.members = replace(leads, role="follower")
-        daemon.shown.show(replace(CROWD, revision=CROWD.revision + 1, gate="no full round yet"))
+        daemon.fake_ops.members = replace(leader_view, role="follower")
+        daemon.fake_ops.set_status(
+            replace(CROWD, revision=CROWD.revision + 1, gate="no full round yet")
+        )
         await driver.until(lambda: "updates have not started" not in driver.text)
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_banner_adds_no_full_stop_after_question_mark() -> None:
-    rows = RowFormatter(ViewModel(), Terminal(width=80, colour=True, unicode=True))
-    for why, said in (
+    formatter = RowFormatter(ViewModel(), Terminal(width=80, colour=True, unicode=True))
+    for reason, expected_text in (
         ("is dnslb running?", "is dnslb running? R"),
         ("it is gone", "it is gone. R"),
     ):
-        banner = header_content.banner(rows, header_content.Disconnection(why, None))
+        banner = header_content.banner(formatter, header_content.Disconnection(reason, None))
         assert banner is not None
-        assert said in banner[0]
+        assert expected_text in banner[0]
 
 
 def test_endpoint_shows_its_check_only_if_its_address_has_several() -> None:
@@ -301,9 +303,9 @@ def test_endpoint_shows_its_check_only_if_its_address_has_several() -> None:
         "http://192.0.2.1:80/up?a=b", "192.0.2.1", "up", "living", True, "", "u", None, 0, 0, ""
     )
     rows = [row, row._replace(endpoint="tcp://192.0.2.1:22"), row._replace(address="203.0.113.1")]
-    picture = ViewModel()
-    picture.lbs["a"] = BalancerModel("a", {}, rows)
-    assert [picture.display_name(("a", one.id)) for one in rows] == [
+    model = ViewModel()
+    model.lbs["a"] = BalancerModel("a", {}, rows)
+    assert [model.display_name(("a", endpoint_row.id)) for endpoint_row in rows] == [
         "192.0.2.1 (http://192.0.2.1:80/up?a=b)",
         "192.0.2.1 (tcp://192.0.2.1:22)",
         "203.0.113.1",
@@ -311,107 +313,117 @@ def test_endpoint_shows_its_check_only_if_its_address_has_several() -> None:
 
 
 def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
-        before = driver.rows()[0].partition("  uptime ")[2].split()[0]
+    async def interact(driver: ConsoleDriver) -> None:
+        uptime_before = driver.rows()[0].partition("  uptime ")[2].split()[0]
         driver.clock_s[0] += 3 * 86400
         driver.console.paint()
         await driver.settle()
-        after = driver.rows()[0].partition("  uptime ")[2].split()[0]
-        assert before
-        assert after.endswith("d")
-        assert after != before
+        uptime_after = driver.rows()[0].partition("  uptime ")[2].split()[0]
+        assert uptime_before
+        assert uptime_after.endswith("d")
+        assert uptime_after != uptime_before
 
-    drive(daemon.path, hand, size=LARGE)
+    drive(daemon.path, interact, size=LARGE_SIZE)
 
 
 @pytest.mark.parametrize(
-    ("names", "heads"),
+    ("names", "expected_titles"),
     [
         (("identifier_1", "identifier_2"), ["…tifier_1", "…tifier_2"]),
         (("fra-1", "ams-3"), ["fra-1", "ams-3"]),
     ],
 )
-def test_agent_column_titles_are_distinct(names: tuple[str, ...], heads: list[str]) -> None:
-    seen = ViewModel()
-    seen.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
-    found = [
+def test_agent_column_titles_are_distinct(
+    names: tuple[str, ...], expected_titles: list[str]
+) -> None:
+    model = ViewModel()
+    model.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
+    titles = [
         column.title
         for column in columns(
-            "endpoints", RowFormatter(seen, Terminal(width=120, colour=True, unicode=True)), 120
+            "endpoints", RowFormatter(model, Terminal(width=120, colour=True, unicode=True)), 120
         )
     ]
-    assert found[2 : 2 + len(names)] == heads
+    assert titles[2 : 2 + len(names)] == expected_titles
 
 
 def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
-    seen = ViewModel()
-    seen.agents = [{"name": "solo"}]  # type: ignore[typeddict-item]
-    rows = RowFormatter(seen, Terminal(width=80, colour=True, unicode=True))
-    found = columns("endpoints", rows, 76)
-    assert [column.title for column in found] == ["endpoint", "state", "vote", "dns", "age"]
+    model = ViewModel()
+    model.agents = [{"name": "solo"}]  # type: ignore[typeddict-item]
+    formatter = RowFormatter(model, Terminal(width=80, colour=True, unicode=True))
+    endpoint_columns = columns("endpoints", formatter, 76)
+    assert [column.title for column in endpoint_columns] == [
+        "endpoint",
+        "state",
+        "vote",
+        "dns",
+        "age",
+    ]
 
 
 def test_waiting_member_shows_what_to_do(daemon: Daemon) -> None:
-    us = MemberView("fra-1", "10.20.1.5:3648", "nonvoter", "waiting", True, "0.1.0")
-    daemon.shown.members = ClusterView("waiting", None, None, (us,))
+    local_member = MemberView("fra-1", "10.20.1.5:3648", "nonvoter", "waiting", True, "0.1.0")
+    daemon.fake_ops.members = ClusterView("waiting", None, None, (local_member,))
     step = "at a member: dnslbctl raft add_voter fra-1 10.20.1.5:3648 0"
-    waits = StatusAlert("info", "raft-waiting", "fra-1", WALL, "fra-1 waits to be added", step)
-    daemon.shown.show(replace(CROWD, attention=(waits,)))
+    waiting_alert = StatusAlert(
+        "info", "raft-waiting", "fra-1", NOW_WALL, "fra-1 waits to be added", step
+    )
+    daemon.fake_ops.set_status(replace(CROWD, attention=(waiting_alert,)))
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         text = " ".join(driver.text.split())
         assert f"fra-1 is waiting to be added to a cluster. At {step[3:]}" in text
         assert "voters" not in driver.rows()[0]
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_key_hints_show_action_of_x_for_selected_row(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
-        shown = []
+    async def interact(driver: ConsoleDriver) -> None:
+        key_hints = []
         await driver.until_shown("press x")
         for _ in range(4):
-            shown.append(driver.rows()[-1].partition("w Why")[0].strip())
-            assert bool(shown[-1]) == ("press x" in driver.text)
+            key_hints.append(driver.rows()[-1].partition("w Why")[0].strip())
+            assert bool(key_hints[-1]) == ("press x" in driver.text)
             await driver.press("down")
-        assert shown == ["x Review", "x Troubleshoot", "x Release", ""]
+        assert key_hints == ["x Review", "x Troubleshoot", "x Release", ""]
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_console_keeps_last_status_and_reconnects_after_daemon_outage(
     tmp_path: Path, daemon: Daemon
 ) -> None:
     async def main() -> None:
-        async with wire(tmp_path / "w", daemon.path) as between:
+        async with wire(tmp_path / "w", daemon.path) as proxy:
 
-            async def hand(driver: ConsoleDriver) -> None:
+            async def interact(driver: ConsoleDriver) -> None:
                 await driver.press("2", "down", "down")
-                await between.cut()
+                await proxy.cut()
                 await driver.until_shown("STALE", "NO CONNECTION")
                 driver.clock_s[0] += 37
                 driver.console.paint()
-                shown = driver.text.replace(str(between.path), "SOCKET")
-                assert "Showing data from 37s ago" in " ".join(shown.split())
-                assert " 192.0.2.10 " in shown, "the last picture stays"
+                screen_text = driver.text.replace(str(proxy.path), "SOCKET")
+                assert "Showing data from 37s ago" in " ".join(screen_text.split())
+                assert " 192.0.2.10 " in screen_text, "the last picture stays"
                 await driver.press("d")
                 await driver.until_shown("commands are disabled: no connection")
                 assert driver.forms == 0
-                await between.start()
+                await proxy.start()
                 await driver.until_shown("ACTION REQUIRED")
                 assert "NO CONNECTION" not in driver.text
                 assert driver.rows()[8].startswith("│>"), "the cursor is where it was"
 
-            await driven(between.path, hand)
+            await driven(proxy.path, interact)
 
     asyncio.run(main())
 
 
 def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon: Daemon) -> None:
     async def main() -> None:
-        between = wire(tmp_path / "w", daemon.path)
+        proxy = wire(tmp_path / "w", daemon.path)
 
-        async def hand(driver: ConsoleDriver) -> None:
+        async def interact(driver: ConsoleDriver) -> None:
             await driver.until_shown("CONNECTING", "cannot reach the daemon: socket")
             for key in (
                 "2",
@@ -430,9 +442,9 @@ def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon
                 "y",
             ):
                 await driver.press(key)
-            async with between:
+            async with proxy:
                 await driver.until_shown("ACTION REQUIRED")
 
-        await driven(tmp_path / "w", hand, connected=False)
+        await driven(tmp_path / "w", interact, connected=False)
 
     asyncio.run(main())

@@ -17,14 +17,14 @@ from dnslbctl.text import sparkline
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
 from tests.dnslbctl.console.watch_events import event_data
-from tests.doubles.operations import WALL, change, ep, lb, make_status
+from tests.doubles.operations import NOW_WALL, change, ep, lb, make_status
 
 NAME = "www.example.org"
-MINUTE = int(WALL // 60)
+CURRENT_MINUTE = int(NOW_WALL // 60)
 
 
 @pytest.mark.parametrize(
-    ("values", "fancy", "plain"),
+    ("values", "unicode_text", "ascii_text"),
     [
         ([], "", ""),
         ([None, 1, 1, 0, 0, 1], "·▁▁██▁", "?__DD_"),
@@ -33,10 +33,10 @@ MINUTE = int(WALL // 60)
     ],
 )
 def test_health_sparkline_marks_minutes_with_failures(
-    values: list[float | None], fancy: str, plain: str
+    values: list[float | None], unicode_text: str, ascii_text: str
 ) -> None:
-    assert sparkline.health(values, unicode=True) == fancy
-    assert sparkline.health(values, unicode=False) == plain
+    assert sparkline.health(values, unicode=True) == unicode_text
+    assert sparkline.health(values, unicode=False) == ascii_text
 
 
 def test_duration_sparkline_uses_fixed_scale() -> None:
@@ -45,60 +45,73 @@ def test_duration_sparkline_uses_fixed_scale() -> None:
     assert sparkline.duration_sparkline(seconds, unicode=False) == "1123456788"
 
 
-def seen(status: Status) -> ViewModel:
-    found = ViewModel()
-    found.apply(event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
-    return found
+def model_of(status: Status) -> ViewModel:
+    model = ViewModel()
+    model.apply(event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
+    return model
 
 
 def history(status: Status) -> RecentVotes:
     """Build a history in which the second endpoint failed three minutes ago, earlier for
     one agent.
     """
-    recent, up, half = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
-    for ago_s, votes in ((600, (up, up, up)), (420, (half, up, up)), (180, (half, half, half))):
-        told = dict(zip(("a1", "a2", "a3"), votes, strict=True))
-        recent = recent.with_votes(told, status.monitors, WALL - ago_s)
-    return recent
+    recent_votes, all_up, half_up = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
+    for ago_s, votes in (
+        (600, (all_up, all_up, all_up)),
+        (420, (half_up, all_up, all_up)),
+        (180, (half_up, half_up, half_up)),
+    ):
+        votes_by_agent = dict(zip(("a1", "a2", "a3"), votes, strict=True))
+        recent_votes = recent_votes.with_votes(votes_by_agent, status.monitors, NOW_WALL - ago_s)
+    return recent_votes
 
 
 def test_console_extrapolates_history_like_the_daemon() -> None:
     status = make_status(lb(NAME, ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")))
-    recent = history(status)
-    found = seen(replace(status, recent=recent)).lbs[NAME]
-    for later in (0, 1, 7, 40):
-        known = recent.at(WALL + 60 * later)
-        for index, row in enumerate(found.rows):
-            assert row.recent_history(MINUTE + later, MINUTES) == known.levels(index).together
-    assert found.rows[1].recent_history(MINUTE, 12) == "?99976663000"
-    assert found.health(MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
+    recent_votes = history(status)
+    lb_model = model_of(replace(status, recent=recent_votes)).lbs[NAME]
+    for minutes_later in (0, 1, 7, 40):
+        daemon_history = recent_votes.advanced_to(NOW_WALL + 60 * minutes_later)
+        for index, row in enumerate(lb_model.rows):
+            assert (
+                row.recent_history(CURRENT_MINUTE + minutes_later, MINUTES)
+                == daemon_history.levels(index).combined_levels
+            )
+    assert lb_model.rows[1].recent_history(CURRENT_MINUTE, 12) == "?99976663000"
+    assert lb_model.health(CURRENT_MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
 
 
 def test_sparkline_column_is_hidden_for_older_daemon() -> None:
     status = make_status(lb(NAME, ep("tcp://192.0.2.1:80")))
-    for tells in (True, False):
-        found = seen(status)
-        found.has_history = tells
-        rows = RowFormatter(found, Terminal(width=80, colour=True, unicode=True))
-        titles = [column.title for column in columns("endpoints", rows, 78)]
-        assert ("down, 10m" in titles) == tells
-        assert len(rows.endpoint(NAME)) == len(titles)
-        assert len(rows.endpoint((NAME, "tcp://192.0.2.1:80"))) == len(titles)
+    for has_history in (True, False):
+        model = model_of(status)
+        model.has_history = has_history
+        formatter = RowFormatter(model, Terminal(width=80, colour=True, unicode=True))
+        titles = [column.title for column in columns("endpoints", formatter, 78)]
+        assert ("down, 10m" in titles) == has_history
+        assert len(formatter.endpoint(NAME)) == len(titles)
+        assert len(formatter.endpoint((NAME, "tcp://192.0.2.1:80"))) == len(titles)
 
 
 def test_a_returning_endpoint_shows_when_it_counts_again() -> None:
-    view = ep("tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=WALL + 12)
-    rows = RowFormatter(
-        seen(make_status(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True)
+    view = ep("tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=NOW_WALL + 12)
+    formatter = RowFormatter(
+        model_of(make_status(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True)
     )
-    rows.now_s = WALL + 2
-    assert rows.endpoint((NAME, "tcp://192.0.2.1:80"))[1] == ("✓ up in 10s", "ok")
+    formatter.now_s = NOW_WALL + 2
+    assert formatter.endpoint((NAME, "tcp://192.0.2.1:80"))[1] == ("✓ up in 10s", "ok")
 
 
 def test_strip_shows_the_failover_times_that_the_daemon_measured() -> None:
-    newer = change("a", applied_wall=WALL - 22, published_wall=WALL - 20, failed_to_applied_s=8)
-    older = change("b", applied_wall=WALL - 90, failed_to_applied_s=3)
-    drain = change("c", cause="operator", applied_wall=WALL - 8)
-    found = seen(make_status(lb(NAME, ep("tcp://192.0.2.1:80")), changes=(drain, newer, older)))
-    assert found.recent_failover_times_s() == found.recent_failover_times_s(NAME) == [3, 10]
-    assert found.recent_failover_times_s("other.example.org") == []
+    newer_change = change(
+        "a", applied_wall=NOW_WALL - 22, published_wall=NOW_WALL - 20, failed_to_applied_s=8
+    )
+    older_change = change("b", applied_wall=NOW_WALL - 90, failed_to_applied_s=3)
+    drain_change = change("c", cause="operator", applied_wall=NOW_WALL - 8)
+    model = model_of(
+        make_status(
+            lb(NAME, ep("tcp://192.0.2.1:80")), changes=(drain_change, newer_change, older_change)
+        )
+    )
+    assert model.recent_failover_times_s() == model.recent_failover_times_s(NAME) == [3, 10]
+    assert model.recent_failover_times_s("other.example.org") == []

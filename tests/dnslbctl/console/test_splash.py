@@ -15,44 +15,46 @@ from tests.dnslbctl.daemon import Daemon
 from tests.patience import poll_attempts
 
 TERMINAL = Terminal(width=80, colour=False, unicode=True)
-SECOND_SCREEN, FIRST_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
+ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
 
 
 @pytest.fixture(autouse=True)
-def _own_signals() -> Iterator[None]:
-    before = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGHUP)}
+def _restore_signal_handlers() -> Iterator[None]:
+    saved_handlers = {
+        signum: signal.getsignal(signum) for signum in (signal.SIGTERM, signal.SIGHUP)
+    }
     yield
-    for number, handler in before.items():
-        signal.signal(number, handler)
+    for signum, handler in saved_handlers.items():
+        signal.signal(signum, handler)
 
 
 def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    opening = SplashScreen(Client(str(daemon.path), 10.0), TERMINAL)
-    shown = ""
+    splash_screen = SplashScreen(Client(str(daemon.path), 10.0), TERMINAL)
+    output = ""
     for is_time_left in poll_attempts():
-        shown += capsys.readouterr().out
-        if "[ACTION REQUIRED]" in shown:
+        output += capsys.readouterr().out
+        if "[ACTION REQUIRED]" in output:
             break
-        assert is_time_left, shown
-    assert shown.startswith(SECOND_SCREEN)
-    opening.restore_terminal()
-    assert capsys.readouterr().out.endswith(FIRST_SCREEN)
+        assert is_time_left, output
+    assert output.startswith(ENTER_ALT_SCREEN)
+    splash_screen.restore_terminal()
+    assert capsys.readouterr().out.endswith(LEAVE_ALT_SCREEN)
 
 
 def test_response_that_arrives_after_the_console_starts_is_not_shown(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    answers, threads = threading.Event(), threading.active_count()
+    may_respond, thread_count = threading.Event(), threading.active_count()
 
-    class Slow(Client):
+    class SlowClient(Client):
         def get(self, target: str) -> Reply:
-            answers.wait()
+            may_respond.wait()
             return super().get(target)
 
-    opening = SplashScreen(Slow(str(daemon.path), 10.0), TERMINAL)
-    opening.end()
-    answers.set()
-    assert any(threading.active_count() <= threads for _ in poll_attempts())
+    splash_screen = SplashScreen(SlowClient(str(daemon.path), 10.0), TERMINAL)
+    splash_screen.end()
+    may_respond.set()
+    assert any(threading.active_count() <= thread_count for _ in poll_attempts())
     assert capsys.readouterr().out == ""

@@ -20,6 +20,6 @@ def class_names(base: type) -> Iterator[str]:
 def test_every_type_selector_names_a_widget_class() -> None:
     text = Path(app.__file__).with_name("app.tcss").read_text()
     selectors = re.sub(r"(?s)/\*.*?\*/|\{.*?\}", " ", text)
-    named = set(re.findall(r"\b[A-Z]\w+", selectors))
-    assert "FormScreen" in named
-    assert named - set(class_names(DOMNode)) == set()
+    type_selectors = set(re.findall(r"\b[A-Z]\w+", selectors))
+    assert "FormScreen" in type_selectors
+    assert type_selectors - set(class_names(DOMNode)) == set()

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from tests.patience import poll_attempts
 
-ROOT = Path(__file__).resolve().parents[3]
-CONSOLE = (sys.executable, "-m", "dnslbctl")
+REPO_ROOT = Path(__file__).resolve().parents[3]
+CONSOLE_COMMAND = (sys.executable, "-m", "dnslbctl")
 
 
 class Tmux:
@@ -27,24 +27,29 @@ class Tmux:
         **environ: str,
     ) -> None:
         self._socket = Path(tempfile.mkdtemp(dir=directory, prefix="tmux-")) / "s"
-        given = {"PYTHONPATH": str(ROOT), "COLORTERM": "truecolor", "LC_ALL": "C.UTF-8", **environ}
-        words = ["env", "-u", "NO_COLOR", "-u", "COLUMNS", "-u", "LINES"]
-        words += [*(f"{name}={value}" for name, value in given.items()), *command]
+        variables = {
+            "PYTHONPATH": str(REPO_ROOT),
+            "COLORTERM": "truecolor",
+            "LC_ALL": "C.UTF-8",
+            **environ,
+        }
+        argv = ["env", "-u", "NO_COLOR", "-u", "COLUMNS", "-u", "LINES"]
+        argv += [*(f"{name}={value}" for name, value in variables.items()), *command]
         width, height = map(str, size)
-        window = f"{shlex.join(words)}; echo left with $?; sleep 600"
-        self._tmux("-f", "/dev/null", "new-session", "-d", "-x", width, "-y", height, window)
+        shell_command = f"{shlex.join(argv)}; echo left with $?; sleep 600"
+        self._tmux("-f", "/dev/null", "new-session", "-d", "-x", width, "-y", height, shell_command)
 
-    def _tmux(self, *words: str) -> str:
+    def _tmux(self, *args: str) -> str:
         # Its locale decides whether it keeps what is not ASCII.
         environ = {**os.environ, "LC_ALL": "C.UTF-8", "TERM": "xterm-256color"}
-        done = subprocess.run(
-            ["tmux", "-u", "-S", str(self._socket), *words],
+        result = subprocess.run(
+            ["tmux", "-u", "-S", str(self._socket), *args],
             env=environ,
             capture_output=True,
             text=True,
             check=True,
         )
-        return done.stdout
+        return result.stdout
 
     def keys(self, *keys: str) -> None:
         self._tmux("send-keys", *keys)
@@ -60,18 +65,18 @@ class Tmux:
         return self._tmux("capture-pane", "-p")
 
     @property
-    def painted(self) -> str:
+    def coloured_screen(self) -> str:
         """The screen with its colours, as escape sequences."""
         return self._tmux("capture-pane", "-p", "-e")
 
-    def until(self, what: Callable[[str], bool]) -> str:
+    def until(self, condition: Callable[[str], bool]) -> str:
         """Wait until the condition holds, and return the screen. The timeout only bounds
         a failure.
         """
-        for in_time in poll_attempts():
-            if what(screen := self.screen):
+        for is_time_left in poll_attempts():
+            if condition(screen := self.screen):
                 break
-            assert in_time, screen
+            assert is_time_left, screen
         return screen
 
     def until_shown(self, *texts: str) -> str:

@@ -17,19 +17,19 @@ from rich.text import Text
 from tests.dnslbctl.console.tmux import Tmux
 from tests.patience import poll_attempts
 
-SMALL, LARGE = (80, 24), (200, 60)
-PICTURES_IN, LOOK = "DNSLB_TEST_PICTURES", "DNSLB_TEST_LOOK"
+SMALL_SIZE, LARGE_SIZE = (80, 24), (200, 60)
+SCREENSHOT_DIR_VAR, THEME_VAR = "DNSLB_TEST_PICTURES", "DNSLB_TEST_LOOK"
 """The variables for the screenshot directory (none are taken without it) and for the theme."""
-LOOKS: dict[str, dict[str, str]] = {
+THEME_ENVIRONS: dict[str, dict[str, str]] = {
     "colour": {},
     "mono": {"NO_COLOR": "1"},
     "light": {"DNSLB_THEME": "light"},
 }
 ESCAPE_S = 0.5
 """Slightly longer than the console waits for the rest of an escape sequence."""
-PAINTED_S = 1.0
+REPAINT_WAIT_S = 1.0
 """The time for the panes to repaint after a resize. Only screenshots need to wait for it."""
-_OPEN = ("esc closes", " Cancel ", " Close ")
+_OVERLAY_MARKERS = ("esc closes", " Cancel ", " Close ")
 """Every form and page contains one of these texts."""
 
 
@@ -39,15 +39,15 @@ class TmuxViewer:
     def __init__(self, tmux: Tmux, name: str) -> None:
         self.tmux = tmux
         self._name = name
-        self._seen = 0
+        self._screen_count = 0
 
     def wait_for_text(self, *texts: str) -> None:
         """Assert that all these texts are visible in both terminals."""
-        self._seen += 1
-        for size in (LARGE, SMALL):
+        self._screen_count += 1
+        for size in (LARGE_SIZE, SMALL_SIZE):
             self.resize(*size)
             self.tmux.until_shown(*texts)
-            self._keep(size)
+            self._save_screenshot(size)
 
     def resize(self, width: int, height: int) -> None:
         """Resize the terminal, and wait until the header fills the new width."""
@@ -59,41 +59,43 @@ class TmuxViewer:
         self.tmux.keys(key)
         self.wait_for_text(*texts)
 
-    def back(self) -> None:
+    def close_overlay(self) -> None:
         """Close the open form or page.
 
         The console may read Escape and a following key as one key, and it repaints the background
         first, so checking the screen once is not enough.
         """
-        self.tmux.until(_is_covered)
-        for in_time in poll_attempts():
+        self.tmux.until(_has_overlay)
+        for is_time_left in poll_attempts():
             self.tmux.keys("Escape")
-            self.tmux.until(lambda screen: not _is_covered(screen))
+            self.tmux.until(lambda screen: not _has_overlay(screen))
             time.sleep(ESCAPE_S)
-            if not _is_covered(self.tmux.screen):
+            if not _has_overlay(self.tmux.screen):
                 break
-            assert in_time, self.tmux.screen
+            assert is_time_left, self.tmux.screen
 
-    def _keep(self, size: tuple[int, int]) -> None:
-        if (directory := os.environ.get(PICTURES_IN)) is None:
+    def _save_screenshot(self, size: tuple[int, int]) -> None:
+        if (directory := os.environ.get(SCREENSHOT_DIR_VAR)) is None:
             return
-        time.sleep(PAINTED_S)
+        time.sleep(REPAINT_WAIT_S)
         width, height = size
         screen = Console(width=width, height=height, record=True, file=io.StringIO())
-        screen.print(Text.from_ansi(self.tmux.painted.rstrip("\n")), no_wrap=True, crop=True)
-        path = Path(directory, f"{self._name}-{self._seen}-{width}x{height}.svg")
-        theme = DEFAULT_TERMINAL_THEME if _look() == "light" else SVG_EXPORT_THEME
+        screen.print(
+            Text.from_ansi(self.tmux.coloured_screen.rstrip("\n")), no_wrap=True, crop=True
+        )
+        path = Path(directory, f"{self._name}-{self._screen_count}-{width}x{height}.svg")
+        theme = DEFAULT_TERMINAL_THEME if _theme_name() == "light" else SVG_EXPORT_THEME
         path.write_text(screen.export_svg(title=path.stem, theme=theme))
 
 
-def _is_covered(screen: str) -> bool:
-    return any(word in screen for word in _OPEN)
+def _has_overlay(screen: str) -> bool:
+    return any(marker in screen for marker in _OVERLAY_MARKERS)
 
 
-def _look() -> str:
-    return os.environ.get(LOOK, "colour")
+def _theme_name() -> str:
+    return os.environ.get(THEME_VAR, "colour")
 
 
 def environ() -> dict[str, str]:
     """Return the environment that selects the screenshots' theme."""
-    return LOOKS[_look()]
+    return THEME_ENVIRONS[_theme_name()]

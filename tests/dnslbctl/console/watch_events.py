@@ -21,8 +21,9 @@ def snapshot(status: Status) -> dict[str, Any]:
     return event_data(b"".join(snapshot_chunks(1, watch_state(status))))
 
 
-def request_preview(form: Any, found: ViewModel, status: Status) -> None:
+def request_preview(form: Any, model: ViewModel, status: Status) -> None:
     """Request a preview as the console does."""
-    found.previews = {
-        preview_cache_key(orders): preview(status, *orders) for orders in commands_per_choice(form)
+    model.previews = {
+        preview_cache_key(commands): preview(status, *commands)
+        for commands in commands_per_choice(form)
     }

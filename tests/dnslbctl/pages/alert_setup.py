@@ -10,12 +10,12 @@ from tests.decide.controller_sim import ControllerSim, balancer, settings
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
 
-def linked(sim):
-    rows = link_to_root_causes(sim.status.attention, sim.status.zones)
-    return replace(sim.status, attention=tuple(rows))
+def linked_status(sim):
+    alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
+    return replace(sim.status, attention=tuple(alerts))
 
 
-def unmanaged(count):
+def unmanaged_sim(count):
     names = [f"n{i:04}.example.org" for i in range(count)]
     sim = ControllerSim(settings(*(balancer(name, A) for name in names)))
     for name in names:
@@ -25,7 +25,7 @@ def unmanaged(count):
     return sim
 
 
-def healthy(**options):
+def healthy_sim(**options):
     sim = ControllerSim(settings(balancer(WWW, A, B), **options)).start()
     sim.vote_all("up")
     sim.wait(20)

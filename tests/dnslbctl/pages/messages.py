@@ -8,10 +8,14 @@ from typing import Any
 from dnslb.control import serializers
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.views.status import Status
-from tests.dnslbctl.sample_data import TROUBLE
-from tests.doubles.operations import ALONE, INFO, NOW
+from tests.dnslbctl.sample_data import TROUBLED_STATUS
+from tests.doubles.operations import INSTANCE_INFO, NOW, SINGLETON_CLUSTER
 
 
-def status(of: Status = TROUBLE, cluster: ClusterView = ALONE, **info: object) -> Any:
-    given = replace(INFO, **info)  # type: ignore[arg-type]
-    return serializers.status_message(given, of, cluster, NOW)
+def status(
+    source_status: Status = TROUBLED_STATUS,
+    cluster: ClusterView = SINGLETON_CLUSTER,
+    **info_fields: object,
+) -> Any:
+    instance_info = replace(INSTANCE_INFO, **info_fields)  # type: ignore[arg-type]
+    return serializers.status_message(instance_info, source_status, cluster, NOW)

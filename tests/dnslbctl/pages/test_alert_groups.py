@@ -19,66 +19,70 @@ from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
 from dnslbctl.text.output import Terminal
 from tests.decide.auto_check_servers import REFUSED, auto_checked_balancer, report
 from tests.decide.controller_sim import ControllerSim, balancer, check_commands, endpoint, settings
-from tests.dnslbctl.pages.alert_setup import WWW, A, B, healthy, linked, unmanaged
+from tests.dnslbctl.pages.alert_setup import WWW, A, B, healthy_sim, linked_status, unmanaged_sim
 
 
-def shown(sim):
-    status = linked(sim)
-    rows = [linked_alert_message(row, status.loadbalancers) for row in status.attention]
-    return root_cause_alerts({"attention": rows})
+def displayed_alerts(sim):
+    status = linked_status(sim)
+    alerts = [linked_alert_message(alert, status.loadbalancers) for alert in status.attention]
+    return root_cause_alerts({"attention": alerts})
 
 
 def impact(sim):
-    return served_dns_message(linked(sim))["impact"]
+    return served_dns_message(linked_status(sim))["impact"]
 
 
-def firing(sim):
+def firing_incidents(sim):
     log = IncidentLog((), sim.now)
-    problems = problems_in(linked(sim))
+    problems = problems_in(linked_status(sim))
     for seconds in range(60):
         log.update(problems, sim.now.later(seconds))
-    (message,) = log.due(sim.now)
+    (message,) = log.due_messages(sim.now)
     return log, message
 
 
 @pytest.mark.parametrize("count", [60, 1000])
 def test_alike_alerts_fit_on_one_screen_with_their_count(count):
-    sim = unmanaged(count)
-    (row,) = shown(sim)
-    lines = alerts_page([row], row["since"], Terminal(width=80, colour=False, unicode=True))
+    sim = unmanaged_sim(count)
+    (alert,) = displayed_alerts(sim)
+    lines = alerts_page([alert], alert["since"], Terminal(width=80, colour=False, unicode=True))
     assert len(lines) <= 20
     assert f"and {count - 3} more" in lines[0]
-    assert f"{count:,} alerts" in row["sentence"]
-    check_commands(row["next"])
-    text = build_payload(firing(sim)[1], "one", 0.0)["text"]
+    assert f"{count:,} alerts" in alert["sentence"]
+    check_commands(alert["next"])
+    text = build_payload(firing_incidents(sim)[1], "one", 0.0)["text"]
     assert text.count("next:") == 1
     assert f"{count:,} alerts" in text
 
 
 def test_one_command_approves_the_whole_group():
-    sim = unmanaged(60)
-    ids = shown(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
+    sim = unmanaged_sim(60)
+    ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
     assert sim.command("approve", *ids).ok
     assert sim.held() == []
 
 
 def test_two_alerts_and_different_causes_stay_apart():
-    assert len(shown(unmanaged(2))) == 2
-    one = shown(unmanaged(1))[0]
-    rows = [{**one, "subject": f"s{i}", "group": {"cause": f"c{i % 2}"}} for i in range(6)]
-    assert [row["group"]["count"] for row in root_cause_alerts({"attention": rows})] == [3, 3]
+    assert len(displayed_alerts(unmanaged_sim(2))) == 2
+    template_alert = displayed_alerts(unmanaged_sim(1))[0]
+    alerts = [
+        {**template_alert, "subject": f"s{i}", "group": {"cause": f"c{i % 2}"}} for i in range(6)
+    ]
+    assert [alert["group"]["count"] for alert in root_cause_alerts({"attention": alerts})] == [3, 3]
 
 
 def test_outage_names_the_failure_and_the_drained_server_that_would_end_it():
-    sim = healthy()
+    sim = healthy_sim()
     assert sim.command("drain", A, reason="kernel update").ok
     sim.vote_all({B: "down"})
-    (row,) = [row for row in shown(sim) if row["severity"] == "critical"]
-    assert f"Last check of {B}: connection refused" in row["sentence"]
-    assert f'{A} is healthy, but drained by kim (reason "kernel update")' in row["sentence"]
-    assert f"dnslbctl clear {A} --lb {WWW}" in row["next"]
+    (outage_alert,) = [alert for alert in displayed_alerts(sim) if alert["severity"] == "critical"]
+    assert f"Last check of {B}: connection refused" in outage_alert["sentence"]
+    assert (
+        f'{A} is healthy, but drained by kim (reason "kernel update")' in outage_alert["sentence"]
+    )
+    assert f"dnslbctl clear {A} --lb {WWW}" in outage_alert["next"]
     sim.vote_all({A: "down"})
-    assert all("dnslbctl clear" not in row["next"] for row in shown(sim))
+    assert all("dnslbctl clear" not in alert["next"] for alert in displayed_alerts(sim))
 
 
 def test_outage_advises_clearing_the_site_if_the_site_is_overridden():
@@ -88,38 +92,40 @@ def test_outage_advises_clearing_the_site_if_the_site_is_overridden():
     sim.wait(20)
     assert sim.command("force-down", "site:fra").ok
     sim.vote_all({B: "down"})
-    (row,) = [row for row in shown(sim) if row["severity"] == "critical"]
-    assert "run dnslbctl clear site:fra" in row["next"]
+    (outage_alert,) = [alert for alert in displayed_alerts(sim) if alert["severity"] == "critical"]
+    assert "run dnslbctl clear site:fra" in outage_alert["next"]
 
 
 def test_incident_resolves_under_its_title_after_a_restart():
-    sim = healthy()
+    sim = healthy_sim()
     sim.vote_all("down")
-    log, message = firing(sim)
-    log.delivered(message, sim.now)
+    log, message = firing_incidents(sim)
+    log.record_delivery(message, sim.now)
     title = build_payload(message, "one", 0.0)["title"]
     assert title == f"outage ({WWW})"
-    restarted = IncidentLog(log.incidents, sim.now)
+    restarted_log = IncidentLog(log.incidents, sim.now)
     for seconds in (0, 500):
-        restarted.update({}, sim.now.later(seconds))
-    resolved = build_payload(next(restarted.due(sim.now)), "two", 0.0)
-    assert (resolved["state"], resolved["title"]) == ("resolved", title)
-    assert title in resolved["text"]
+        restarted_log.update({}, sim.now.later(seconds))
+    resolved_payload = build_payload(next(restarted_log.due_messages(sim.now)), "two", 0.0)
+    assert (resolved_payload["state"], resolved_payload["title"]) == ("resolved", title)
+    assert title in resolved_payload["text"]
 
 
 def test_rejected_key_is_one_alert_although_verification_fails_too():
-    sim = healthy(unverified=None)
+    sim = healthy_sim(unverified=None)
     sim.refuse_writes(Failure("refused", "the server rejected the TSIG key"))
     sim.vote_all({A: "down"})
     sim.wait(20)
     lag = ServerLag("ns1", True, "rejects the key", (), 1, 0.0, True, rcode=RCODE_KEY_REFUSED)
     sim.feed(PublicationChecked(VerificationReport("example.org", lagging=(lag,))))
     assert "not-published" in sim.kinds()
-    assert [row["kind"] for row in shown(sim) if row["severity"] != "info"] == ["zone-error"]
+    assert [alert["kind"] for alert in displayed_alerts(sim) if alert["severity"] != "info"] == [
+        "zone-error"
+    ]
 
 
 def test_impact_follows_what_clients_get():
-    sim = healthy(unverified=None)
+    sim = healthy_sim(unverified=None)
     assert impact(sim)["level"] == "none"
     sim.feed(PublicationChecked(VerificationReport("example.org", silent=True)))
     assert "no name server of example.org gives" in impact(sim)["sentence"]
@@ -145,7 +151,7 @@ def test_impact_includes_a_published_address_that_never_passed_its_check():
 
 
 def test_impact_includes_a_failed_address_that_is_no_longer_configured():
-    sim = healthy()
+    sim = healthy_sim()
     sim.slow = True
     sim.feed(SettingsChanged(settings(balancer(WWW, B))))
     assert impact(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
@@ -155,7 +161,7 @@ def test_impact_includes_a_failed_address_that_is_no_longer_configured():
 
 
 def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
-    sim = healthy()
+    sim = healthy_sim()
     for agent in ("a2", "a3"):
         sim.vote(agent, {}, cut_off=True)
     assert impact(sim)["sentence"].endswith("a1 reports that no check is failing")
@@ -164,7 +170,7 @@ def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
 
 
 def test_flapping_address_is_reported():
-    sim = healthy()
+    sim = healthy_sim()
     assert flapping_message(sim.status) is None
     for state in ("down", "up", "down"):
         sim.vote_all({A: state})

@@ -8,7 +8,7 @@ from dnslbctl.pages.events import event_line
 from dnslbctl.text.output import Terminal
 
 A, B = "192.0.2.1", "192.0.2.2"
-PLAIN = Terminal(width=None, colour=False, unicode=False)
+PLAIN_TERMINAL = Terminal(width=None, colour=False, unicode=False)
 
 
 def test_check_is_added_only_for_an_address_that_a_name_lists_twice():
@@ -23,17 +23,20 @@ def test_check_is_added_only_for_an_address_that_a_name_lists_twice():
 
 
 def test_availability_omits_the_checks_that_auto_detection_discarded():
-    rest = dict.fromkeys(("outages", "longest_outage_seconds", "down_seconds"), 0)
-    rest |= {"lb": "www", "unknown_seconds": 5, "withdrawal_seconds": None}
+    zero_counters = dict.fromkeys(("outages", "longest_outage_seconds", "down_seconds"), 0)
+    zero_counters |= {"lb": "www", "unknown_seconds": 5, "withdrawal_seconds": None}
     rows = [
-        {**rest, "address": A, "endpoint": f"https://{A}:443/", "available": None},
-        {**rest, "address": A, "endpoint": f"http://{A}:80/", "available": 1},
-        {**rest, "address": B, "endpoint": f"https://{B}:443/", "available": None},
+        {**zero_counters, "address": A, "endpoint": f"https://{A}:443/", "available": None},
+        {**zero_counters, "address": A, "endpoint": f"http://{A}:80/", "available": 1},
+        {**zero_counters, "address": B, "endpoint": f"https://{B}:443/", "available": None},
     ]
-    lines = availability_page(rows, PLAIN)[1:]
+    lines = availability_page(rows, PLAIN_TERMINAL)[1:]
     assert [line.split()[:2] for line in lines] == [[A, "100"], [B, "unknown"]]
 
 
 def test_event_shows_the_id_of_its_change_once():
     for message in ("www A: verified", "change 5f1c9a02 is held"):
-        assert event_line({"message": message, "id": "5f1c9a02"}, "", PLAIN).count("5f1c9a02") == 1
+        assert (
+            event_line({"message": message, "id": "5f1c9a02"}, "", PLAIN_TERMINAL).count("5f1c9a02")
+            == 1
+        )

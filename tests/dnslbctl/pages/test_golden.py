@@ -21,7 +21,7 @@ from tests.dnslbctl.daemon import Daemon
 from tests.dnslbctl.sample_data import SAMPLES
 from tests.doubles.operations import FakeOperations
 
-GOLDEN = Path(__file__).with_name("golden")
+GOLDEN_DIR = Path(__file__).with_name("golden")
 
 
 class Page(NamedTuple):
@@ -30,15 +30,15 @@ class Page(NamedTuple):
     sample: str
     line: str
     columns: int | None = 100
-    look: str = "plain"
+    theme: str = "plain"
     code: int = 0
 
     @property
     def name(self) -> str:
-        words = "-".join(self.line.replace("--", "").replace("/", "").split())
+        command_slug = "-".join(self.line.replace("--", "").replace("/", "").split())
         width = "pipe" if self.columns is None else str(self.columns)
-        look = "" if self.look == "plain" else f"-{self.look}"
-        return f"{self.sample}-{words}-{width}{look}"
+        theme_suffix = "" if self.theme == "plain" else f"-{self.theme}"
+        return f"{self.sample}-{command_slug}-{width}{theme_suffix}"
 
 
 PAGES = (
@@ -53,8 +53,8 @@ PAGES = (
     Page("crowd", "endpoints --sort state", 140),
     Page("crowd", "events"),
     *(Page("trouble", line) for line in ("status", "endpoints", "overrides", "why www")),
-    Page("trouble", "changes", look="ascii"),
-    Page("trouble", "status --check", look="colour", code=1),
+    Page("trouble", "changes", theme="ascii"),
+    Page("trouble", "status --check", theme="colour", code=1),
     Page("outage", "status"),
     Page("outage", "status --check", code=1),
     *(Page("sites", line) for line in ("status", "endpoints", "changes --all", "why www")),
@@ -68,18 +68,18 @@ PAGES = (
     *(Page("frozen", line) for line in ("status", "endpoints", "why www", "why new")),
     *(Page("well", line, 60) for line in ("status", "status --check", "availability")),
     *(Page("well", line) for line in ("overrides", "availability", "events", "why www")),
-    Page("well", "changes", look="colour"),
-    Page("well", "events", look="colour"),
+    Page("well", "changes", theme="colour"),
+    Page("well", "events", theme="colour"),
     *(Page("nothing", line) for line in ("status", "endpoints")),
-    Page("removed", "status", look="colour"),
+    Page("removed", "status", theme="colour"),
     Page("removed", "status --check", code=4),
-    Page("dry-run", "status", look="colour"),
+    Page("dry-run", "status", theme="colour"),
     Page("dry-run", "status --check", code=4),
     Page("dry-run", "availability"),
 )
 
 
-class Journal:
+class FakeJournal:
     """A fake journal, which returns ``rows`` as the availability."""
 
     def __init__(self, rows: Sequence[messages.Availability]) -> None:
@@ -97,11 +97,11 @@ def sockets(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str]
     def socket_of(name: str) -> Path:
         if name not in daemons:
             sample = SAMPLES[name]
-            shown = FakeOperations(sample.status, sample.entries, sample.members)
-            past = None if sample.availability is None else Journal(sample.availability)
+            operations = FakeOperations(sample.status, sample.entries, sample.members)
+            journal = None if sample.availability is None else FakeJournal(sample.availability)
             path = tmp_path_factory.mktemp(name) / "s"
             daemons[name] = Daemon(
-                path, shown, sample.info, sample.round_trip_s, sample.status_of, past
+                path, operations, sample.info, sample.round_trip_s, sample.status_of, journal
             )
             daemons[name].start()
         return daemons[name].path
@@ -130,20 +130,20 @@ def test_output_matches_the_golden_file(
     for name, value in {
         "TERM": "xterm",
         "LC_ALL": "C.UTF-8",
-        "NO_COLOR": "" if page.look == "colour" else "1",
-        "DNSLB_ASCII": str(int(page.look == "ascii")),
+        "NO_COLOR": "" if page.theme == "colour" else "1",
+        "DNSLB_ASCII": str(int(page.theme == "ascii")),
         "DNSLB_SOCKET": str(sockets(page.sample)),
     }.items():
         monkeypatch.setenv(name, value)
     code = main(page.line.split())
-    printed = capfdbinary.readouterr()
+    captured = capfdbinary.readouterr()
     assert code == page.code
-    assert re.fullmatch(rb"(dnslbctl: showing \S+, a partial match for \w+\n)?", printed.err)
-    path = GOLDEN / f"{page.name}.txt"
+    assert re.fullmatch(rb"(dnslbctl: showing \S+, a partial match for \w+\n)?", captured.err)
+    path = GOLDEN_DIR / f"{page.name}.txt"
     if os.environ.get("DNSLB_GOLDEN") == "write":
-        path.write_bytes(printed.out)
-    assert printed.out.decode() == path.read_text(), f"{path.name} differs"
+        path.write_bytes(captured.out)
+    assert captured.out.decode() == path.read_text(), f"{path.name} differs"
 
 
 def test_every_golden_file_has_a_test_case() -> None:
-    assert {path.stem for path in GOLDEN.iterdir()} == {page.name for page in PAGES}
+    assert {path.stem for path in GOLDEN_DIR.iterdir()} == {page.name for page in PAGES}

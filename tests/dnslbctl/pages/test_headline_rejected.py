@@ -6,9 +6,9 @@ from tests.dnslbctl.sample_data import SAMPLES
 
 
 def test_headline_is_not_healthy_while_a_rejected_change_keeps_dns_different() -> None:
-    shown = status(SAMPLES["well"].status)
-    assert headline(shown).word == "HEALTHY"
-    shown["attention"].append({"severity": "info", "kind": "dropped", "subject": "7319dbb7"})
-    found = headline(shown)
-    assert found.word == "DEGRADED"
-    assert "rejected" in found.detail
+    status_json = status(SAMPLES["well"].status)
+    assert headline(status_json).label == "HEALTHY"
+    status_json["attention"].append({"severity": "info", "kind": "dropped", "subject": "7319dbb7"})
+    degraded_headline = headline(status_json)
+    assert degraded_headline.label == "DEGRADED"
+    assert "rejected" in degraded_headline.detail

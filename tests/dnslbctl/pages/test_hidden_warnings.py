@@ -7,11 +7,20 @@ from tests.dnslbctl.sample_data import SAMPLES
 
 
 def test_warning_is_listed_until_its_cause_is_more_than_a_notice() -> None:
-    shown = status(SAMPLES["well"].status)
+    status_json = status(SAMPLES["well"].status)
     cause = {"severity": "info", "kind": "no-quorum-of-agents", "subject": "agents"}
-    effect = {"severity": "warning", "kind": "agent-silent", "subject": "waw", "part_of": "agents"}
-    shown["attention"] = [effect, cause, {**effect, "severity": "info", "subject": "ams"}]
-    assert [row["subject"] for row in root_cause_alerts(shown)] == ["waw", "agents"]
-    assert headline(shown).detail == "1 warning; see below."
+    dependent_alert = {
+        "severity": "warning",
+        "kind": "agent-silent",
+        "subject": "waw",
+        "part_of": "agents",
+    }
+    status_json["attention"] = [
+        dependent_alert,
+        cause,
+        {**dependent_alert, "severity": "info", "subject": "ams"},
+    ]
+    assert [alert["subject"] for alert in root_cause_alerts(status_json)] == ["waw", "agents"]
+    assert headline(status_json).detail == "1 warning; see below."
     cause["severity"] = "critical"
-    assert [row["subject"] for row in root_cause_alerts(shown)] == ["agents"]
+    assert [alert["subject"] for alert in root_cause_alerts(status_json)] == ["agents"]

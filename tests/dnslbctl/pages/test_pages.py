@@ -30,99 +30,109 @@ from dnslbctl.state.viewmodel import BalancerModel
 from dnslbctl.text.display_terms import RenderContext, override_target
 from dnslbctl.text.output import Terminal, sanitize, text_of, time_left
 from tests.dnslbctl.pages.messages import status
-from tests.dnslbctl.sample_data import SAMPLES, TROUBLE
+from tests.dnslbctl.sample_data import SAMPLES, TROUBLED_STATUS
 from tests.doubles.operations import (
-    ALONE,
-    ANSWERED,
-    INFO,
+    INSTANCE_INFO,
     NOW,
-    WALL,
+    NOW_WALL,
+    SINGLETON_CLUSTER,
+    VERIFIED_ZONE,
     change,
     ep,
     lb,
+    make_alert,
     make_status,
-    row,
 )
 
-AT = to_time(NOW.wall)
-FORCED = replace(ANSWERED, answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.9")})
+NOW_TIMESTAMP = to_time(NOW.wall)
+FORCED_UP_ZONE = replace(
+    VERIFIED_ZONE, answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.9")}
+)
 """The operator has forced 192.0.2.9 up, although it is down."""
-UNASKED = replace(ANSWERED, is_answered=False, unverified="-verify-servers is off")
-WIDE = Terminal(width=100, colour=False, unicode=True)
+UNVERIFIED_ZONE = replace(VERIFIED_ZONE, is_answered=False, unverified="-verify-servers is off")
+WIDE_TERMINAL = Terminal(width=100, colour=False, unicode=True)
 
 
-def endpoints(of: Status = TROUBLE) -> Any:
-    return json.loads(b"".join(endpoint_chunks(of, NOW)))
+def endpoints(source_status: Status = TROUBLED_STATUS) -> Any:
+    return json.loads(b"".join(endpoint_chunks(source_status, NOW)))
 
 
 @pytest.mark.parametrize(
-    ("zones", "given", "word"),
+    ("zones", "status_fields", "headline_word"),
     [
-        ((ANSWERED,), {}, "HEALTHY"),
-        ((replace(ANSWERED, is_answered=False),), {}, "UPDATING"),
-        ((UNASKED,), {}, "UNVERIFIED"),
-        ((UNASKED, ANSWERED), {}, "UNVERIFIED"),
-        ((ANSWERED,), {"changes": (change(),)}, "UPDATING"),
-        ((ANSWERED,), {"lease": None}, "UNVERIFIED"),
-        ((), {"attention": (row("info", NO_PROVIDER),)}, "UNVERIFIED"),
-        ((FORCED,), {}, "DEGRADED"),
+        ((VERIFIED_ZONE,), {}, "HEALTHY"),
+        ((replace(VERIFIED_ZONE, is_answered=False),), {}, "UPDATING"),
+        ((UNVERIFIED_ZONE,), {}, "UNVERIFIED"),
+        ((UNVERIFIED_ZONE, VERIFIED_ZONE), {}, "UNVERIFIED"),
+        ((VERIFIED_ZONE,), {"changes": (change(),)}, "UPDATING"),
+        ((VERIFIED_ZONE,), {"lease": None}, "UNVERIFIED"),
+        ((), {"attention": (make_alert("info", NO_PROVIDER),)}, "UNVERIFIED"),
+        ((FORCED_UP_ZONE,), {}, "DEGRADED"),
     ],
 )
 def test_headline_reflects_what_name_servers_serve(
-    zones: tuple[ZoneView, ...], given: dict[str, object], word: str
+    zones: tuple[ZoneView, ...], status_fields: dict[str, object], headline_word: str
 ) -> None:
-    live = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.9": WALL})
-    shown = status(
-        make_status(live, zones=dict(zip((live.zone, "b"), zones, strict=False)), **given)
+    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.9": NOW_WALL})
+    status_json = status(
+        make_status(
+            healthy_lb,
+            zones=dict(zip((healthy_lb.zone, "b"), zones, strict=False)),
+            **status_fields,
+        )
     )
-    assert status_page(shown, WIDE)[0] == f"dnslb here  [{word}]"
-    assert check_page(shown, WIDE) == ["✓ no action required"]
-    assert (" in DNS" in format_published_count(shown)) == (
-        word in ("HEALTHY", "DEGRADED") or "changes" in given
+    assert status_page(status_json, WIDE_TERMINAL)[0] == f"dnslb here  [{headline_word}]"
+    assert check_page(status_json, WIDE_TERMINAL) == ["✓ no action required"]
+    assert (" in DNS" in format_published_count(status_json)) == (
+        headline_word in ("HEALTHY", "DEGRADED") or "changes" in status_fields
     )
 
 
 def test_down_addresses_still_served_are_reported_first() -> None:
     """ns2 still returns www's failed and withdrawn address, and api has no address."""
-    www = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": WALL - 90})
-    api = lb("api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": WALL - 30})
-    both = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
-    answered = {**both, RRsetKey("api.example.org", "A"): ()}
-    zones = {"example.org": replace(ANSWERED, answered=answered)}
-    shown = status(make_status(www, api, zones=zones))
-    assert shown["dead_in_dns"]["of"] == [
-        {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(WALL - 90)}
+    www = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": NOW_WALL - 90})
+    api = lb("api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": NOW_WALL - 30})
+    both_addresses = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
+    served_records = {**both_addresses, RRsetKey("api.example.org", "A"): ()}
+    zones = {"example.org": replace(VERIFIED_ZONE, answered=served_records)}
+    status_json = status(make_status(www, api, zones=zones))
+    assert status_json["dead_in_dns"]["of"] == [
+        {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(NOW_WALL - 90)}
     ]
-    told = "192.0.2.2 has been down for 1m30s but is in DNS for www.example.org"
-    assert status_page(shown, WIDE)[4] == told
-    told = "192.0.2.3 has been down for 30s but is still published for api.example.org"
-    for zone in (UNASKED, replace(ANSWERED, silent=True)):
-        unknown = status(make_status(www, api, zones={"example.org": zone}))
-        assert status_page(unknown, WIDE)[4] == told
+    expected_text = "192.0.2.2 has been down for 1m30s but is in DNS for www.example.org"
+    assert status_page(status_json, WIDE_TERMINAL)[4] == expected_text
+    expected_text = "192.0.2.3 has been down for 30s but is still published for api.example.org"
+    for zone in (UNVERIFIED_ZONE, replace(VERIFIED_ZONE, silent=True)):
+        unknown_status = status(make_status(www, api, zones={"example.org": zone}))
+        assert status_page(unknown_status, WIDE_TERMINAL)[4] == expected_text
 
 
-def paused(scope: str) -> OperatorState:
-    return OperatorState(pauses={scope: Pause(scope, "provider moves", "lee", WALL, WALL + 600)})
+def paused_state(scope: str) -> OperatorState:
+    return OperatorState(
+        pauses={scope: Pause(scope, "provider moves", "lee", NOW_WALL, NOW_WALL + 600)}
+    )
 
 
 @pytest.mark.parametrize(
-    ("given", "cluster", "word"),
+    ("status_fields", "cluster", "headline_word"),
     [
-        ({"attention": (row(),)}, ClusterView("candidate", 3, None, ()), "NO LEADER"),
-        ({"attention": (row(),)}, ClusterView("removed", 3, None, ()), "ACTION REQUIRED"),
-        ({"attention": (row(),)}, ClusterView("dry-run", 3, None, ()), "DRY RUN"),
-        ({"attention": (row(),)}, ALONE, "ACTION REQUIRED"),
-        ({"operator": paused("")}, ALONE, "PAUSED"),
-        ({"operator": paused("www.example.org")}, ALONE, "DEGRADED"),
-        ({"attention": (row("warning"),)}, ALONE, "ACTION REQUIRED"),
-        ({"attention": (row("info"),)}, ALONE, "DEGRADED"),
+        ({"attention": (make_alert(),)}, ClusterView("candidate", 3, None, ()), "NO LEADER"),
+        ({"attention": (make_alert(),)}, ClusterView("removed", 3, None, ()), "ACTION REQUIRED"),
+        ({"attention": (make_alert(),)}, ClusterView("dry-run", 3, None, ()), "DRY RUN"),
+        ({"attention": (make_alert(),)}, SINGLETON_CLUSTER, "ACTION REQUIRED"),
+        ({"operator": paused_state("")}, SINGLETON_CLUSTER, "PAUSED"),
+        ({"operator": paused_state("www.example.org")}, SINGLETON_CLUSTER, "DEGRADED"),
+        ({"attention": (make_alert("warning"),)}, SINGLETON_CLUSTER, "ACTION REQUIRED"),
+        ({"attention": (make_alert("info"),)}, SINGLETON_CLUSTER, "DEGRADED"),
     ],
 )
 def test_headline_word_summarizes_the_state(
-    given: dict[str, Any], cluster: ClusterView, word: str
+    status_fields: dict[str, Any], cluster: ClusterView, headline_word: str
 ) -> None:
-    of = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), state="degraded"), **given)
-    assert headline(status(of, cluster)).word == word
+    source_status = make_status(
+        lb("www.example.org", ep("tcp://192.0.2.1:80"), state="degraded"), **status_fields
+    )
+    assert headline(status(source_status, cluster)).label == headline_word
 
 
 @pytest.mark.parametrize(
@@ -130,113 +140,159 @@ def test_headline_word_summarizes_the_state(
     [("a.cdn.example.", "no CNAME record"), ("192.0.2.1", "no address records")],
 )
 def test_why_names_the_record_type_that_is_absent(desired: str, label: str) -> None:
-    why = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
-    assert label in str(why_page({**why, "published": [], "desired": [desired]}, AT, WIDE))
+    explanation = why_message(
+        TROUBLED_STATUS, TROUBLED_STATUS.loadbalancers["www.example.org"], NOW
+    )
+    assert label in str(
+        why_page(
+            {**explanation, "published": [], "desired": [desired]}, NOW_TIMESTAMP, WIDE_TERMINAL
+        )
+    )
 
 
 def test_why_shows_each_vote_where_agents_differ() -> None:
-    why: Any = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
-    vote = why["endpoints"][1]["votes"]["a2"]
+    explanation: Any = why_message(
+        TROUBLED_STATUS, TROUBLED_STATUS.loadbalancers["www.example.org"], NOW
+    )
+    vote = explanation["endpoints"][1]["votes"]["a2"]
     vote["vote"], vote["message"] = "up", ""
-    shown = why_page(why, AT, WIDE)
-    place = shown.index("  3 of 3 agents say down (connection refused)")
-    assert shown[place + 1 : place + 4] == [
+    lines = why_page(explanation, NOW_TIMESTAMP, WIDE_TERMINAL)
+    line_index = lines.index("  3 of 3 agents say down (connection refused)")
+    assert lines[line_index + 1 : line_index + 4] == [
         "    a1  ✗ down  2.0s ago  connection refused",
         "    a2  ✓ up    2.0s ago",
         "    a3  ✗ down  2.0s ago  connection refused",
     ]
-    everything = why_page(why, AT, WIDE, in_past=True)
-    assert sum(line.startswith("    a2 ") for line in everything) == 3
+    full_page = why_page(explanation, NOW_TIMESTAMP, WIDE_TERMINAL, in_past=True)
+    assert sum(line.startswith("    a2 ") for line in full_page) == 3
 
 
 def test_control_characters_are_escaped_in_every_field() -> None:
     """Every string in every response is replaced by one that would clear the screen."""
 
-    def poisoned(value: Any, key: str = "") -> Any:
+    def with_control_characters(value: Any, key: str = "") -> Any:
         if isinstance(value, dict):
-            return {k: poisoned(v, k) for k, v in value.items()}
+            return {k: with_control_characters(v, k) for k, v in value.items()}
         if isinstance(value, list):
-            return [poisoned(v, key) for v in value]
-        words = {"severity", "state", "role", "suffrage", "vote", "counts_as"}
-        orders = key == "kind" and value in ("drain", "force-up", "force-down")
-        times = isinstance(value, str) and value.endswith("Z") and value[:2] == "20"
-        if not isinstance(value, str) or key in words or orders or times:
+            return [with_control_characters(v, key) for v in value]
+        enum_keys = {"severity", "state", "role", "suffrage", "vote", "counts_as"}
+        is_override_kind = key == "kind" and value in ("drain", "force-up", "force-down")
+        is_timestamp = isinstance(value, str) and value.endswith("Z") and value[:2] == "20"
+        if not isinstance(value, str) or key in enum_keys or is_override_kind or is_timestamp:
             return value
         return value + "\x1b[2J"
 
-    why = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
+    explanation = why_message(
+        TROUBLED_STATUS, TROUBLED_STATUS.loadbalancers["www.example.org"], NOW
+    )
     lines = [
-        *status_page(poisoned(status()), WIDE),
-        *endpoints_page(poisoned(endpoints()), AT, WIDE),
-        *changes_page(poisoned([serializers.change_message(c) for c in TROUBLE.changes]), AT, WIDE),
-        *overrides_page(poisoned(serializers.active_command_messages(TROUBLE)), AT, WIDE),
-        *members_page(poisoned(serializers.member_messages(ALONE)), WIDE),
-        *why_page(poisoned(why), AT, WIDE),
+        *status_page(with_control_characters(status()), WIDE_TERMINAL),
+        *endpoints_page(with_control_characters(endpoints()), NOW_TIMESTAMP, WIDE_TERMINAL),
+        *changes_page(
+            with_control_characters(
+                [serializers.change_message(c) for c in TROUBLED_STATUS.changes]
+            ),
+            NOW_TIMESTAMP,
+            WIDE_TERMINAL,
+        ),
+        *overrides_page(
+            with_control_characters(serializers.active_command_messages(TROUBLED_STATUS)),
+            NOW_TIMESTAMP,
+            WIDE_TERMINAL,
+        ),
+        *members_page(
+            with_control_characters(serializers.member_messages(SINGLETON_CLUSTER)), WIDE_TERMINAL
+        ),
+        *why_page(with_control_characters(explanation), NOW_TIMESTAMP, WIDE_TERMINAL),
     ]
     assert any("\\x1b[2J" in line for line in lines)
     assert [line for line in lines if line != sanitize(line)] == []
 
 
 def test_closed_startup_gate_is_not_healthy() -> None:
-    live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-    shown = status(make_status(live, zones={live.zone: ANSWERED}, gate="nothing is withdrawn yet"))
-    assert headline(shown).word == "STARTING"
+    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    status_json = status(
+        make_status(
+            healthy_lb, zones={healthy_lb.zone: VERIFIED_ZONE}, gate="nothing is withdrawn yet"
+        )
+    )
+    assert headline(status_json).label == "STARTING"
 
 
 def test_untested_reload_is_not_healthy() -> None:
-    live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-    untested = row("info", "reload-untested", "zone files")
-    shown = status(make_status(live, zones={live.zone: ANSWERED}, attention=(untested,)))
-    assert headline(shown).word == "UNVERIFIED"
+    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    untested_alert = make_alert("info", "reload-untested", "zone files")
+    status_json = status(
+        make_status(healthy_lb, zones={healthy_lb.zone: VERIFIED_ZONE}, attention=(untested_alert,))
+    )
+    assert headline(status_json).label == "UNVERIFIED"
 
 
 def test_serial_increment_is_not_shown_as_the_last_write() -> None:
-    written: Any = {"name": "www.example.org", "type": "A", "applied_at": AT, "published_at": None}
-    assert last_write([written], str)
-    assert last_write([written | {"serial_only": True}], str) == []
+    applied_change: Any = {
+        "name": "www.example.org",
+        "type": "A",
+        "applied_at": NOW_TIMESTAMP,
+        "published_at": None,
+    }
+    assert last_write([applied_change], str)
+    assert last_write([applied_change | {"serial_only": True}], str) == []
 
 
 def test_unreachable_voter_is_not_healthy() -> None:
-    live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
-    shown = status(make_status(live, zones={live.zone: ANSWERED}))
-    lost: Any = {"id": "b", "self": False, "suffrage": "voter", "reached": False}
-    assert headline(shown).word == "HEALTHY"
-    assert headline(shown, [lost]) == ("DEGRADED", "warn", "Unreachable voters: b.")
+    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    status_json = status(make_status(healthy_lb, zones={healthy_lb.zone: VERIFIED_ZONE}))
+    unreachable_voter: Any = {"id": "b", "self": False, "suffrage": "voter", "reached": False}
+    assert headline(status_json).label == "HEALTHY"
+    assert headline(status_json, [unreachable_voter]) == (
+        "DEGRADED",
+        "warn",
+        "Unreachable voters: b.",
+    )
 
 
-@pytest.mark.parametrize(("gate", "word"), [("no reports", "STARTING"), (None, "UNVERIFIED")])
-def test_unknown_health_is_not_shown_as_zero_up(gate: str | None, word: str) -> None:
-    unknown = lb("www.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown")
-    page = "\n".join(status_page(status(make_status(unknown, gate=gate)), WIDE))
-    assert f"[{word}]" in page
+@pytest.mark.parametrize(
+    ("gate", "headline_word"), [("no reports", "STARTING"), (None, "UNVERIFIED")]
+)
+def test_unknown_health_is_not_shown_as_zero_up(gate: str | None, headline_word: str) -> None:
+    unknown_lb = lb("www.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown")
+    page = "\n".join(status_page(status(make_status(unknown_lb, gate=gate)), WIDE_TERMINAL))
+    assert f"[{headline_word}]" in page
     assert "1, health unknown" in page
     assert "? of 1" in page
     assert "0 of 1 up" not in page
 
 
 @pytest.mark.parametrize(
-    ("primary", "reason"),
+    ("primary_state", "reason"),
     [
         ("up", "standby (priority 1); priority 0 is active"),
         ("down", "up but not published; see dnslbctl why www.example.org"),
     ],
 )
-def test_healthy_endpoint_outside_dns_shows_the_real_reason(primary: Any, reason: str) -> None:
-    first = ep("tcp://192.0.2.1:80", primary, published=True)
-    rows = endpoints(make_status(lb("www.example.org", first, ep("tcp://192.0.2.2:80"))))
+def test_healthy_endpoint_outside_dns_shows_the_real_reason(
+    primary_state: Any, reason: str
+) -> None:
+    primary_endpoint = ep("tcp://192.0.2.1:80", primary_state, published=True)
+    rows = endpoints(make_status(lb("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80"))))
     rows[1].update(priority=1, published=False)
-    if primary == "up":
+    if primary_state == "up":
         rows[1]["omission"] = "standby (priority 1)"
-    pipe = Terminal(width=None, colour=False, unicode=True)
-    assert endpoints_page(rows, AT, pipe)[-1].endswith(reason)
-    assert endpoints_page(rows[1:], AT, pipe, unfiltered=rows)[-1].endswith(reason)
+    terminal = Terminal(width=None, colour=False, unicode=True)
+    assert endpoints_page(rows, NOW_TIMESTAMP, terminal)[-1].endswith(reason)
+    assert endpoints_page(rows[1:], NOW_TIMESTAMP, terminal, all_endpoints=rows)[-1].endswith(
+        reason
+    )
 
 
 def test_failing_check_sorts_first_while_health_is_unknown() -> None:
-    both = (ep(f"tcp://192.0.2.{n}:80", "unknown") for n in (1, 2))
-    rows = endpoints(make_status(lb("www.example.org", *both)))
+    endpoint_views = (ep(f"tcp://192.0.2.{n}:80", "unknown") for n in (1, 2))
+    rows = endpoints(make_status(lb("www.example.org", *endpoint_views)))
     rows[1]["votes"] = {"a1": {"vote": "down"}}
-    assert [one["address"] for one in sort_endpoints(rows, ["state"])] == ["192.0.2.2", "192.0.2.1"]
+    assert [endpoint["address"] for endpoint in sort_endpoints(rows, ["state"])] == [
+        "192.0.2.2",
+        "192.0.2.1",
+    ]
 
 
 @pytest.mark.parametrize(("seconds", "text"), [(7195, "1h59m"), (299, "4m59s"), (5.5, "5s")])
@@ -245,21 +301,31 @@ def test_time_left_is_not_rounded_down_by_a_whole_unit(seconds: float, text: str
 
 
 @pytest.mark.parametrize(
-    ("blocked", "expected"),
+    ("blocked_name", "expected"),
     [("www.example.org", ["CANNOT FAIL OVER: denied; grant it"]), ("api.example.org", [])],
 )
-def test_why_shows_the_blockers_of_its_name(blocked: str, expected: list[str]) -> None:
-    blockers = {RRsetKey(blocked, rtype): Blocker("denied", "grant it") for rtype in ("A", "AAAA")}
-    of = replace(TROUBLE, zones={"example.org": replace(ANSWERED, blockers=blockers)})
-    shown = why_page(why_message(of, of.loadbalancers["www.example.org"], NOW), AT, WIDE)
-    assert [line for line in shown if "FAIL OVER" in line] == expected
+def test_why_shows_the_blockers_of_its_name(blocked_name: str, expected: list[str]) -> None:
+    blockers = {
+        RRsetKey(blocked_name, rtype): Blocker("denied", "grant it") for rtype in ("A", "AAAA")
+    }
+    blocked_status = replace(
+        TROUBLED_STATUS, zones={"example.org": replace(VERIFIED_ZONE, blockers=blockers)}
+    )
+    lines = why_page(
+        why_message(blocked_status, blocked_status.loadbalancers["www.example.org"], NOW),
+        NOW_TIMESTAMP,
+        WIDE_TERMINAL,
+    )
+    assert [line for line in lines if "FAIL OVER" in line] == expected
 
 
-@pytest.mark.parametrize(("ttl_before", "shown"), [(60, "zone serial only"), (300, "ttl 60")])
-def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, shown: str) -> None:
+@pytest.mark.parametrize(
+    ("ttl_before", "expected_text"), [(60, "zone serial only"), (300, "ttl 60")]
+)
+def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, expected_text: str) -> None:
     view = change(before=("192.0.2.1",), cause="drift", ttl_before=ttl_before)
-    _, line = changes_page([serializers.change_message(view)], AT, WIDE)
-    assert shown in line
+    _, line = changes_page([serializers.change_message(view)], NOW_TIMESTAMP, WIDE_TERMINAL)
+    assert expected_text in line
 
 
 def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
@@ -267,51 +333,62 @@ def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
     monitor = replace(view.endpoint.monitor, service="mysql")
     view = view._replace(endpoint=replace(view.endpoint, monitor=monitor))
     status = make_status(lb("db.example.org", view))
-    plain, named = (
-        json.loads(b"".join(endpoint_chunks(status, NOW, services=services)))[0]
-        for services in (False, True)
+    without_service, with_service = (
+        json.loads(b"".join(endpoint_chunks(status, NOW, services=include_services)))[0]
+        for include_services in (False, True)
     )
-    assert named == {**plain, "service": "mysql"}
-    assert "service" not in plain
-    assert check_url(named) == "mysql://192.0.2.1:3306"
+    assert with_service == {**without_service, "service": "mysql"}
+    assert "service" not in without_service
+    assert check_url(with_service) == "mysql://192.0.2.1:3306"
 
 
 def test_override_target_is_the_label_or_the_subject_from_an_older_daemon() -> None:
-    order: Any = {"subject": "tcp://192.0.2.7:80"}
-    assert override_target(order) == "tcp://192.0.2.7:80"
-    assert override_target({**order, "label": "192.0.2.7"}) == "192.0.2.7"
+    override: Any = {"subject": "tcp://192.0.2.7:80"}
+    assert override_target(override) == "tcp://192.0.2.7:80"
+    assert override_target({**override, "label": "192.0.2.7"}) == "192.0.2.7"
 
 
 def test_voter_that_has_not_responded_since_the_election_degrades_the_headline() -> None:
     status: Any = serializers.status_message(
-        INFO, make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))), ALONE, NOW
+        INSTANCE_INFO,
+        make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))),
+        SINGLETON_CLUSTER,
+        NOW,
     )
     status["election"] = "raft"
     voter: Any = {"id": "c", "self": False, "suffrage": "voter"}
-    assert headline(status, [voter]).word == "HEALTHY", "older daemons omit `reached`"
+    assert headline(status, [voter]).label == "HEALTHY", "older daemons omit `reached`"
     voter["reached"] = None
-    assert headline(status, [voter]).word == "DEGRADED"
+    assert headline(status, [voter]).label == "DEGRADED"
 
 
 def test_refused_change_is_listed_once_with_its_error_below() -> None:
-    why = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
-    failed = next(one for one in why["changes"] if one["state"] == "failed")
-    failed["reason"] = "withdraws 192.0.2.2: 1 of 2 addresses healthy"
-    changes: Any = [{**failed, "state": "pending"}, failed]
-    page = " ".join(" ".join(changes_page(changes, AT, WIDE)).split())
+    explanation = why_message(
+        TROUBLED_STATUS, TROUBLED_STATUS.loadbalancers["www.example.org"], NOW
+    )
+    failed_change = next(entry for entry in explanation["changes"] if entry["state"] == "failed")
+    failed_change["reason"] = "withdraws 192.0.2.2: 1 of 2 addresses healthy"
+    changes: Any = [{**failed_change, "state": "pending"}, failed_change]
+    page = " ".join(" ".join(changes_page(changes, NOW_TIMESTAMP, WIDE_TERMINAL)).split())
     assert page.count("192.0.2.2") == page.count("the provider refuses the key") == 1
     assert "pending" in page
-    assert "refuses" not in str(changes_page(changes, AT, WIDE, ["the provider refuses the key"]))
+    assert "refuses" not in str(
+        changes_page(changes, NOW_TIMESTAMP, WIDE_TERMINAL, ["the provider refuses the key"])
+    )
 
 
 def test_empty_period_mentions_older_unfinished_changes() -> None:
-    assert "2 older changes are still pending or held" in no_changes_in_period(status(TROUBLE))
+    assert "2 older changes are still pending or held" in no_changes_in_period(
+        status(TROUBLED_STATUS)
+    )
 
 
 def test_rejected_change_is_not_offered_for_rejection_again() -> None:
-    held = serializers.change_message(replace(TROUBLE.changes[0], state="held"))
-    page = " ".join(changes_page([held], to_time(WALL), WIDE, rejected={held["id"]}))
-    assert f"dnslbctl approve {held['id']}" in page
+    held_change = serializers.change_message(replace(TROUBLED_STATUS.changes[0], state="held"))
+    page = " ".join(
+        changes_page([held_change], to_time(NOW_WALL), WIDE_TERMINAL, rejected={held_change["id"]})
+    )
+    assert f"dnslbctl approve {held_change['id']}" in page
     assert "rejected" in page
     assert "dnslbctl drop" not in page
 
@@ -321,123 +398,154 @@ def test_rejected_change_is_not_offered_for_rejection_again() -> None:
     [("server-silent", " (see the alert above)"), ("zone-errors", ": it refused")],
 )
 def test_zone_row_omits_an_error_that_its_root_cause_shows(cause: str, ending: str) -> None:
-    zone = replace(ANSWERED, error="it refused", failures=2)
-    shown = status(make_status(zones={zone.name: zone}))
-    root = {"severity": "critical", "since": shown["at"], "sentence": "", "next": "", "about": {}}
-    shown["attention"] = [
-        {**root, "kind": cause, "subject": "cause"},
-        {**root, "kind": "zone-error", "subject": zone.name, "part_of": "cause"},
+    zone = replace(VERIFIED_ZONE, error="it refused", failures=2)
+    status_json = status(make_status(zones={zone.name: zone}))
+    root_cause = {
+        "severity": "critical",
+        "since": status_json["at"],
+        "sentence": "",
+        "next": "",
+        "about": {},
+    }
+    status_json["attention"] = [
+        {**root_cause, "kind": cause, "subject": "cause"},
+        {**root_cause, "kind": "zone-error", "subject": zone.name, "part_of": "cause"},
     ]
     assert f"the last 2 attempts failed{ending}" in " ".join(
-        " ".join(status_page(shown, WIDE)).split()
+        " ".join(status_page(status_json, WIDE_TERMINAL)).split()
     )
 
 
 def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> None:
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
     www = replace(www, state="degraded", desired=("192.0.2.1",))
-    shown = status(make_status(www, zones={www.zone: ANSWERED}))
-    assert "failover is blocked for 1 name" in _status_text(shown)
-    del shown["withdrawing"]
-    assert "none pending" in _status_text(shown), "an older daemon"
-    shown["zones"][0]["error"] = "connection refused"
-    assert "blocked for www.example.org by a provider error" in _status_text(shown)
-    alert = {"severity": "critical", "since": shown["at"], "sentence": "", "next": "", "about": {}}
-    shown["attention"] = [
+    status_json = status(make_status(www, zones={www.zone: VERIFIED_ZONE}))
+    assert "failover is blocked for 1 name" in _status_text(status_json)
+    del status_json["withdrawing"]
+    assert "none pending" in _status_text(status_json), "an older daemon"
+    status_json["zones"][0]["error"] = "connection refused"
+    assert "blocked for www.example.org by a provider error" in _status_text(status_json)
+    alert = {
+        "severity": "critical",
+        "since": status_json["at"],
+        "sentence": "",
+        "next": "",
+        "about": {},
+    }
+    status_json["attention"] = [
         {**alert, "kind": "server-silent", "subject": "the DNS server"},
         {**alert, "kind": "zone-error", "subject": www.zone, "part_of": "the DNS server"},
     ]
-    assert "www.example.org because the DNS server is unreachable" in _status_text(shown)
+    assert "www.example.org because the DNS server is unreachable" in _status_text(status_json)
 
 
 def test_rejected_change_is_not_counted_as_held_for_approval() -> None:
-    shown = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
-    alert = {"severity": "info", "since": shown["at"], "sentence": "", "next": "", "about": {}}
-    shown["attention"] = [{**alert, "kind": "dropped", "subject": "5f1c9a02"}]
-    shown["held_changes"] = 1
-    assert "changes 1 rejected;" in _status_text(shown)
-    shown["held_changes"] = 3
-    assert "changes 2 held for approval, 1 rejected;" in _status_text(shown)
+    status_json = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    alert = {
+        "severity": "info",
+        "since": status_json["at"],
+        "sentence": "",
+        "next": "",
+        "about": {},
+    }
+    status_json["attention"] = [{**alert, "kind": "dropped", "subject": "5f1c9a02"}]
+    status_json["held_changes"] = 1
+    assert "changes 1 rejected;" in _status_text(status_json)
+    status_json["held_changes"] = 3
+    assert "changes 2 held for approval, 1 rejected;" in _status_text(status_json)
 
 
 def test_rejected_changes_beyond_the_alert_limit_are_not_counted_as_held() -> None:
-    shown = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
-    alert = {"severity": "info", "since": shown["at"], "sentence": "", "next": "", "about": {}}
-    subjects = [*(f"{number:08x}" for number in range(100)), MORE]
-    shown["attention"] = [{**alert, "kind": "dropped", "subject": one} for one in subjects]
-    shown["held_changes"] = 500
-    assert "changes 500 rejected;" in _status_text(shown)
-    shown["attention"].append({**alert, "kind": "held-withdrawal", "subject": "5f1c9a02"})
-    assert "changes 1 held for approval, 499 rejected;" in _status_text(shown)
-    shown["attention"].append({**alert, "kind": "held-withdrawal", "subject": MORE})
-    assert "changes 500 held for approval;" in _status_text(shown)
+    status_json = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    alert = {
+        "severity": "info",
+        "since": status_json["at"],
+        "sentence": "",
+        "next": "",
+        "about": {},
+    }
+    subjects = [*(f"{index:08x}" for index in range(100)), MORE]
+    status_json["attention"] = [
+        {**alert, "kind": "dropped", "subject": subject} for subject in subjects
+    ]
+    status_json["held_changes"] = 500
+    assert "changes 500 rejected;" in _status_text(status_json)
+    status_json["attention"].append({**alert, "kind": "held-withdrawal", "subject": "5f1c9a02"})
+    assert "changes 1 held for approval, 499 rejected;" in _status_text(status_json)
+    status_json["attention"].append({**alert, "kind": "held-withdrawal", "subject": MORE})
+    assert "changes 500 held for approval;" in _status_text(status_json)
 
 
-def _status_text(shown: Any) -> str:
-    return " ".join(" ".join(status_page(shown, WIDE)).split())
+def _status_text(status_json: Any) -> str:
+    return " ".join(" ".join(status_page(status_json, WIDE_TERMINAL)).split())
 
 
 @pytest.mark.parametrize("sample", SAMPLES)
 def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(sample: str) -> None:
-    shown = status(SAMPLES[sample].status)
+    status_json = status(SAMPLES[sample].status)
     for key in ("dns", "dead_in_dns", "asked_zones", "overrides", "overrides_total"):
-        del shown[key]
-    for alert in shown["attention"]:
+        del status_json[key]
+    for alert in status_json["attention"]:
         del alert["about"], alert["part_of"]
-    page = status_page(shown, WIDE)
+    page = status_page(status_json, WIDE_TERMINAL)
     assert page[0].startswith("dnslb here  [")
-    assert check_page(shown, WIDE)
+    assert check_page(status_json, WIDE_TERMINAL)
 
 
 def test_last_write_shows_the_propagation_time_without_earlier_delays() -> None:
-    delayed = change(
-        state="published", created_wall=WALL - 21, applied_wall=WALL - 1, published_wall=WALL - 0.75
+    delayed_change = change(
+        state="published",
+        created_wall=NOW_WALL - 21,
+        applied_wall=NOW_WALL - 1,
+        published_wall=NOW_WALL - 0.75,
     )
-    line = last_write([serializers.change_message(delayed)], lambda _: "1s")
+    line = last_write([serializers.change_message(delayed_change)], lambda _: "1s")
     assert text_of(line) == "1s ago: www.example.org A, published 0.25 s later"
 
 
 def test_headline_gives_the_reason_for_unknown_health_if_the_names_share_one() -> None:
-    why = "waiting 3 s for the addresses to stay up (up-after)"
-    shown = status(SAMPLES["well"].status)
-    waiting = {"name": "a.org", "state": "unknown", "sentence": why, "frozen": None}
-    shown["loadbalancers"]["unknown"], shown["troubled"] = 1, [waiting]
-    assert headline(shown) == ("UNVERIFIED", "warn", f"a.org: {why}.")
-    shown["loadbalancers"]["unknown"] = 2
-    assert headline(shown).detail == "2 names are not known to be healthy; see below."
-    shown["troubled"].append(waiting | {"name": "b.org"})
-    assert headline(shown).detail == f"For 2 names: {why}."
+    reason = "waiting 3 s for the addresses to stay up (up-after)"
+    status_json = status(SAMPLES["well"].status)
+    waiting_lb = {"name": "a.org", "state": "unknown", "sentence": reason, "frozen": None}
+    status_json["loadbalancers"]["unknown"], status_json["troubled"] = 1, [waiting_lb]
+    assert headline(status_json) == ("UNVERIFIED", "warn", f"a.org: {reason}.")
+    status_json["loadbalancers"]["unknown"] = 2
+    assert headline(status_json).detail == "2 names are not known to be healthy; see below."
+    status_json["troubled"].append(waiting_lb | {"name": "b.org"})
+    assert headline(status_json).detail == f"For 2 names: {reason}."
 
 
 def test_health_event_names_its_load_balancer() -> None:
     message = "tcp://192.0.2.1:80: health check passed"
-    event = {"at": AT, "kind": "verdict", "message": message, "lb": "www.example.org"}
-    assert event_line(event, AT, WIDE).endswith(f"  www.example.org endpoint {message}")
+    event = {"at": NOW_TIMESTAMP, "kind": "verdict", "message": message, "lb": "www.example.org"}
+    assert event_line(event, NOW_TIMESTAMP, WIDE_TERMINAL).endswith(
+        f"  www.example.org endpoint {message}"
+    )
 
 
 def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
-    old = lb("www.example.org", ep("tcp://192.0.2.1:80"), published=("192.0.2.9",))
-    held = change(state="held", before=("192.0.2.9",), after=("192.0.2.1",))
-    shown = status(make_status(old, changes=(held,)))
+    outdated_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), published=("192.0.2.9",))
+    held_change = change(state="held", before=("192.0.2.9",), after=("192.0.2.1",))
+    status_json = status(make_status(outdated_lb, changes=(held_change,)))
     page = status_page(
-        shown,
+        status_json,
         Terminal(width=200, colour=False, unicode=True),
         (),
-        [serializers.change_message(held)],
+        [serializers.change_message(held_change)],
     )
     rows = [" ".join(line.split()) for line in page]
     assert "names 1 healthy; www.example.org has a change awaiting approval" in rows
     assert "endpoints 1 of 1 up" in rows
-    (records,) = (one for one in rows if one.startswith("records "))
+    (records,) = (row_text for row_text in rows if row_text.startswith("records "))
     assert records.endswith("; approval would add 192.0.2.1 and withdraw 192.0.2.9")
 
 
 def test_status_calls_a_rejected_change_rejected() -> None:
-    www, held = lb("www.example.org", ep("tcp://192.0.2.1:80")), change(state="held")
-    shown = status(make_status(www, changes=(held,)))
-    rejection = {**status()["attention"][0], "kind": "dropped", "subject": held.id}
-    shown["attention"] = [rejection]
-    page = status_page(shown, WIDE, (), [serializers.change_message(held)])
+    www, held_change = lb("www.example.org", ep("tcp://192.0.2.1:80")), change(state="held")
+    status_json = status(make_status(www, changes=(held_change,)))
+    rejection = {**status()["attention"][0], "kind": "dropped", "subject": held_change.id}
+    status_json["attention"] = [rejection]
+    page = status_page(status_json, WIDE_TERMINAL, (), [serializers.change_message(held_change)])
     assert "1 healthy; www.example.org has a rejected change" in "\n".join(page)
 
 
@@ -450,31 +558,33 @@ def test_status_calls_a_rejected_change_rejected() -> None:
 )
 def test_endpoint_about_to_be_published_is_not_shown_as_a_fault(state: str, reason: str) -> None:
     rows = endpoints(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", published=False))))
-    adds = serializers.change_message(change(state=state, before=(), after=("192.0.2.1",)))
-    pipe = Terminal(width=None, colour=False, unicode=True)
-    assert endpoints_page(rows, AT, pipe, changes=[adds])[-1].endswith(reason)
+    adding_change = serializers.change_message(change(state=state, before=(), after=("192.0.2.1",)))
+    piped_terminal = Terminal(width=None, colour=False, unicode=True)
+    assert endpoints_page(rows, NOW_TIMESTAMP, piped_terminal, changes=[adding_change])[
+        -1
+    ].endswith(reason)
 
 
 def test_headline_blames_a_name_server_only_if_one_is_known_to_lag() -> None:
-    shown = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
-    shown["dns"] = "unanswered"
-    assert headline(shown).detail.endswith("not yet verified on all name servers.")
-    shown["zones"][0]["lagging"] = [{"server": "192.0.2.53:53"}]
-    assert headline(shown).detail.endswith("a name server does not return the records yet.")
+    status_json = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    status_json["dns"] = "unanswered"
+    assert headline(status_json).detail.endswith("not yet verified on all name servers.")
+    status_json["zones"][0]["lagging"] = [{"server": "192.0.2.53:53"}]
+    assert headline(status_json).detail.endswith("a name server does not return the records yet.")
 
 
 def test_endpoint_count_does_not_imply_that_the_others_are_unknown() -> None:
-    both = ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")
-    shown = status(make_status(lb("www.example.org", *both, state="unknown")))
-    assert "1 of 2 up, 1 down or unknown" in "\n".join(status_page(shown, WIDE))
+    endpoint_views = ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")
+    status_json = status(make_status(lb("www.example.org", *endpoint_views, state="unknown")))
+    assert "1 of 2 up, 1 down or unknown" in "\n".join(status_page(status_json, WIDE_TERMINAL))
 
 
 def test_why_and_the_console_name_the_declaring_objects() -> None:
     origins = (("Ingress shop/web", "k8s://*/ingresses"), ("", "/names.json"))
-    view = replace(TROUBLE.loadbalancers["www.example.org"], declared_by=origins)
-    shown = why_page(why_message(TROUBLE, view, NOW), AT, WIDE)
-    place = shown.index("declared by  Ingress shop/web in k8s://*/ingresses")
-    assert shown[place + 1].strip() == "/names.json"
+    view = replace(TROUBLED_STATUS.loadbalancers["www.example.org"], declared_by=origins)
+    page_lines = why_page(why_message(TROUBLED_STATUS, view, NOW), NOW_TIMESTAMP, WIDE_TERMINAL)
+    line_index = page_lines.index("declared by  Ingress shop/web in k8s://*/ingresses")
+    assert page_lines[line_index + 1].strip() == "/names.json"
     model = BalancerModel(view.name, serializers.watch_lb_fields(view), [])
-    lines = map(text_of, balancer_lines(model, (), RenderContext(WIDE)))
+    lines = map(text_of, balancer_lines(model, (), RenderContext(WIDE_TERMINAL)))
     assert "declared by  Ingress shop/web in k8s://*/ingresses, /names.json" in lines

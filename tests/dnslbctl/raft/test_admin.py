@@ -16,43 +16,43 @@ from dnslb.cli.certificates.ca import CertificateRequest
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles
-from dnslbctl.raft.admin import quoted, to_snake
-from tests.dnslbctl.members import CliRunner, Member, Pki, options, running
+from dnslbctl.raft.admin import quote, to_snake
+from tests.dnslbctl.members import CliRunner, Member, Pki, options, running_members
 from tests.doubles.operations import FakeOperations, make_status
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.ports import free_port
 
-ROOT = Path(__file__).resolve().parents[3]
+REPO_ROOT = Path(__file__).resolve().parents[3]
 SERVERS = [
     {"suffrage": "VOTER", "id": "a", "address": "a:3648"},
     {"suffrage": "NONVOTER", "id": "b", "address": "b:3648"},
 ]
 
 
-def logged(text: str) -> str:
+def normalized_log(text: str) -> str:
     """Messages without their times, which each must have; tokens are replaced."""
     parts = re.split(r"(?m)^\d{4}/\d\d/\d\d \d\d:\d\d:\d\d ", text)
     assert parts[0] == ""
     return re.sub(r'"[0-9a-f]{40}"', "TOKEN", "".join(parts))
 
 
-def answer(member: Member, **values: Any) -> None:
-    member.shown.cluster_answer = ClusterReply(("for people",), values)
+def set_cluster_reply(member: Member, **values: Any) -> None:
+    member.fake_ops.cluster_reply = ClusterReply(("for people",), values)
 
 
 def test_membership_change_is_logged_as_two_calls_like_the_original(
     plain: Member, cli: CliRunner
 ) -> None:
-    answer(plain, index=3)
+    set_cluster_reply(plain, index=3)
     code, out, err = cli.raftadmin(plain.address, "add_voter", "b", "b:3648", "0")
     assert (code, out) == (0, "for people\n")
-    assert logged(err) == (
+    assert normalized_log(err) == (
         'Invoking AddVoter(id:  "b"\naddress:  "b:3648"\n)\n'
         "Response: operation_token:  TOKEN\n"
         "Invoking Await(operation_token:  TOKEN\n)\n"
         "Response: index:  3\n"
     )
-    (command,) = plain.shown.cluster_commands
+    (command,) = plain.fake_ops.cluster_commands
     assert (command.name, command.arguments) == ("add_voter", ("b", "b:3648", "0"))
 
 
@@ -86,35 +86,35 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
 def test_responses_are_logged_in_the_original_format(
     plain: Member, cli: CliRunner, command: str, values: dict[str, Any], response: str
 ) -> None:
-    answer(plain, **values)
+    set_cluster_reply(plain, **values)
     code, out, err = cli.raftadmin(plain.address, *command.split())
     assert (code, out) == (0, "for people\n")
-    assert logged(err).partition("Response: ")[2] == response
+    assert normalized_log(err).partition("Response: ")[2] == response
 
 
 @pytest.mark.parametrize("refusal", [CommandRefused("b does not lead."), NoLeader("none leads")])
 def test_refusal_is_logged_in_the_response_error_field(
     plain: Member, cli: CliRunner, refusal: CommandRefused
 ) -> None:
-    plain.shown.cluster_answer = refusal
+    plain.fake_ops.cluster_reply = refusal
     code, out, err = cli.raftadmin(plain.address, "remove_server", "b", "0")
     assert (code, out) == (0, "")
-    assert logged(err).endswith(f'Response: error:  "{refusal}"\n')
+    assert normalized_log(err).endswith(f'Response: error:  "{refusal}"\n')
     # There is no response that could report it.
     code, out, err = cli.raftadmin(plain.address, "last_contact")
     assert (code, out) == (1, "")
-    assert logged(err).endswith(f"rpc error: {refusal}\n")
+    assert normalized_log(err).endswith(f"rpc error: {refusal}\n")
 
 
 def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
     pki = Pki(tmp_path / "pki")
-    viewer = options(pki.issue(CertificateRequest("eve", "viewer")))
+    viewer_options = options(pki.issue(CertificateRequest("eve", "viewer")))
     files: TlsFiles = pki.member("fra-1")
-    member = Member(tmp_path / "s", files, shown=FakeOperations(make_status()))
-    with running(member):
-        answer(member, id="fra-1", address="fra-1:3648")
-        assert cli.raftadmin(*viewer, member.address, "leader")[0] == 0
-        code, _, err = cli.raftadmin(*viewer, member.address, "shutdown")
+    member = Member(tmp_path / "s", files, fake_ops=FakeOperations(make_status()))
+    with running_members(member):
+        set_cluster_reply(member, id="fra-1", address="fra-1:3648")
+        assert cli.raftadmin(*viewer_options, member.address, "leader")[0] == 0
+        code, _, err = cli.raftadmin(*viewer_options, member.address, "shutdown")
         assert code == 1
         assert "rpc error: 'eve' at 127.0.0.1:" in err
         # Without a certificate nothing is waited for either.
@@ -122,24 +122,24 @@ def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
 
 
 def test_leader_json_and_async_options_are_supported(plain: Member, cli: CliRunner) -> None:
-    answer(plain, id="a", address="a:3648")
-    multi = f"multi:///{plain.address}"
-    for words in (
-        ("--leader", multi),
+    set_cluster_reply(plain, id="a", address="a:3648")
+    multi_address = f"multi:///{plain.address}"
+    for args in (
+        ("--leader", multi_address),
         ("-leader", "--health_check_service", "Example", plain.address),
-        ("-leader=true", "-health_check_service=quis.RaftLeader", multi),
+        ("-leader=true", "-health_check_service=quis.RaftLeader", multi_address),
         ("-leader=false", "--", plain.address),
     ):
-        assert cli.raftadmin(*words, "leader")[0] == 0
+        assert cli.raftadmin(*args, "leader")[0] == 0
     code, out, err = cli.raftadmin("-json", plain.address, "leader")
     assert (code, json.loads(out), err) == (0, {"id": "a", "address": "a:3648"}, "")
-    answer(plain, operation_token="4a86")
+    set_cluster_reply(plain, operation_token="4a86")
     _, _, err = cli.raftadmin("-async", plain.address, "barrier")
-    assert logged(err) == 'Invoking Barrier()\nResponse: operation_token:  "4a86"\n'
+    assert normalized_log(err) == 'Invoking Barrier()\nResponse: operation_token:  "4a86"\n'
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "said"),
+    ("command_line", "code", "expected_error"),
     [
         ("", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
         ("a:1", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
@@ -155,25 +155,25 @@ def test_leader_json_and_async_options_are_supported(plain: Member, cli: CliRunn
     ],
 )
 def test_invalid_arguments_give_an_error_and_exit_code(
-    words: str, code: int, said: str, cli: CliRunner
+    command_line: str, code: int, expected_error: str, cli: CliRunner
 ) -> None:
-    found, out, err = cli.raftadmin(*words.split())
-    assert (found, out) == (code, "")
-    assert logged(err).startswith(said)
+    actual_code, out, err = cli.raftadmin(*command_line.split())
+    assert (actual_code, out) == (code, "")
+    assert normalized_log(err).startswith(expected_error)
 
 
 def test_command_names_are_normalized_and_strings_quoted() -> None:
-    for word in ("AddVoter", "add_voter", "add-voter", "addVoter", "add.voter"):
-        assert to_snake(word) == "add_voter"
-    assert quoted('a "b"\\\n\x01é') == '"a \\"b\\"\\\\\\n\\u0001é"'
+    for spelling in ("AddVoter", "add_voter", "add-voter", "addVoter", "add.voter"):
+        assert to_snake(spelling) == "add_voter"
+    assert quote('a "b"\\\n\x01é') == '"a \\"b\\"\\\\\\n\\u0001é"'
 
 
-RAFTADMIN = """
+RAFTADMIN_FUNCTION = """
 set -e
 raftadmin() { "$PYTHON" -c 'import sys; from dnslbctl.__main__ import raftadmin as run
 sys.exit(run())' "$@"; }
 """
-SCRIPT = f"""{RAFTADMIN}
+SCRIPT = f"""{RAFTADMIN_FUNCTION}
 raftadmin $A add_voter nodeB $B 0 2>&1 | grep --line-buffered -o -e Waiting -e 'Response: index: *3'
 raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 """
@@ -181,58 +181,67 @@ raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 
 def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     """The commands in the Go program's README."""
-    member = Member(tmp_path / "s", shown=FakeOperations(make_status()), port=free_port())
-    answer(member, index=3)
-    where = {"A": member.address, "B": "127.0.0.1:2", "C": "127.0.0.1:3", "PYTHON": sys.executable}
+    member = Member(tmp_path / "s", fake_ops=FakeOperations(make_status()), port=free_port())
+    set_cluster_reply(member, index=3)
+    variables = {
+        "A": member.address,
+        "B": "127.0.0.1:2",
+        "C": "127.0.0.1:3",
+        "PYTHON": sys.executable,
+    }
     script = subprocess.Popen(
         ["bash", "-c", SCRIPT],
-        env={**os.environ, **where, "PYTHONPATH": str(ROOT)},
+        env={**os.environ, **variables, "PYTHONPATH": str(REPO_ROOT)},
         stdout=subprocess.PIPE,
         text=True,
     )
     assert script.stdout is not None
     assert script.stdout.readline() == "Waiting\n"
-    with running(member):
-        out, _ = script.communicate(timeout=PATIENCE_S)
+    with running_members(member):
+        out, _ = script.communicate(timeout=WAIT_TIMEOUT_S)
     assert (script.returncode, out) == (0, "Response: index:  3\n2\n")
 
 
 @pytest.mark.parametrize(
-    ("redirection", "times"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
+    ("redirection", "expected_count"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
 )
 def test_response_appears_once_when_stdout_and_stderr_are_merged(
-    plain: Member, tmp_path: Path, redirection: str, times: int
+    plain: Member, tmp_path: Path, redirection: str, expected_count: int
 ) -> None:
-    answer(plain, id="a", address="a:3648")
+    set_cluster_reply(plain, id="a", address="a:3648")
     out = subprocess.run(
-        ["bash", "-c", f"{RAFTADMIN} raftadmin {plain.address} leader {redirection}"],
+        ["bash", "-c", f"{RAFTADMIN_FUNCTION} raftadmin {plain.address} leader {redirection}"],
         cwd=tmp_path,
-        env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(ROOT)},
+        env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(REPO_ROOT)},
         stdout=subprocess.PIPE,
         text=True,
-        timeout=PATIENCE_S,
+        timeout=WAIT_TIMEOUT_S,
         check=True,
     ).stdout
-    assert out.count("for people") == times
-    assert out.count('Response: address:  "a:3648"') == 1 - times
+    assert out.count("for people") == expected_count
+    assert out.count('Response: address:  "a:3648"') == 1 - expected_count
 
 
 def test_waiting_for_a_member_ends_at_the_timeout(cli: CliRunner) -> None:
-    nobody = f"127.0.0.1:{free_port()}"
-    for words, refused, advice in (
-        ((nobody,), f"connection refused at {nobody}", "Only Raft members"),
-        (("-leader", nobody), f"{nobody}: connection refused", "their Raft addresses"),
+    closed_address = f"127.0.0.1:{free_port()}"
+    for args, expected_error, advice in (
+        ((closed_address,), f"connection refused at {closed_address}", "Only Raft members"),
+        (
+            ("-leader", closed_address),
+            f"{closed_address}: connection refused",
+            "their Raft addresses",
+        ),
     ):
-        code, _, err = cli.raftadmin("-timeout", "1", *words, "leader")
+        code, _, err = cli.raftadmin("-timeout", "1", *args, "leader")
         assert code == 1
-        assert logged(err).startswith("Waiting: cannot reach ")
-        assert refused in err
+        assert normalized_log(err).startswith("Waiting: cannot reach ")
+        assert expected_error in err
         assert err.count(advice) == 1
 
 
-@pytest.mark.parametrize("words", ["--help", "-leader -h"])
-def test_help_prints_the_usage_on_standard_error(words: str, cli: CliRunner) -> None:
-    code, out, err = cli.raftadmin(*words.split())
+@pytest.mark.parametrize("command_line", ["--help", "-leader -h"])
+def test_help_prints_the_usage_on_standard_error(command_line: str, cli: CliRunner) -> None:
+    code, out, err = cli.raftadmin(*command_line.split())
     assert (code, out) == (2, "")
     assert err.startswith("Usage: raftadmin [options] <host:port> <command> <args...>\n")
     assert "  add_voter ID ADDRESS PREVIOUS_INDEX\n" in err

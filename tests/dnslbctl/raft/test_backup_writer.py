@@ -14,8 +14,10 @@ from dnslb.model.state.stored_state import StoredState
 from dnslbctl.client import Failed
 from dnslbctl.raft import backup_writer as raft_backup_writer
 
-EMPTY = to_bytes(SavedState()).decode()
-PAUSED = to_bytes(SavedState(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))).decode()
+EMPTY_SNAPSHOT = to_bytes(SavedState()).decode()
+PAUSED_SNAPSHOT = to_bytes(
+    SavedState(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))
+).decode()
 
 
 @pytest.fixture
@@ -24,17 +26,20 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "backup"
 
 
-@pytest.mark.parametrize("stale", [None, "no leader is known"])
-def test_file_is_replaced_and_staleness_is_returned(file: Path, stale: str | None) -> None:
-    assert raft_backup_writer.save(str(file), {"snapshot": PAUSED, "stale": stale}) == stale
-    assert (file.read_text(), os.listdir(file.parent)) == (PAUSED, ["backup"])
+@pytest.mark.parametrize("stale_reason", [None, "no leader is known"])
+def test_file_is_replaced_and_staleness_is_returned(file: Path, stale_reason: str | None) -> None:
+    assert (
+        raft_backup_writer.save(str(file), {"snapshot": PAUSED_SNAPSHOT, "stale": stale_reason})
+        == stale_reason
+    )
+    assert (file.read_text(), os.listdir(file.parent)) == (PAUSED_SNAPSHOT, ["backup"])
 
 
 def test_snapshot_of_an_older_release_may_be_stale(file: Path) -> None:
-    assert raft_backup_writer.save(str(file), {"snapshot": PAUSED})
+    assert raft_backup_writer.save(str(file), {"snapshot": PAUSED_SNAPSHOT})
 
 
-@pytest.mark.parametrize("text", [EMPTY, "", PAUSED[:-20], None])
+@pytest.mark.parametrize("text", [EMPTY_SNAPSHOT, "", PAUSED_SNAPSHOT[:-20], None])
 def test_empty_or_damaged_snapshot_is_refused(file: Path, text: str | None) -> None:
     with pytest.raises(Failed, match="is unchanged"):
         raft_backup_writer.save(str(file), {"snapshot": text})
@@ -42,17 +47,17 @@ def test_empty_or_damaged_snapshot_is_refused(file: Path, text: str | None) -> N
 
 
 def test_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(descriptor: int) -> None:
+    def raise_disk_full(descriptor: int) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr(os, "fsync", raise_disk_full)
     with pytest.raises(Failed, match="No space left"):
-        raft_backup_writer.save(str(file), {"snapshot": PAUSED, "stale": None})
+        raft_backup_writer.save(str(file), {"snapshot": PAUSED_SNAPSHOT, "stale": None})
     assert (file.read_text(), os.listdir(file.parent)) == ("good", ["backup"])
 
 
 def test_symbolic_link_stays_and_its_target_is_replaced(file: Path) -> None:
     link = file.with_name("link")
     link.symlink_to(file.name)
-    raft_backup_writer.save(str(link), {"snapshot": PAUSED, "stale": None})
-    assert (link.is_symlink(), file.read_text()) == (True, PAUSED)
+    raft_backup_writer.save(str(link), {"snapshot": PAUSED_SNAPSHOT, "stale": None})
+    assert (link.is_symlink(), file.read_text()) == (True, PAUSED_SNAPSHOT)

@@ -16,36 +16,42 @@ from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints
 from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
 from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.watch_events import snapshot
-from tests.doubles.operations import NOW, WALL, ep, lb, make_status
+from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_status
 
-DRAIN = Override("b.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", WALL, None)
-FORCE = replace(DRAIN, kind="force-up")
+DRAIN = Override("b.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", NOW_WALL, None)
+FORCE_UP = replace(DRAIN, kind="force-up")
 
 
-def at(site: str, url: str, *state: Any, **given: Any) -> Any:
-    view = ep(url, *state, **given)
+def endpoint_at_site(site: str, url: str, *state: Any, **fields: Any) -> Any:
+    view = ep(url, *state, **fields)
     return view._replace(endpoint=replace(view.endpoint, site=site))
 
 
-def crowd() -> Status:
+def sample_status() -> Status:
     return make_status(
-        lb("b.org", at("fra", "tcp://192.0.2.1:80"), at("ham", "tcp://192.0.2.2:80", "down")),
+        lb(
+            "b.org",
+            endpoint_at_site("fra", "tcp://192.0.2.1:80"),
+            endpoint_at_site("ham", "tcp://192.0.2.2:80", "down"),
+        ),
         lb(
             "a.org",
-            at("ham", "tcp://192.0.2.3:80", "down", override=DRAIN, since_wall=WALL - 5),
-            at("fra", "tcp://192.0.2.4:80", "unknown"),
-            ep("tcp://192.0.2.5:80", "up", override=FORCE, since_wall=WALL - 9),
+            endpoint_at_site(
+                "ham", "tcp://192.0.2.3:80", "down", override=DRAIN, since_wall=NOW_WALL - 5
+            ),
+            endpoint_at_site("fra", "tcp://192.0.2.4:80", "unknown"),
+            ep("tcp://192.0.2.5:80", "up", override=FORCE_UP, since_wall=NOW_WALL - 9),
             ep("tcp://192.0.2.6:80", counts_as="dead", published=False),
         ),
     )
 
 
 def endpoints() -> Any:
-    return json.loads(b"".join(endpoint_chunks(crowd(), NOW)))
+    return json.loads(b"".join(endpoint_chunks(sample_status(), NOW)))
 
 
-def numbers(found: Any) -> str:
-    return "".join(endpoint["address"][-1] for endpoint in found)
+def last_digits(endpoint_rows: Any) -> str:
+    return "".join(endpoint["address"][-1] for endpoint in endpoint_rows)
 
 
 @pytest.mark.parametrize(
@@ -64,7 +70,7 @@ def numbers(found: Any) -> str:
 def test_endpoints_are_filtered_by_state_and_site(
     states: list[str], sites: list[str], expected: str
 ) -> None:
-    assert numbers(filter_endpoints(endpoints(), states, sites)) == expected
+    assert last_digits(filter_endpoints(endpoints(), states, sites)) == expected
 
 
 def test_unknown_site_error_lists_the_known_sites() -> None:
@@ -86,22 +92,27 @@ def test_unknown_site_error_lists_the_known_sites() -> None:
     ],
 )
 def test_endpoints_are_sorted_by_the_given_keys(keys: list[str], expected: str) -> None:
-    assert numbers(sort_endpoints(endpoints(), keys)) == expected
+    assert last_digits(sort_endpoints(endpoints(), keys)) == expected
 
 
 def test_down_endpoints_still_in_dns_sort_first() -> None:
-    rows = (ep("tcp://192.0.2.1:80", "down"), ep("tcp://192.0.2.2:80", "down", published=True))
-    found = json.loads(b"".join(endpoint_chunks(make_status(lb("a.org", *rows)), NOW)))
-    assert numbers(sort_endpoints(found, ["state"])) == "21"
+    endpoint_views = (
+        ep("tcp://192.0.2.1:80", "down"),
+        ep("tcp://192.0.2.2:80", "down", published=True),
+    )
+    endpoint_rows = json.loads(
+        b"".join(endpoint_chunks(make_status(lb("a.org", *endpoint_views)), NOW))
+    )
+    assert last_digits(sort_endpoints(endpoint_rows, ["state"])) == "21"
 
 
 def test_the_console_has_the_same_order() -> None:
-    console = ViewModel()
-    console.apply(snapshot(crowd()))
-    for name, balancer in console.lbs.items():
-        here = [one for one in endpoints() if one["lb"] == name]
-        shown = [one["endpoint"] for one in sort_endpoints(here, ["state"])]
-        assert [endpoint for _, endpoint in balancer.ordered] == shown
+    model = ViewModel()
+    model.apply(snapshot(sample_status()))
+    for name, balancer in model.lbs.items():
+        lb_endpoints = [endpoint for endpoint in endpoints() if endpoint["lb"] == name]
+        sorted_urls = [endpoint["endpoint"] for endpoint in sort_endpoints(lb_endpoints, ["state"])]
+        assert [endpoint for _, endpoint in balancer.ordered_keys] == sorted_urls
 
 
 NAMES = ["www.example.org", "api.example.org", "www.example.net", "*.example.org", "webshop.org"]
@@ -131,9 +142,9 @@ def test_a_name_at_several_providers_is_one_name() -> None:
 
 
 def test_ambiguous_substring_error_lists_the_matches() -> None:
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(Refused) as exc_info:
         resolve_partial_name("www", NAMES)
-    assert str(refused.value) == (
+    assert str(exc_info.value) == (
         "www is ambiguous; it matches 2 names:\n  www.example.net\n  www.example.org"
     )
     with pytest.raises(Refused, match=r"(?s)matches 30 names:.*and 10 more"):
@@ -141,11 +152,11 @@ def test_ambiguous_substring_error_lists_the_matches() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "is_one"),
+    ("text", "expected"),
     [
         *[(t, True) for t in ("192.0.2.1", "192.0.2.1:80", "tcp://a:80", "2001:db8::1", "[::1]")],
         *[(t, False) for t in ("www", "www.example.org", "1.example.org", "www.example.org.")],
     ],
 )
-def test_argument_is_classified_as_endpoint_or_name(text: str, is_one: bool) -> None:
-    assert is_endpoint(text) is is_one
+def test_argument_is_classified_as_endpoint_or_name(text: str, expected: bool) -> None:
+    assert is_endpoint(text) is expected

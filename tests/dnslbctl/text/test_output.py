@@ -25,25 +25,25 @@ from dnslbctl.text.output import (
 )
 
 Cell = str | tuple[str, str]
-PIPE = Terminal(width=None, colour=False, unicode=True)
-AT = "2026-01-01T00:00:00Z"
-ANYTHING = st.text()
+PIPED_TERMINAL = Terminal(width=None, colour=False, unicode=True)
+TIMESTAMP = "2026-01-01T00:00:00Z"
+ANY_TEXT = st.text()
 
 
 def terminal(width: int | None = 80, colour: bool = False, unicode: bool = True) -> Terminal:
     return Terminal(width=width, colour=colour, unicode=unicode)
 
 
-@given(ANYTHING)
+@given(ANY_TEXT)
 def test_plain_removes_all_control_characters(text: str) -> None:
-    shown = sanitize(text)
-    assert without_joiners(shown).isprintable()
+    sanitized_text = sanitize(text)
+    assert without_joiners(sanitized_text).isprintable()
     if text.isprintable():
-        assert shown == text
+        assert sanitized_text == text
 
 
 @pytest.mark.parametrize(
-    ("text", "shown"),
+    ("text", "expected"),
     [
         ("\x1b[2J", "\\x1b[2J"),
         ("a\nb", "a\\x0ab"),
@@ -54,8 +54,8 @@ def test_plain_removes_all_control_characters(text: str) -> None:
         (None, "None"),
     ],
 )
-def test_control_characters_are_shown_escaped(text: object, shown: str) -> None:
-    assert sanitize(text) == shown
+def test_control_characters_are_shown_escaped(text: object, expected: str) -> None:
+    assert sanitize(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -79,13 +79,13 @@ def test_latency_is_formatted_in_milliseconds(seconds: float | None, text: str) 
 
 
 def test_ages_expiry_and_clock_times_are_formatted() -> None:
-    assert since("2025-12-31T23:56:00Z", AT) == "4m00s"
-    assert since(None, AT) == "-"
-    assert format_expiry("2026-01-01T01:20:00Z", AT) == "expires in 1h20m"
-    assert format_expiry(None, AT) == "no expiry"
-    assert format_expiry("2025-12-31T00:00:00Z", AT) == "expired, not yet lifted"
-    assert clock("2026-01-01T03:12:07.250Z", AT) == "03:12:07Z"
-    assert clock("2025-12-31T03:12:07Z", AT) == "2025-12-31 03:12:07Z"
+    assert since("2025-12-31T23:56:00Z", TIMESTAMP) == "4m00s"
+    assert since(None, TIMESTAMP) == "-"
+    assert format_expiry("2026-01-01T01:20:00Z", TIMESTAMP) == "expires in 1h20m"
+    assert format_expiry(None, TIMESTAMP) == "no expiry"
+    assert format_expiry("2025-12-31T00:00:00Z", TIMESTAMP) == "expired, not yet lifted"
+    assert clock("2026-01-01T03:12:07.250Z", TIMESTAMP) == "03:12:07Z"
+    assert clock("2025-12-31T03:12:07Z", TIMESTAMP) == "2025-12-31 03:12:07Z"
 
 
 def test_counts_and_address_lists_are_formatted() -> None:
@@ -116,8 +116,8 @@ CELLS = st.text("ab c日\x1b", max_size=12)
 def test_a_table_is_aligned_and_fits(rows: list[tuple[str, str, str]], width: int) -> None:
     lines = table(("ONE", "TWO", "PROSE"), rows, terminal(width))
     assert all(display_width(line) <= width for line in lines if " " in line.strip())
-    first = [sanitize(row[0]) for row in rows]
-    start = max(map(display_width, [*first, "ONE"])) + 2
+    first_column = [sanitize(row[0]) for row in rows]
+    start = max(map(display_width, [*first_column, "ONE"])) + 2
     assert lines[0][:3] == "ONE"
     assert lines[0].index("TWO") == start
     assert all(without_joiners(line).isprintable() for line in lines)
@@ -136,16 +136,16 @@ def test_long_last_column_moves_below_the_row_on_narrow_terminals() -> None:
         "tcp://192.0.2.1:80  3 of 3 agents say down, since the",
         "                    connection is refused",
     ]
-    short = table(("NAME", "WHEN"), [("a" * 10, "now"), ("b", "")], terminal(18))
-    assert short == ["NAME        WHEN", "aaaaaaaaaa  now", "b"], (
+    narrow_table = table(("NAME", "WHEN"), [("a" * 10, "now"), ("b", "")], terminal(18))
+    assert narrow_table == ["NAME        WHEN", "aaaaaaaaaa  now", "b"], (
         "beside the others, as it has room there"
     )
 
 
 def test_lines_are_not_wrapped_for_a_pipe() -> None:
-    long = "word " * 100
-    assert len(table(("A", "B"), [("x", long)], PIPE)) == 2
-    assert len(paragraph(long, PIPE, 4)) == 1
+    long_text = "word " * 100
+    assert len(table(("A", "B"), [("x", long_text)], PIPED_TERMINAL)) == 2
+    assert len(paragraph(long_text, PIPED_TERMINAL, 4)) == 1
 
 
 def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
@@ -161,19 +161,21 @@ def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
 def test_colour_changes_no_widths() -> None:
     rows: list[tuple[Cell, Cell]] = [(("x", "bad"), "prose"), ("longer", "prose")]
     plain_lines = table(("A", "B"), rows, terminal())
-    painted = table(("A", "B"), rows, terminal(colour=True))
-    assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in painted] == plain_lines
+    coloured_lines = table(("A", "B"), rows, terminal(colour=True))
+    assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in coloured_lines] == plain_lines
 
 
 def test_status_marks_fall_back_to_ascii() -> None:
-    coerced = {"LANG": "C", "LC_CTYPE": "C.UTF-8"}  # the second one is Python's
+    coerced_locale = {"LANG": "C", "LC_CTYPE": "C.UTF-8"}  # the second one is Python's
     for environ, encoding in (
         ({"DNSLB_ASCII": "1"}, "utf-8"),
-        (coerced, "utf-8"),
+        (coerced_locale, "utf-8"),
         ({}, "latin-1"),
         ({}, None),
     ):
-        shown = Terminal.detect(environ, columns=80, encoding=encoding)
-        assert all(shown.mark(name).isascii() for name in ("good", "bad", "warn", "to", "dot"))
+        detected_terminal = Terminal.detect(environ, columns=80, encoding=encoding)
+        assert all(
+            detected_terminal.mark(name).isascii() for name in ("good", "bad", "warn", "to", "dot")
+        )
     for environ in ({}, {"LANG": "C", "LC_ALL": "C.UTF-8"}):
         assert Terminal.detect(environ, columns=80, encoding="UTF-8").mark("good") == "✓"

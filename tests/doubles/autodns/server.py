@@ -23,10 +23,10 @@ import trio
 
 from tests.doubles.autodns.zones import Refused, Zones
 
-LIMIT, WINDOW_S = 3, 1.0
+REQUESTS_MAX, WINDOW_S = 3, 1.0
 USER, PASSWORD, CONTEXT = "robot", 'geheim"ß+/=&', 4
 SESSION = "b3Nlc3Npb24tMTIzNDU2"
-HTML = b"<html><body><h1>Bad Gateway</h1></body></html>"
+BAD_GATEWAY_HTML = b"<html><body><h1>Bad Gateway</h1></body></html>"
 
 
 @dataclass(frozen=True)
@@ -37,14 +37,14 @@ class RecordedRequest:
     path: str
     headers: dict[str, str]
     body: Any
-    at: float
+    received_at: float
 
 
 @dataclass
 class Fault:
     """A fault that replaces a request's response.
 
-    With ``lands``, the request is still executed. With ``drip_s``, the response is sent byte by
+    With ``takes_effect``, the request is still executed. With ``drip_s``, the response is sent byte by
     byte at that interval.
     """
 
@@ -55,14 +55,14 @@ class Fault:
     hangs_up: bool = False
     delay_s: float = 0.0
     drip_s: float = 0.0
-    lands: bool = False
+    takes_effect: bool = False
     method: str | None = None
 
 
-def _waited_s(stream: trio.SocketStream) -> float:
+def _queue_delay_s(stream: trio.SocketStream) -> float:
     """Return the time since the last byte arrived: ``tcpi_last_data_recv`` in linux/tcp.h."""
-    info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 56)
-    return struct.unpack_from("I", info, 52)[0] / 1000
+    tcp_info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 56)
+    return struct.unpack_from("I", tcp_info, 52)[0] / 1000
 
 
 class AutoDns:
@@ -72,31 +72,31 @@ class AutoDns:
 
     def __init__(self) -> None:
         self.zones = Zones()
-        self.seen: list[RecordedRequest] = []
-        self.limited = 0
-        self.limiter = self.limiter_at_start
+        self.requests: list[RecordedRequest] = []
+        self.throttled_count = 0
+        self.is_limiter_on = self.limiter_at_start
         self.faults: deque[Fault] = deque()
         self.password = PASSWORD
         self.login_data: dict[str, Any] = {"passwordExpired": False}
         self.login_status = 200
-        self.session_sent = True
+        self.sends_session = True
         self.sessions_open = 0
-        self.messages_shown = True
-        self.keeps_open = True
+        self.includes_messages = True
+        self.keep_alive = True
         self.clock: Callable[[], float] = time.time
         self.clock_ahead_s = 0.0
         self.zone_s = 0.0
         """What the change of one zone takes."""
-        self.connections = 0
-        self.after: Callable[[RecordedRequest], None] = lambda seen: None
+        self.connection_count = 0
+        self.after_request: Callable[[RecordedRequest], None] = lambda seen: None
         """Called after a request has been executed, before its response is sent."""
         self.port = 0
-        self._granted: dict[str, list[float]] = {}
+        self._grant_times: dict[str, list[float]] = {}
         self.is_in_real_time = False
         """If set, a request counts from its arrival in the kernel, since this process may
         be busy.
         """
-        self._number = 100_000
+        self._transaction_number = 100_000
 
     @property
     def url(self) -> str:
@@ -104,9 +104,9 @@ class AutoDns:
 
     @property
     def methods(self) -> list[str]:
-        return [seen.method for seen in self.seen]
+        return [request.method for request in self.requests]
 
-    def fail(self, times: int = 1, **fault: Any) -> None:
+    def fail_next(self, times: int = 1, **fault: Any) -> None:
         """The next requests (of ``method``, if given) meet this fault."""
         self.faults.extend(Fault(**fault) for _ in range(times))
 
@@ -114,16 +114,16 @@ class AutoDns:
         listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
         self.port = listeners[0].socket.getsockname()[1]
         task_status.started()
-        await trio.serve_listeners(self._serve_one, listeners)
+        await trio.serve_listeners(self._serve_connection, listeners)
 
     # ------------------------------------------------------------------------------------ HTTP
 
-    async def _serve_one(self, stream: trio.SocketStream) -> None:
-        self.connections += 1
+    async def _serve_connection(self, stream: trio.SocketStream) -> None:
+        self.connection_count += 1
         connection = h11.Connection(h11.SERVER)
         try:
             async with stream:
-                while (request := await self._next(connection, stream)) is not None:
+                while (request := await self._next_event(connection, stream)) is not None:
                     if not await self._respond(connection, stream, *request):
                         return
                     if connection.our_state is not h11.DONE:
@@ -133,7 +133,7 @@ class AutoDns:
             # The client hung up, as it may at any time.
             return
 
-    async def _next(
+    async def _next_event(
         self, connection: h11.Connection, stream: trio.SocketStream
     ) -> tuple[h11.Request, bytes] | None:
         request, body = None, b""
@@ -164,14 +164,18 @@ class AutoDns:
         headers = {n.decode().lower(): v.decode() for n, v in request.headers}
         target = request.target.decode().removeprefix("/v1")
         peer = stream.socket.getpeername()[0]
-        at = trio.current_time() - (_waited_s(stream) if self.is_in_real_time else 0.0)
-        if fault is None or fault.lands:
-            status, answer, extra = self._handle(method, target, headers, body, peer, at)
+        received_at = trio.current_time() - (
+            _queue_delay_s(stream) if self.is_in_real_time else 0.0
+        )
+        if fault is None or fault.takes_effect:
+            status, response_body, extra_headers = self._handle(
+                method, target, headers, body, peer, received_at
+            )
         else:
-            self._see(method, target, headers, body, at)
-            status, answer, extra = 0, b"", {}
+            self._record_request(method, target, headers, body, received_at)
+            status, response_body, extra_headers = 0, b"", {}
         if method == "PATCH" and self.zone_s and status == 200:
-            zones = len(self.seen[-1].body.get("objects", ())) or 1
+            zones = len(self.requests[-1].body.get("objects", ())) or 1
             await trio.sleep(zones * self.zone_s)
         if fault is not None:
             await trio.sleep(fault.delay_s)
@@ -182,8 +186,10 @@ class AutoDns:
             if fault.hangs_up:
                 return False
             if fault.status:
-                status, answer, extra = fault.status, fault.body, fault.headers
-        await self._send(connection, stream, status, answer, extra, fault.drip_s if fault else 0.0)
+                status, response_body, extra_headers = fault.status, fault.body, fault.headers
+        await self._send(
+            connection, stream, status, response_body, extra_headers, fault.drip_s if fault else 0.0
+        )
         return True
 
     async def _send(
@@ -191,26 +197,31 @@ class AutoDns:
         connection: h11.Connection,
         stream: trio.SocketStream,
         status: int,
-        answer: bytes,
-        extra: dict[str, str],
+        body: bytes,
+        extra_headers: dict[str, str],
         drip_s: float,
     ) -> None:
-        kind = "application/json" if answer[:1] == b"{" else "text/html"
+        kind = "application/json" if body[:1] == b"{" else "text/html"
         date = formatdate(self.clock() + self.clock_ahead_s, usegmt=True)
-        head = {"Date": date, "Content-Type": kind, "Content-Length": str(len(answer)), **extra}
-        if not self.keeps_open:
-            head["Connection"] = "close"
-        raw = b"".join(
+        headers = {
+            "Date": date,
+            "Content-Type": kind,
+            "Content-Length": str(len(body)),
+            **extra_headers,
+        }
+        if not self.keep_alive:
+            headers["Connection"] = "close"
+        raw_response = b"".join(
             connection.send(event) or b""
             for event in (
-                h11.Response(status_code=status, headers=list(head.items())),
-                h11.Data(data=answer),
+                h11.Response(status_code=status, headers=list(headers.items())),
+                h11.Data(data=body),
                 h11.EndOfMessage(),
             )
         )
         if not drip_s:
-            return await stream.send_all(raw)
-        for byte in raw:
+            return await stream.send_all(raw_response)
+        for byte in raw_response:
             await stream.send_all(bytes([byte]))
             await trio.sleep(drip_s)
         return None
@@ -222,42 +233,50 @@ class AutoDns:
                 return fault
         return None
 
-    def _see(
-        self, method: str, target: str, headers: dict[str, str], body: bytes, at: float
+    def _record_request(
+        self, method: str, target: str, headers: dict[str, str], body: bytes, received_at: float
     ) -> RecordedRequest:
-        seen = RecordedRequest(method, target, headers, json.loads(body) if body else None, at)
-        self.seen.append(seen)
-        return seen
+        request = RecordedRequest(
+            method, target, headers, json.loads(body) if body else None, received_at
+        )
+        self.requests.append(request)
+        return request
 
     # ------------------------------------------------------------------------------------- API
 
     def _handle(
-        self, method: str, target: str, headers: dict[str, str], body: bytes, peer: str, at: float
+        self,
+        method: str,
+        target: str,
+        headers: dict[str, str],
+        body: bytes,
+        peer: str,
+        received_at: float,
     ) -> tuple[int, bytes, dict[str, str]]:
-        if self.limiter and not self._grant(peer, at):
-            self.limited += 1
+        if self.is_limiter_on and not self._admit_request(peer, received_at):
+            self.throttled_count += 1
             return 429, b"<html>Too Many Requests</html>", {}
-        seen = self._see(method, target, headers, body, at)
-        self.zones.wall = self.clock() + self.clock_ahead_s
-        extra: dict[str, str] = {}
+        request = self._record_request(method, target, headers, body, received_at)
+        self.zones.now_wall = self.clock() + self.clock_ahead_s
+        extra_headers: dict[str, str] = {}
         try:
-            self._check_headers(seen)
+            self._check_headers(request)
             if target == "/login":
-                data, code, summary = [self._login(seen)], "S11", None
-                if self.session_sent:
-                    extra["X-Domainrobot-SessionId"] = SESSION
+                data, code, summary = [self._login(request)], "S11", None
+                if self.sends_session:
+                    extra_headers["X-Domainrobot-SessionId"] = SESSION
             elif target == "/logout":
                 self.sessions_open -= 1
                 data, code, summary = [], "S12", None
             else:
-                self._check_credentials(seen)
-                data, code, summary = self.zones.answer(method, target, seen.body)
-        except Refused as refused:
-            self.after(seen)
-            return refused.status, self._refusal(refused, seen), extra
-        self.after(seen)
+                self._check_credentials(request)
+                data, code, summary = self.zones.handle_request(method, target, request.body)
+        except Refused as refusal:
+            self.after_request(request)
+            return refusal.status, self._refusal(refusal, request), extra_headers
+        self.after_request(request)
         envelope: dict[str, Any] = {
-            "stid": self._stid(),
+            "stid": self._next_transaction_id(),
             "status": {"code": code, "text": "Der Auftrag war erfolgreich.", "type": "SUCCESS"},
             "object": {"type": "Zone"},
             "neuesFeld": {"unbekannt": True},
@@ -268,55 +287,65 @@ class AutoDns:
             envelope["data"] = data
         if ctid := headers.get("x-domainrobot-ctid"):
             envelope["ctid"] = ctid
-        return 200, json.dumps(envelope, ensure_ascii=False).encode(), extra
+        return 200, json.dumps(envelope, ensure_ascii=False).encode(), extra_headers
 
-    def _refusal(self, refused: Refused, seen: RecordedRequest) -> bytes:
+    def _refusal(self, refusal: Refused, request: RecordedRequest) -> bytes:
         envelope: dict[str, Any] = {
-            "stid": self._stid(),
-            "status": {"code": refused.code, "text": refused.text, "type": "ERROR"},
+            "stid": self._next_transaction_id(),
+            "status": {"code": refusal.code, "text": refusal.text, "type": "ERROR"},
         }
-        if refused.details and self.messages_shown:
+        if refusal.details and self.includes_messages:
             envelope["messages"] = [
                 {
-                    "text": refused.text,
+                    "text": refusal.text,
                     "code": code,
                     "status": "ERROR",
-                    "objects": [{"type": f"{seen.path}/rr[0]", "value": value}],
+                    "objects": [{"type": f"{request.path}/rr[0]", "value": value}],
                 }
-                for code, value in refused.details
+                for code, value in refusal.details
             ]
         return json.dumps(envelope, ensure_ascii=False).encode()
 
-    def _stid(self) -> str:
-        self._number += 1
-        return f"20261123-app1-{self._number}"
+    def _next_transaction_id(self) -> str:
+        self._transaction_number += 1
+        return f"20261123-app1-{self._transaction_number}"
 
-    def _grant(self, peer: str, at: float) -> bool:
+    def _admit_request(self, peer: str, received_at: float) -> bool:
         """Allow three requests in any second, not counting refused ones."""
-        granted = self._granted.setdefault(peer, [])
+        grant_times = self._grant_times.setdefault(peer, [])
         # A clock's rounding is no offence.
-        if sum(at - WINDOW_S + 1e-6 < one <= at for one in granted[-100:]) >= LIMIT:
+        if (
+            sum(
+                received_at - WINDOW_S + 1e-6 < grant_time <= received_at
+                for grant_time in grant_times[-100:]
+            )
+            >= REQUESTS_MAX
+        ):
             return False
-        granted.append(at)
+        grant_times.append(received_at)
         return True
 
-    def _check_headers(self, seen: RecordedRequest) -> None:
-        if not seen.headers.get("user-agent", "").strip():
+    def _check_headers(self, request: RecordedRequest) -> None:
+        if not request.headers.get("user-agent", "").strip():
             raise Refused(400, "E00000", "User-Agent fehlt", [("EF01000", "User-Agent")])
-        if seen.headers.get("accept") != "application/json":
+        if request.headers.get("accept") != "application/json":
             raise Refused(406, "E00000", "Accept", [])
-        if seen.body is not None and seen.headers.get("content-type") != "application/json":
+        if request.body is not None and request.headers.get("content-type") != "application/json":
             raise Refused(415, "E00000", "Content-Type", [])
 
-    def _check_credentials(self, seen: RecordedRequest) -> None:
-        basic = b64encode(f"{USER}:{self.password}".encode()).decode()
-        right = seen.headers.get("authorization") == f"Basic {basic}"
-        if not right or seen.headers.get("x-domainrobot-context") != str(CONTEXT):
+    def _check_credentials(self, request: RecordedRequest) -> None:
+        basic_credentials = b64encode(f"{USER}:{self.password}".encode()).decode()
+        is_authorized = request.headers.get("authorization") == f"Basic {basic_credentials}"
+        if not is_authorized or request.headers.get("x-domainrobot-context") != str(CONTEXT):
             raise Refused(401, "E00000", "Anmeldung fehlgeschlagen", [("EF00000", "")])
 
-    def _login(self, seen: RecordedRequest) -> dict[str, Any]:
-        wanted = {"user": USER, "password": self.password, "context": CONTEXT}
-        if seen.body != wanted or "authorization" in seen.headers or self.login_status != 200:
+    def _login(self, request: RecordedRequest) -> dict[str, Any]:
+        expected_body = {"user": USER, "password": self.password, "context": CONTEXT}
+        if (
+            request.body != expected_body
+            or "authorization" in request.headers
+            or self.login_status != 200
+        ):
             status = self.login_status if self.login_status != 200 else 401
             raise Refused(status, "E11", "Anmeldung fehlgeschlagen", [("EF00000", "")])
         self.sessions_open += 1

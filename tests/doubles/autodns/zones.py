@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import unquote
 
 PAGE_DEFAULT, PAGE_MAX, RECORDS_MAX = 100, 10_000, 10_000
-SLIM = {
+SUMMARY_FIELDS = {
     "created",
     "updated",
     "origin",
@@ -24,7 +24,7 @@ SLIM = {
     "wwwInclude",
     "virtualNameServer",
 }
-TYPES = frozenset(
+RECORD_TYPES = frozenset(
     {
         "A",
         "AAAA",
@@ -51,8 +51,14 @@ TYPES = frozenset(
         "TXT",
     }
 )
-PATCHES = {"resourceRecordsAdd", "resourceRecordsRem", "zoneGrantsAdd", "zoneGrantsRem", "grants"}
-Answer = tuple[list[dict[str, Any]], str, int | None]
+PATCH_KEYS = {
+    "resourceRecordsAdd",
+    "resourceRecordsRem",
+    "zoneGrantsAdd",
+    "zoneGrantsRem",
+    "grants",
+}
+ApiResult = tuple[list[dict[str, Any]], str, int | None]
 
 
 @dataclass
@@ -65,17 +71,17 @@ class Refused(Exception):
     details: list[tuple[str, str]]
 
 
-def record(name: str, rtype: str, value: str, **more: Any) -> dict[str, Any]:
-    return {"name": name, "type": rtype, "value": value, **more}
+def record(name: str, rtype: str, value: str, **extra_fields: Any) -> dict[str, Any]:
+    return {"name": name, "type": rtype, "value": value, **extra_fields}
 
 
 class Zones:
     def __init__(self) -> None:
         self.by_key: dict[tuple[str, str], dict[str, Any]] = {}
-        self.writes = 0
-        self.wall = 0.0
+        self.write_count = 0
+        self.now_wall = 0.0
         self.page_max = PAGE_MAX
-        self.nested = False
+        self.nests_results = False
         """Whether results of several zones come as a list within the list, which is how the
         description has them; its maker's own client takes them as a plain list."""
 
@@ -84,9 +90,9 @@ class Zones:
         origin: str,
         records: Iterable[dict[str, Any]] = (),
         name_server: str = "a.ns14.net",
-        **more: Any,
+        **extra_fields: Any,
     ) -> dict[str, Any]:
-        """Add a zone. ``more`` adds fields, or overrides the defaults."""
+        """Add a zone. ``extra_fields`` adds fields, or overrides the defaults."""
         zone = {
             "created": "2024-01-02T10:00:00.000+0100",
             "updated": "2024-11-20T08:15:00.000+0100",
@@ -110,17 +116,17 @@ class Zones:
             "grants": [],
             "resourceRecords": list(records),
             "roid": 4711 + len(self.by_key),
-            **more,
+            **extra_fields,
         }
         self.by_key[origin, name_server] = zone
         return zone
 
     def records(self, origin: str, name_server: str = "a.ns14.net") -> list[dict[str, Any]]:
         """Return the zone's records as a mutable list."""
-        found: list[dict[str, Any]] = self.by_key[origin, name_server]["resourceRecords"]
-        return found
+        zone_records: list[dict[str, Any]] = self.by_key[origin, name_server]["resourceRecords"]
+        return zone_records
 
-    def answer(self, method: str, target: str, body: Any) -> Answer:
+    def handle_request(self, method: str, target: str, body: Any) -> ApiResult:
         parts = [unquote(part) for part in target.split("/")[1:]]
         match method, parts:
             case "POST", ["zone", "_search"]:
@@ -131,7 +137,7 @@ class Zones:
                 self._patch(self._get(origin, name_server), body)
                 return [{"origin": origin}], "S0202001", None
             case "PATCH", ["bulk", "zone"]:
-                return self._patch_several(body), "S0202001", None
+                return self._patch_zones(body), "S0202001", None
             case "GET", ["hello"]:
                 return [], "S00000", None
         raise Refused(405, "E00000", f"{method} {target} gehört nicht zu den Tatsachen", [])
@@ -142,10 +148,10 @@ class Zones:
             raise Refused(404, "E0205", "Die Zone konnte nicht ermittelt werden.", [])
         return zone
 
-    def _search(self, body: Any) -> Answer:
-        unknown = set(body) - {"filters", "view", "orders"}
+    def _search(self, body: Any) -> ApiResult:
+        unknown_keys = set(body) - {"filters", "view", "orders"}
         if (
-            unknown
+            unknown_keys
             or body.get("filters")
             or set(body.get("view", {}))
             - {
@@ -156,99 +162,111 @@ class Zones:
                 "to",
             }
         ):
-            raise Refused(400, "E0205", "Abfrage", [("EF01000", str(unknown))])
+            raise Refused(400, "E0205", "Abfrage", [("EF01000", str(unknown_keys))])
         view = body.get("view", {})
         limit = min(view.get("limit", PAGE_DEFAULT), self.page_max)
         offset = view.get("offset", 0)
-        found = [self.by_key[key] for key in sorted(self.by_key)]
-        page = [{k: v for k, v in zone.items() if k in SLIM} for zone in found]
-        return copy.deepcopy(page[offset : offset + limit]), "S0205", len(found)
+        zones = [self.by_key[key] for key in sorted(self.by_key)]
+        page = [{k: v for k, v in zone.items() if k in SUMMARY_FIELDS} for zone in zones]
+        return copy.deepcopy(page[offset : offset + limit]), "S0205", len(zones)
 
     def _patch(self, zone: dict[str, Any], body: Any) -> None:
-        if not isinstance(body, dict) or set(body) - PATCHES:
+        if not isinstance(body, dict) or set(body) - PATCH_KEYS:
             raise Refused(400, "E0202001", "unbekanntes Feld", [("EF01000", str(body)[:60])])
         if any(body[key] is None for key in body):
             raise Refused(500, "E00000", "Interner Fehler", [])
         records = list(zone["resourceRecords"])
-        for gone in body.get("resourceRecordsRem", []):
-            if gone not in records:
-                raise self._clash(zone, "EF02021", gone)
-            records.remove(gone)
-        for new in body.get("resourceRecordsAdd", []):
-            self._check_new(zone, new)
-            same = [r for r in records if _identity(r, zone) == _identity(new, zone)]
-            if same:
-                raise self._clash(zone, "EF02022", new)
-            records.append(dict(new))
-        self._check_whole(zone, records)
+        for removed_record in body.get("resourceRecordsRem", []):
+            if removed_record not in records:
+                raise self._conflict_error(zone, "EF02021", removed_record)
+            records.remove(removed_record)
+        for new_record in body.get("resourceRecordsAdd", []):
+            self._check_new_record(zone, new_record)
+            duplicates = [r for r in records if _identity(r, zone) == _identity(new_record, zone)]
+            if duplicates:
+                raise self._conflict_error(zone, "EF02022", new_record)
+            records.append(dict(new_record))
+        self._check_zone_records(zone, records)
         zone["resourceRecords"] = records
-        self.writes += 1
+        self.write_count += 1
         zone["updated"] = (
-            f"{datetime.fromtimestamp(int(self.wall), UTC):%Y-%m-%dT%H:%M:%S}.000+0000"
+            f"{datetime.fromtimestamp(int(self.now_wall), UTC):%Y-%m-%dT%H:%M:%S}.000+0000"
         )
 
-    def _patch_several(self, body: Any) -> list[Any]:
+    def _patch_zones(self, body: Any) -> list[Any]:
         """Return an envelope for each zone, as in `JsonResponseDataZone`, in an undocumented order.
 
         A query, a template or a modifier could change zones that the client has not read.
         """
         if not isinstance(body, dict) or set(body) != {"objects"} or not body["objects"]:
             raise Refused(400, "E0202001", "nur ausdrückliche Objekte", [("EF01000", "objects")])
-        keys = [(one.get("origin"), one.get("virtualNameServer")) for one in body["objects"]]
+        keys = [
+            (zone_patch.get("origin"), zone_patch.get("virtualNameServer"))
+            for zone_patch in body["objects"]
+        ]
         if len(set(keys)) != len(keys):
             raise Refused(400, "E0202001", "doppelte Zone", [("EF01000", "objects")])
-        results = [self._patch_one(one) for one in body["objects"]]
+        results = [self._apply_zone_patch(zone_patch) for zone_patch in body["objects"]]
         results.reverse()
-        return [results] if self.nested else results
+        return [results] if self.nests_results else results
 
-    def _patch_one(self, given: dict[str, Any]) -> dict[str, Any]:
-        change = dict(given)
+    def _apply_zone_patch(self, zone_patch: dict[str, Any]) -> dict[str, Any]:
+        change = dict(zone_patch)
         origin, name_server = change.pop("origin", None), change.pop("virtualNameServer", None)
         envelope: dict[str, Any] = {
-            "stid": f"20261123-app1-{self.writes}",
+            "stid": f"20261123-app1-{self.write_count}",
             "object": {"type": "Zone", "value": origin},
         }
         try:
             self._patch(self._get(origin, name_server), change)
-        except Refused as refused:
-            envelope["status"] = {"code": refused.code, "text": refused.text, "type": "ERROR"}
+        except Refused as refusal:
+            envelope["status"] = {"code": refusal.code, "text": refusal.text, "type": "ERROR"}
             envelope["messages"] = [
-                {"text": refused.text, "code": code, "status": "ERROR"}
-                for code, _ in refused.details
+                {"text": refusal.text, "code": code, "status": "ERROR"}
+                for code, _ in refusal.details
             ]
         else:
             envelope["status"] = {"code": "S0202001", "text": "Erfolg", "type": "SUCCESS"}
             envelope["data"] = [{"origin": origin, "virtualNameServer": name_server}]
         return envelope
 
-    def _check_new(self, zone: dict[str, Any], new: Any) -> None:
+    def _check_new_record(self, zone: dict[str, Any], new_record: Any) -> None:
         fields = {"name": str, "ttl": int, "type": str, "value": str, "pref": int}
-        for name, value in new.items():
+        for name, value in new_record.items():
             if not isinstance(value, fields.get(name, ())) or isinstance(value, bool):
                 raise Refused(400, "E0202001", "Feld", [("EF01000", f"{name}={value!r}")])
-        if new.get("type") not in TYPES or not new.get("value") or "name" not in new:
-            raise Refused(400, "E0202001", "Record", [("EF01000", str(new))])
-        if new["name"].endswith(zone["origin"]) or new["name"] == "@":
-            raise Refused(400, "E0202001", "Name", [("EF01000", new["name"])])
+        if (
+            new_record.get("type") not in RECORD_TYPES
+            or not new_record.get("value")
+            or "name" not in new_record
+        ):
+            raise Refused(400, "E0202001", "Record", [("EF01000", str(new_record))])
+        if new_record["name"].endswith(zone["origin"]) or new_record["name"] == "@":
+            raise Refused(400, "E0202001", "Name", [("EF01000", new_record["name"])])
 
-    def _check_whole(self, zone: dict[str, Any], records: list[dict[str, Any]]) -> None:
-        aliases = {_owner(r, zone) for r in records if r["type"] == "CNAME"}
-        others = {_owner(r, zone) for r in records if r["type"] != "CNAME"}
-        if aliases & others or len(records) > RECORDS_MAX:
-            raise Refused(400, "E0202001", "CNAME neben anderem", [("EF02000", str(aliases))])
+    def _check_zone_records(self, zone: dict[str, Any], records: list[dict[str, Any]]) -> None:
+        cname_owners = {_owner(r, zone) for r in records if r["type"] == "CNAME"}
+        other_owners = {_owner(r, zone) for r in records if r["type"] != "CNAME"}
+        if cname_owners & other_owners or len(records) > RECORDS_MAX:
+            raise Refused(400, "E0202001", "CNAME neben anderem", [("EF02000", str(cname_owners))])
 
-    def _clash(self, zone: dict[str, Any], code: str, about: dict[str, Any]) -> Refused:
+    def _conflict_error(self, zone: dict[str, Any], code: str, entry: dict[str, Any]) -> Refused:
         text = "Die Zone konnte auf dem Nameserver nicht aktualisiert werden."
-        value = f"{about.get('name')}.{zone['origin']} {about.get('type')} {about.get('value')}"
+        value = f"{entry.get('name')}.{zone['origin']} {entry.get('type')} {entry.get('value')}"
         return Refused(400, "E0202001", text, [(code, value)])
 
 
-def _owner(found: dict[str, Any], zone: dict[str, Any]) -> str:
-    name = (found.get("name") or "").lower()
+def _owner(zone_record: dict[str, Any], zone: dict[str, Any]) -> str:
+    name = (zone_record.get("name") or "").lower()
     if name.endswith("."):
         return name[:-1]
     return f"{name}.{zone['origin']}" if name else str(zone["origin"])
 
 
-def _identity(found: dict[str, Any], zone: dict[str, Any]) -> tuple[object, ...]:
-    return _owner(found, zone), found.get("type"), found.get("value"), found.get("pref")
+def _identity(zone_record: dict[str, Any], zone: dict[str, Any]) -> tuple[object, ...]:
+    return (
+        _owner(zone_record, zone),
+        zone_record.get("type"),
+        zone_record.get("value"),
+        zone_record.get("pref"),
+    )

@@ -85,8 +85,8 @@ class HostedApi(ABC):
                 return fault.reply
         try:
             return self.handle(call)
-        except Rejected as rejected:
-            return rejected.reply
+        except Rejected as rejection:
+            return rejection.reply
         finally:
             if call.method != "GET":
                 self.history.append(self.rrsets())
@@ -94,7 +94,7 @@ class HostedApi(ABC):
     @contextmanager
     def serving(self, port: int = 0, delay_s: float = 0.0) -> Iterator[None]:
         """Serve on a loopback ``port``. Calls take ``delay_s`` each, and those delays overlap."""
-        api, one_at_a_time = self, threading.Lock()
+        api, lock = self, threading.Lock()
 
         class Handler(BaseHTTPRequestHandler):
             def serve(self) -> None:
@@ -103,7 +103,7 @@ class HostedApi(ABC):
                 query, headers = dict(parse_qsl(url.query)), dict(self.headers)
                 if delay_s:
                     time.sleep(delay_s)
-                with one_at_a_time:
+                with lock:
                     call = Call(self.command, unquote(url.path), query, headers, body)
                     reply = api.reply_to(call)
                 text = reply.body if isinstance(reply.body, str) else json.dumps(reply.body)
@@ -135,5 +135,5 @@ def subname(name: str) -> str:
     return name.removesuffix(ZONE).removesuffix(".")
 
 
-def full_name(relative: str) -> str:
-    return ZONE if relative in ("", "@") else f"{relative}.{ZONE}"
+def full_name(relative_name: str) -> str:
+    return ZONE if relative_name in ("", "@") else f"{relative_name}.{ZONE}"

@@ -4,7 +4,7 @@ From Cloudflare's documentation and SDK: records have ids; PUT resets omitted fi
 them; a batch is one transaction (deletes, patches, puts, posts) whose operations reach the name
 servers separately; a proxied record has the TTL 1 ("Auto"), needs a public address, and makes all
 addresses of its name proxied; listings have no NS records of the apex. Undocumented behaviour is
-assumed, and has a switch: `accepts_idle_patch` and `checks_batch_ids`. Cloudflare publishes no list
+assumed, and has a switch: `accepts_noop_patch` and `checks_batch_ids`. Cloudflare publishes no list
 of error codes: 81044, 81053 and 81058 appear in public bug reports, and some others are guesses.
 Unknown fields and parameters are rejected, although Cloudflare ignores some.
 
@@ -37,8 +37,8 @@ BATCH_MAX = 200
 """The number of operations in a batch on the Free plan."""
 _DEFAULTS: Record = {"ttl": 1, "proxied": False, "comment": None, "tags": [], "settings": {}}
 _FIELDS = {"id", "name", "type", "content", *_DEFAULTS}
-_PROXIABLE = ("A", "AAAA", "CNAME")
-_PRIVATE = tuple(
+_PROXIABLE_TYPES = ("A", "AAAA", "CNAME")
+_PRIVATE_NETWORKS = tuple(
     map(ipaddress.ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8"))
 )
 _STEPS = {"deletes": "DELETE", "patches": "PATCH", "puts": "PUT", "posts": "POST"}
@@ -50,24 +50,24 @@ _FILTERS: dict[str, Callable[[Record, str], bool]] = {
     "type": lambda record, text: record["type"] == text,
     "proxied": lambda record, text: record["proxied"] == (text == "true"),
 }
-_USUAL_ZONE: Record = {
+_ZONE_DEFAULTS: Record = {
     "status": "active",
     "type": "full",
     "paused": False,
     "name_servers": ["ada.ns.invalid", "bob.ns.invalid"],
 }
-_TIME = "2024-01-01T00:00:00Z"
+_TIMESTAMP = "2024-01-01T00:00:00Z"
 
 
-def error(status: int, code: int, message: str, **more: object) -> Reply:
-    errors = [{"code": code, "message": message, **more}]
+def error(status: int, code: int, message: str, **extra_fields: object) -> Reply:
+    errors = [{"code": code, "message": message, **extra_fields}]
     return Reply(status, {"success": False, "errors": errors, "messages": [], "result": None})
 
 
-DENIED = error(403, 9109, "Unauthorized to access requested resource")
-FORBIDDEN = error(403, 10000, "Authentication error")
-THROTTLED = error(429, 971, "Please wait and consider throttling your request speed")
-NO_RECORD = error(404, 81044, "Record does not exist.")
+DENIED_REPLY = error(403, 9109, "Unauthorized to access requested resource")
+FORBIDDEN_REPLY = error(403, 10000, "Authentication error")
+THROTTLED_REPLY = error(429, 971, "Please wait and consider throttling your request speed")
+NO_RECORD_REPLY = error(404, 81044, "Record does not exist.")
 
 
 def _reject(code: int, message: str) -> NoReturn:
@@ -92,13 +92,13 @@ class Cloudflare(HostedApi):
     page_size_max: int = 5000
     tags_max: int = 20
     """The number of tags that a record may have; 0 on the Free plan."""
-    accepts_idle_patch: bool = True
+    accepts_noop_patch: bool = True
     """Whether a PATCH that changes nothing is accepted."""
     checks_batch_ids: bool = True
     """Whether an unknown record id fails a batch; if not, that operation is skipped."""
     before_write: Callable[[], object] = lambda: None
     """Called before each write, to let a test edit the zone between a read and a write."""
-    served: list[dict[str, Record]] = field(default_factory=list)
+    snapshots: list[dict[str, Record]] = field(default_factory=list)
     """The records after each single operation, as the name servers may briefly see them."""
     ids: Iterator[int] = field(default_factory=lambda: itertools.count(1))
 
@@ -115,32 +115,36 @@ class Cloudflare(HostedApi):
         (record,) = (r for r in self.records.values() if (r["name"], r["content"]) == (name, value))
         self.records[record["id"]] = record | fields
 
-    def at(self, name: str, *fields: str) -> dict[str, tuple[Any, ...]]:
+    def fields_at(self, name: str, *fields: str) -> dict[str, tuple[Any, ...]]:
         """Return these fields of the records at ``name``, by content."""
         records = (record for record in self.records.values() if record["name"] == name)
         return {record["content"]: tuple(record[key] for key in fields) for record in records}
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        others = (r for r in self.records.values() if (r["name"], r["type"]) != (name, rtype))
-        self.records = {record["id"]: record for record in others}
+        other_records = (
+            r for r in self.records.values() if (r["name"], r["type"]) != (name, rtype)
+        )
+        self.records = {record["id"]: record for record in other_records}
         for value in values:
             self.add(name, value.removesuffix("."), type=rtype, ttl=ttl)
 
     def rrsets(self) -> RRsets:
-        found: RRsets = {}
+        rrsets: RRsets = {}
         for record in sorted(self.records.values(), key=lambda record: record["content"]):
-            _, values = found.setdefault((record["name"], record["type"]), (record["ttl"], []))
+            _, values = rrsets.setdefault((record["name"], record["type"]), (record["ttl"], []))
             values.append(record["content"])
-        return found
+        return rrsets
 
     def responses(self, name: str) -> set[str]:
         """Return what DNS gave for ``name`` during all writes: "proxy", "origin" or "nothing"."""
-        found = set()
-        for records in self.served:
-            own = [r for r in records.values() if r["name"] == name and r["type"] in _PROXIABLE]
-            is_proxied = any(record["proxied"] for record in own)
-            found.add("proxy" if is_proxied else "origin" if own else "nothing")
-        return found
+        outcomes = set()
+        for records in self.snapshots:
+            name_records = [
+                r for r in records.values() if r["name"] == name and r["type"] in _PROXIABLE_TYPES
+            ]
+            is_proxied = any(record["proxied"] for record in name_records)
+            outcomes.add("proxy" if is_proxied else "origin" if name_records else "nothing")
+        return outcomes
 
     # -------------------------------------------------------------------------------- the API
 
@@ -148,28 +152,34 @@ class Cloudflare(HostedApi):
         if call.headers.get("Authorization") != f"Bearer {self.token}":
             return error(403, 9109, "Invalid access token")
         if call.method != "GET" and self.is_read_only:
-            return FORBIDDEN
+            return FORBIDDEN_REPLY
         match call.method, call.path.removeprefix("/client/v4").split("/")[1:]:
             case "GET", ["zones"]:
                 return self._list_zones(call)
             case _, ["zones", zone_id, *_] if all(zone["id"] != zone_id for zone in self.zones):
-                return FORBIDDEN
+                return FORBIDDEN_REPLY
             case "GET", ["zones", zone_id]:
-                (zone,) = (_USUAL_ZONE | one for one in self.zones if one["id"] == zone_id)
-                return _ok(zone) if self.may_list_zones else DENIED
+                (zone,) = (
+                    _ZONE_DEFAULTS | candidate
+                    for candidate in self.zones
+                    if candidate["id"] == zone_id
+                )
+                return _success_reply(zone) if self.may_list_zones else DENIED_REPLY
             case "GET", ["zones", _, "pagerules"]:
-                return DENIED if self.page_rules is None else _ok(self.page_rules)
+                return DENIED_REPLY if self.page_rules is None else _success_reply(self.page_rules)
             case "GET", ["zones", zone_id, "dns_records"]:
                 return self._list_records(call, zone_id)
-            case _, ["zones", zone_id, "dns_records", *rest] if zone_id == ZONE_ID:
-                return self._write(call, rest)
+            case _, ["zones", zone_id, "dns_records", *subpath] if zone_id == ZONE_ID:
+                return self._write(call, subpath)
         return error(404, 7003, "No route for that URI")
 
     def _list_zones(self, call: Call) -> Reply:
         if not self.may_list_zones:
-            return DENIED
+            return DENIED_REPLY
         zones = [
-            _USUAL_ZONE | one for one in self.zones if call.query.get("name") in (None, one["name"])
+            _ZONE_DEFAULTS | zone
+            for zone in self.zones
+            if call.query.get("name") in (None, zone["name"])
         ]
         if int(call.query.get("per_page", 20)) > 50:
             _reject(1001, "per_page must be at most 50")
@@ -179,7 +189,7 @@ class Cloudflare(HostedApi):
         filters = [(_FILTERS[key], text) for key, text in call.query.items() if key in _FILTERS]
         combine = any if filters and call.query.get("match") == "any" else all
         records = [
-            _shown(record)
+            _record_json(record)
             for record in (self.records.values() if zone_id == ZONE_ID else ())
             if combine(matches(record, text) for matches, text in filters)
         ]
@@ -193,7 +203,7 @@ class Cloudflare(HostedApi):
 
         def apply(method: str, fields: Record) -> Record:
             steps.append(dict(steps[-1]))
-            return _shown(self._apply(steps[-1], method, fields))
+            return _record_json(self._apply(steps[-1], method, fields))
 
         match call.method, path:
             case "POST", ["batch"]:
@@ -203,9 +213,9 @@ class Cloudflare(HostedApi):
                     _reject(81062, "The batch has too many operations.")
                 result: Record = {
                     step: [
-                        apply(method, one)
-                        for one in body.get(step, ())
-                        if self.checks_batch_ids or method == "POST" or one["id"] in steps[-1]
+                        apply(method, operation)
+                        for operation in body.get(step, ())
+                        if self.checks_batch_ids or method == "POST" or operation["id"] in steps[-1]
                     ]
                     for step, method in _STEPS.items()
                 }
@@ -218,33 +228,38 @@ class Cloudflare(HostedApi):
             case _:
                 return error(405, 10000, "Method not allowed")
         self.records = steps[-1]
-        self.served += steps[1:]
-        return _ok(result)
+        self.snapshots += steps[1:]
+        return _success_reply(result)
 
     def _apply(self, records: dict[str, Record], method: str, fields: Record) -> Record:
-        old = None if method == "POST" else records.get(fields.get("id", ""))
-        if method != "POST" and old is None:
-            raise Rejected(NO_RECORD)
-        if old is not None and old.get("meta", {}).get("read_only"):
+        old_record = None if method == "POST" else records.get(fields.get("id", ""))
+        if method != "POST" and old_record is None:
+            raise Rejected(NO_RECORD_REPLY)
+        if old_record is not None and old_record.get("meta", {}).get("read_only"):
             _reject(
                 1043, "Unable to edit this record because this has been configured as read only."
             )
-        if old is not None and method == "DELETE":
-            return records.pop(old["id"])
-        base = old if old is not None and method == "PATCH" else _DEFAULTS
-        record = _validated({**base, **fields, "id": old["id"] if old else self._new_id()})
+        if old_record is not None and method == "DELETE":
+            return records.pop(old_record["id"])
+        base_fields = old_record if old_record is not None and method == "PATCH" else _DEFAULTS
+        record = _validate_record(
+            {**base_fields, **fields, "id": old_record["id"] if old_record else self._new_id()}
+        )
         if len(record["tags"]) > self.tags_max:
             cause = {"code": 9300, "message": "DNS record has tags, exceeding the quota."}
             raise Rejected(error(400, 1004, "DNS Validation Error", error_chain=[cause]))
-        if method == "PATCH" and record == old and not self.accepts_idle_patch:
+        if method == "PATCH" and record == old_record and not self.accepts_noop_patch:
             _reject(81058, "An identical record already exists.")
-        for other in records.values():
-            if other["name"] != record["name"] or other["id"] == record["id"]:
+        for other_record in records.values():
+            if other_record["name"] != record["name"] or other_record["id"] == record["id"]:
                 continue
-            if (other["type"], other["content"]) == (record["type"], record["content"]):
+            if (other_record["type"], other_record["content"]) == (
+                record["type"],
+                record["content"],
+            ):
                 _reject(81058, "An identical record already exists.")
-            types = {other["type"], record["type"]}
-            if "CNAME" in types and types <= set(_PROXIABLE):
+            types = {other_record["type"], record["type"]}
+            if "CNAME" in types and types <= set(_PROXIABLE_TYPES):
                 _reject(81053, "An A, AAAA, or CNAME record with that host already exists.")
         records[record["id"]] = record
         return record
@@ -253,7 +268,7 @@ class Cloudflare(HostedApi):
         return f"{next(self.ids):032x}"
 
 
-def _validated(record: Record) -> Record:
+def _validate_record(record: Record) -> Record:
     """Return ``record`` as Cloudflare stores it, or raise `Rejected`."""
     if record.keys() - {"private_routing"} != _FIELDS:
         _reject(9207, "Request body is invalid.")
@@ -267,10 +282,10 @@ def _validated(record: Record) -> Record:
         _reject(9313, "DNS record comment exceeds the maximum length of 100 characters.")
     if record["type"] == "CNAME":
         record["content"] = record["content"].removesuffix(".")
-    elif record["type"] in _PROXIABLE:
+    elif record["type"] in _PROXIABLE_TYPES:
         _validate_address(record)
     if record["proxied"]:
-        if record["type"] not in _PROXIABLE:
+        if record["type"] not in _PROXIABLE_TYPES:
             _reject(9004, "This record type cannot be proxied.")
         record["ttl"] = 1
     return record
@@ -282,27 +297,34 @@ def _validate_address(record: Record) -> None:
         address = kind(record["content"])
     except ValueError:
         _reject(9005, f"Content for {record['type']} record is invalid.")
-    is_private = any(address in network for network in _PRIVATE)
+    is_private = any(address in network for network in _PRIVATE_NETWORKS)
     if record["proxied"] and is_private and not record.get("private_routing"):
         _reject(9003, "Target is not allowed for a proxied record.")
 
 
-def _shown(record: Record) -> Record:
+def _record_json(record: Record) -> Record:
     """Return ``record`` with the read-only fields that responses have."""
-    more = {"meta": {}, "created_on": _TIME, "modified_on": _TIME}
-    return {**more, "proxiable": record["type"] in _PROXIABLE, **record}
+    read_only_fields = {"meta": {}, "created_on": _TIMESTAMP, "modified_on": _TIMESTAMP}
+    return {**read_only_fields, "proxiable": record["type"] in _PROXIABLE_TYPES, **record}
 
 
-def _ok(result: object, **more: object) -> Reply:
-    body = {"success": True, "errors": [], "messages": [], "result": result, **more}
+def _success_reply(result: object, **extra_fields: object) -> Reply:
+    body = {"success": True, "errors": [], "messages": [], "result": result, **extra_fields}
     return Reply(200, body, {"Content-Type": "application/json"})
 
 
 def _page(call: Call, items: Sequence[object], filters: Sequence[str], size_max: int) -> Reply:
-    if unknown := call.query.keys() - {"page", "per_page", *filters}:
-        _reject(1001, f"Invalid parameters: {sorted(unknown)}")
+    if unknown_params := call.query.keys() - {"page", "per_page", *filters}:
+        _reject(1001, f"Invalid parameters: {sorted(unknown_params)}")
     page = int(call.query.get("page", 1))
     size = min(int(call.query.get("per_page", 100)), size_max)
-    part = items[(page - 1) * size : page * size]
-    info = {"page": page, "per_page": size, "count": len(part), "total_count": len(items)}
-    return _ok(part, result_info=info | {"total_pages": -(-len(items) // size)})
+    page_items = items[(page - 1) * size : page * size]
+    page_info = {
+        "page": page,
+        "per_page": size,
+        "count": len(page_items),
+        "total_count": len(items),
+    }
+    return _success_reply(
+        page_items, result_info=page_info | {"total_pages": -(-len(items) // size)}
+    )

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from tests.doubles.hosted.api import ZONE, Call, Reply, full_name
-from tests.doubles.hosted.cloudflare import THROTTLED, ZONE_ID, Cloudflare
+from tests.doubles.hosted.cloudflare import THROTTLED_REPLY, ZONE_ID, Cloudflare
 
 CALLS_MAX, WINDOW_S = 1200, 300.0
 
@@ -27,19 +27,19 @@ class LimitedCloudflare(Cloudflare):
 
     clock: Callable[[], float] = time.monotonic
     log: Callable[[str], object] = lambda line: None
-    recent: deque[float] = field(default_factory=lambda: deque(maxlen=CALLS_MAX))
+    call_times: deque[float] = field(default_factory=lambda: deque(maxlen=CALLS_MAX))
     blocked_until: float = -math.inf
 
     def reply_to(self, call: Call) -> Reply:
         now = self.clock()
-        is_full = len(self.recent) == CALLS_MAX and now - self.recent[0] < WINDOW_S
+        is_full = len(self.call_times) == CALLS_MAX and now - self.call_times[0] < WINDOW_S
         if is_full and now >= self.blocked_until:
             self.blocked_until = now + WINDOW_S
         if now < self.blocked_until:
             wait_s = math.ceil(self.blocked_until - now)
-            reply = THROTTLED._replace(headers={"Retry-After": str(wait_s)})
+            reply = THROTTLED_REPLY._replace(headers={"Retry-After": str(wait_s)})
         else:
-            self.recent.append(now)
+            self.call_times.append(now)
             reply = super().reply_to(call)
         self.log(f"{reply.status} {call.method} {call.path} {call.body.decode() or call.query}")
         return reply
@@ -62,11 +62,11 @@ def main() -> None:
         may_list_zones=not options.no_zone_list,
         log=lambda line: print(line, flush=True),
     )
-    for given, proxied in ((options.record, False), (options.proxied, True)):
-        for label, _, address in (one.partition("=") for one in given):
-            api.add(full_name(label), address, proxied=proxied)
-    for number in range(options.filler):
-        api.add(f"host{number}.{ZONE}", "198.51.100.1")
+    for record_specs, is_proxied in ((options.record, False), (options.proxied, True)):
+        for label, _, address in (spec.partition("=") for spec in record_specs):
+            api.add(full_name(label), address, proxied=is_proxied)
+    for index in range(options.filler):
+        api.add(f"host{index}.{ZONE}", "198.51.100.1")
     with api.serving(options.port, options.delay), contextlib.suppress(KeyboardInterrupt):
         api.log(f"url {api.url}/client/v4, token {api.token}, zone {ZONE} with the id {ZONE_ID}")
         time.sleep(options.seconds)

@@ -25,16 +25,16 @@ from tests.doubles.hosted.api import (
 
 @dataclass
 class Desec(HostedApi):
-    sets: RRsets = field(default_factory=dict)
+    record_sets: RRsets = field(default_factory=dict)
     minimum_ttl: int = 60
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        self.sets.pop((name, rtype), None)
+        self.record_sets.pop((name, rtype), None)
         if values:
-            self.sets[name, rtype] = ttl, sorted(values)
+            self.record_sets[name, rtype] = ttl, sorted(values)
 
     def rrsets(self) -> RRsets:
-        return dict(self.sets)
+        return dict(self.record_sets)
 
     def handle(self, call: Call) -> Reply:
         if call.headers.get("Authorization") != f"Token {SECRET}":
@@ -42,19 +42,21 @@ class Desec(HostedApi):
         if call.method != "GET" and self.is_read_only:
             return Reply(403, {"detail": "Insufficient token permissions."})
         if (call.method, call.path) == ("GET", "/"):
-            minimum = self.minimum_ttl
-            return Reply(200, [{"name": n, "minimum_ttl": minimum} for n in (ZONE, INNER_ZONE)])
+            minimum_ttl = self.minimum_ttl
+            return Reply(200, [{"name": n, "minimum_ttl": minimum_ttl} for n in (ZONE, INNER_ZONE)])
         if (call.method, call.path) == ("GET", f"/{ZONE}/rrsets/"):
-            listed = [
+            listing = [
                 {"subname": subname(name), "type": rtype, "ttl": ttl, "records": values}
-                for (name, rtype), (ttl, values) in self.sets.items()
+                for (name, rtype), (ttl, values) in self.record_sets.items()
             ]
-            return Reply(200, listed)
+            return Reply(200, listing)
         if (call.method, call.path) != ("PATCH", f"/{ZONE}/rrsets/"):
             return Reply(404, {"detail": "Not found."})
         changes = json.loads(call.body)
-        if any(not self.minimum_ttl <= int(one["ttl"]) <= 86400 for one in changes):
+        if any(not self.minimum_ttl <= int(change["ttl"]) <= 86400 for change in changes):
             return Reply(400, [{"ttl": [f"The minimum is {self.minimum_ttl}."]}])
-        for one in changes:
-            self.put(full_name(one["subname"]), one["type"], int(one["ttl"]), one["records"])
+        for change in changes:
+            self.put(
+                full_name(change["subname"]), change["type"], int(change["ttl"]), change["records"]
+            )
         return Reply(200, changes)

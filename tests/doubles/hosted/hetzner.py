@@ -33,20 +33,20 @@ def error(status: int, code: str) -> Reply:
 
 @dataclass
 class Hetzner(HostedApi):
-    sets: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
+    record_sets: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
     """By relative name and type."""
     mode: str = "primary"
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         key = subname(name) or "@", rtype
-        self.sets.pop(key, None)
+        self.record_sets.pop(key, None)
         if values:
             self._store(key, {"ttl": ttl, "records": [{"value": value} for value in values]})
 
     def rrsets(self) -> RRsets:
         return {
-            (full_name(name), rtype): (one["ttl"], sorted(r["value"] for r in one["records"]))
-            for (name, rtype), one in self.sets.items()
+            (full_name(name), rtype): (rrset["ttl"], sorted(r["value"] for r in rrset["records"]))
+            for (name, rtype), rrset in self.record_sets.items()
         }
 
     def handle(self, call: Call) -> Reply:
@@ -63,26 +63,31 @@ class Hetzner(HostedApi):
             case "GET", ["zones", "1"]:
                 return Reply(200, {"zone": zone})
             case "GET", ["zones", "1", "rrsets"]:
-                return Reply(200, {"rrsets": list(self.sets.values())})
+                return Reply(200, {"rrsets": list(self.record_sets.values())})
             case "POST", ["zones", "1", "rrsets"]:
                 body = json.loads(call.body)
-                if (key := (body["name"], body["type"])) in self.sets:
+                if (key := (body["name"], body["type"])) in self.record_sets:
                     return error(409, "uniqueness_error")
                 return Reply(201, {"rrset": self._store(key, body), **_ACTION})
-            case _, ["zones", "1", "rrsets", name, rtype, *action] if (name, rtype) in self.sets:
+            case _, ["zones", "1", "rrsets", name, rtype, *action] if (
+                name,
+                rtype,
+            ) in self.record_sets:
                 return self._change(call, (name, rtype), action)
         return error(404, "not_found")
 
     def _change(self, call: Call, key: tuple[str, str], action: list[str]) -> Reply:
-        if self.sets[key]["protection"]["change"]:
+        if self.record_sets[key]["protection"]["change"]:
             return error(423, "protected")
         match call.method, action:
             case "DELETE", []:
-                del self.sets[key]
+                del self.record_sets[key]
             case "POST", ["actions", "set_records"]:
-                self._store(key, self.sets[key] | {"records": json.loads(call.body)["records"]})
+                self._store(
+                    key, self.record_sets[key] | {"records": json.loads(call.body)["records"]}
+                )
             case "POST", ["actions", "change_ttl"]:
-                self._store(key, self.sets[key] | {"ttl": json.loads(call.body)["ttl"]})
+                self._store(key, self.record_sets[key] | {"ttl": json.loads(call.body)["ttl"]})
             case _:
                 return error(404, "not_found")
         return Reply(201, _ACTION)
@@ -93,6 +98,6 @@ class Hetzner(HostedApi):
         is_unquoted = rtype == "TXT" and not all(value.startswith('"') for value in values)
         if fields["ttl"] < 60 or not values or is_unquoted:
             raise Rejected(error(422, "invalid_input"))
-        base = {"id": f"{name}/{rtype}", "zone": 1, "protection": {"change": False}}
-        self.sets[key] = base | fields | {"name": name, "type": rtype}
-        return self.sets[key]
+        base_fields = {"id": f"{name}/{rtype}", "zone": 1, "protection": {"change": False}}
+        self.record_sets[key] = base_fields | fields | {"name": name, "type": rtype}
+        return self.record_sets[key]

@@ -57,38 +57,47 @@ class RecordService(HostedApi):
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         label = self.apex if name == ZONE else name.removesuffix(f".{ZONE}")
-        self.records = [one for one in self.records if (one.name, one.type) != (label, rtype)]
+        self.records = [
+            record for record in self.records if (record.name, record.type) != (label, rtype)
+        ]
         for value in values:
             self.add(label, rtype, value, ttl)
 
     def rrsets(self) -> RRsets:
-        found: RRsets = {}
-        for one in self.records:
-            name = ZONE if one.name == self.apex else f"{one.name}.{ZONE}"
-            found.setdefault((name, one.type), (one.ttl, []))[1].append(one.value)
-        return found
+        rrsets: RRsets = {}
+        for record in self.records:
+            name = ZONE if record.name == self.apex else f"{record.name}.{ZONE}"
+            rrsets.setdefault((name, record.type), (record.ttl, []))[1].append(record.value)
+        return rrsets
 
     def add(self, name: str, rtype: str, value: str, ttl: int) -> Record:
         _require(name == self.apex or re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name), "invalid name")
         _require(not name.endswith(ZONE), "the name must be relative")
         if rtype in ("A", "AAAA"):
             _require((ipaddress.ip_address(value).version == 4) == (rtype == "A"), "wrong family")
-        beside = [one for one in self.records if one.name == name]
-        _require(all((one.type, one.value) != (rtype, value) for one in beside), "duplicate")
-        _require(all("CNAME" not in (one.type, rtype) for one in beside), "conflicts with a CNAME")
+        siblings = [record for record in self.records if record.name == name]
+        _require(
+            all((record.type, record.value) != (rtype, value) for record in siblings), "duplicate"
+        )
+        _require(
+            all("CNAME" not in (record.type, rtype) for record in siblings),
+            "conflicts with a CNAME",
+        )
         self.last_id += 1
         self.records.append(Record(self.last_id, name, rtype, value, ttl))
         return self.records[-1]
 
     def remove(self, identifier: str) -> None:
-        kept = [one for one in self.records if str(one.id) != identifier]
-        if kept == self.records:
+        remaining_records = [record for record in self.records if str(record.id) != identifier]
+        if remaining_records == self.records:
             raise Rejected(_NOT_FOUND)
-        self.records = kept
+        self.records = remaining_records
 
-    def page(self, number: int) -> tuple[list[Record], bool]:
+    def page(self, page_number: int) -> tuple[list[Record], bool]:
         """Return the records on a page, counted from 1, and whether another page follows."""
-        return self.records[(number - 1) * PAGE : number * PAGE], len(self.records) > number * PAGE
+        return self.records[(page_number - 1) * PAGE : page_number * PAGE], len(
+            self.records
+        ) > page_number * PAGE
 
 
 class Linode(RecordService):
@@ -97,29 +106,35 @@ class Linode(RecordService):
     def route(self, call: Call) -> Reply:
         match call.method, call.path.split("/")[1:]:
             case "GET", ["v4", "domains"]:
-                is_ours = json.loads(call.headers["X-Filter"]) == {"domain": ZONE}
-                return Reply(200, {"data": [{"id": 7, "domain": ZONE}] * is_ours, "pages": 1})
+                matches_zone = json.loads(call.headers["X-Filter"]) == {"domain": ZONE}
+                return Reply(200, {"data": [{"id": 7, "domain": ZONE}] * matches_zone, "pages": 1})
             case "GET", ["v4", "domains", "7", "records"]:
                 records, _ = self.page(int(call.query.get("page", 1)))
-                pages = max(1, -(-len(self.records) // PAGE))
-                return Reply(200, {"data": [*map(self._shown, records)], "pages": pages})
+                page_count = max(1, -(-len(self.records) // PAGE))
+                return Reply(200, {"data": [*map(self._record_json, records)], "pages": page_count})
             case "POST", ["v4", "domains", "7", "records"]:
                 body = json.loads(call.body)
-                added = self.add(body["name"], body["type"], body["target"], body["ttl_sec"])
-                return Reply(200, self._shown(added))
+                new_record = self.add(body["name"], body["type"], body["target"], body["ttl_sec"])
+                return Reply(200, self._record_json(new_record))
             case "DELETE", ["v4", "domains", "7", "records", identifier]:
                 self.remove(identifier)
                 return Reply(200, {})
         return _NOT_FOUND
 
-    def _shown(self, one: Record) -> dict[str, Any]:
+    def _record_json(self, record: Record) -> dict[str, Any]:
         """A ``ttl_sec`` of 0 stands for the zone's default."""
-        named = {"id": one.id, "name": one.name, "type": one.type}
-        return named | {"target": one.value, "ttl_sec": one.ttl}
+        common_fields = {"id": record.id, "name": record.name, "type": record.type}
+        return common_fields | {"target": record.value, "ttl_sec": record.ttl}
 
 
-def _with_data(one: Record) -> dict[str, Any]:
-    return {"id": one.id, "name": one.name, "type": one.type, "data": one.value, "ttl": one.ttl}
+def _record_json_with_data(record: Record) -> dict[str, Any]:
+    return {
+        "id": record.id,
+        "name": record.name,
+        "type": record.type,
+        "data": record.value,
+        "ttl": record.ttl,
+    }
 
 
 class DigitalOcean(RecordService):
@@ -130,15 +145,17 @@ class DigitalOcean(RecordService):
             case "GET", ["v2", "domains", "ZONE"]:
                 return Reply(200, {"domain": {"name": ZONE, "ttl": 1800}})
             case "GET", ["v2", "domains", "ZONE", "records"]:
-                records, has_more = self.page(number := int(call.query.get("page", 1)))
-                after = {"next": f"https://{self.host}{call.path}?page={number + 1}"}
-                links = {"pages": after} if has_more else {}
-                return Reply(200, {"domain_records": [*map(_with_data, records)], "links": links})
+                records, has_more = self.page(page_number := int(call.query.get("page", 1)))
+                next_link = {"next": f"https://{self.host}{call.path}?page={page_number + 1}"}
+                links = {"pages": next_link} if has_more else {}
+                return Reply(
+                    200, {"domain_records": [*map(_record_json_with_data, records)], "links": links}
+                )
             case "POST", ["v2", "domains", "ZONE", "records"]:
                 body = json.loads(call.body)
                 _require(body["ttl"] >= 30, "the TTL is too short")
-                added = self.add(body["name"], body["type"], body["data"], body["ttl"])
-                return Reply(201, {"domain_record": _with_data(added)})
+                new_record = self.add(body["name"], body["type"], body["data"], body["ttl"])
+                return Reply(201, {"domain_record": _record_json_with_data(new_record)})
             case "DELETE", ["v2", "domains", "ZONE", "records", identifier]:
                 self.remove(identifier)
                 return Reply(204, "")
@@ -153,14 +170,16 @@ class Vultr(RecordService):
             case "GET", ["v2", "domains"]:
                 return Reply(200, {"domains": [{"domain": ZONE}], "meta": {"links": {"next": ""}}})
             case "GET", ["v2", "domains", "ZONE", "records"]:
-                records, has_more = self.page(number := int(call.query.get("cursor", 1)))
-                meta = {"links": {"next": str(number + 1) if has_more else ""}}
-                return Reply(200, {"records": [*map(_with_data, records)], "meta": meta})
+                records, has_more = self.page(page_number := int(call.query.get("cursor", 1)))
+                meta = {"links": {"next": str(page_number + 1) if has_more else ""}}
+                return Reply(
+                    200, {"records": [*map(_record_json_with_data, records)], "meta": meta}
+                )
             case "POST", ["v2", "domains", "ZONE", "records"]:
                 body = json.loads(call.body)
                 _require(body["type"] != "TXT" or body["data"][0] == '"', "TXT needs quotes")
-                added = self.add(body["name"], body["type"], body["data"], body["ttl"])
-                return Reply(201, {"record": _with_data(added)})
+                new_record = self.add(body["name"], body["type"], body["data"], body["ttl"])
+                return Reply(201, {"record": _record_json_with_data(new_record)})
             case "DELETE", ["v2", "domains", "ZONE", "records", identifier]:
                 self.remove(identifier)
                 return Reply(204, "")
@@ -187,11 +206,19 @@ class Hover(RecordService):
             case "GET", "/api/domains":
                 return Reply(200, {"domains": [{"domain_name": ZONE, "id": 7, "status": "active"}]})
             case "GET", "/api/control_panel/dns/ZONE":
-                records = [_with_data(one) | {"content": one.value} for one in self.records]
+                records = [
+                    _record_json_with_data(record) | {"content": record.value}
+                    for record in self.records
+                ]
                 return Reply(200, {"domain": {"dns": records}})
             case "POST", "/api/control_panel/dns":
-                new = json.loads(call.body)["dns_record"]
-                self.add(new["name"], new["type"], new["content"], int(new["ttl"]))
+                new_record = json.loads(call.body)["dns_record"]
+                self.add(
+                    new_record["name"],
+                    new_record["type"],
+                    new_record["content"],
+                    int(new_record["ttl"]),
+                )
                 return Reply(200, {"succeeded": True})
             case "DELETE", "/api/control_panel/dns":
                 for identifier in json.loads(call.body)["domains"][0]["dns_records"]:

@@ -17,7 +17,7 @@ from tests.doubles.hosted.api import INNER_ZONE, ZONE, Call, HostedApi, Rejected
 
 def _xml(value: object) -> str:
     if isinstance(value, dict):
-        return "".join(f"<{key}>{_xml(inner)}</{key}>" for key, inner in value.items())
+        return "".join(f"<{key}>{_xml(child)}</{key}>" for key, child in value.items())
     return "".join(map(_xml, value)) if isinstance(value, list) else escape(str(value))
 
 
@@ -25,24 +25,32 @@ def error(status: int, code: str, message: str) -> Reply:
     return Reply(status, _xml({"ErrorResponse": {"Error": {"Code": code, "Message": message}}}))
 
 
-DENIED = error(403, "AccessDenied", "not authorized to perform this action")
+DENIED_REPLY = error(403, "AccessDenied", "not authorized to perform this action")
 
 
 @dataclass
 class Route53(HostedApi):
-    sets: list[dict[str, Any]] = field(default_factory=list)
+    record_sets: list[dict[str, Any]] = field(default_factory=list)
 
     def add(self, name: str, rtype: str, ttl: int, values: Sequence[str], **fields: str) -> None:
-        listed = name.replace("*", r"\052") + "."
-        self.sets.append({"Name": listed, "Type": rtype, "TTL": ttl, "values": [*values], **fields})
+        escaped_name = name.replace("*", r"\052") + "."
+        self.record_sets.append(
+            {"Name": escaped_name, "Type": rtype, "TTL": ttl, "values": [*values], **fields}
+        )
 
     def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        self.sets = [one for one in self.sets if (one["Name"], one["Type"]) != (f"{name}.", rtype)]
+        self.record_sets = [
+            rrset
+            for rrset in self.record_sets
+            if (rrset["Name"], rrset["Type"]) != (f"{name}.", rtype)
+        ]
         if values:
             self.add(name, rtype, ttl, values)
 
     def rrsets(self) -> RRsets:
-        return {(s["Name"][:-1], s["Type"]): (s["TTL"], sorted(s["values"])) for s in self.sets}
+        return {
+            (s["Name"][:-1], s["Type"]): (s["TTL"], sorted(s["values"])) for s in self.record_sets
+        }
 
     def handle(self, call: Call) -> Reply:
         if not call.headers.get("Authorization", "").startswith("AWS4-HMAC-SHA256 Credential="):
@@ -50,40 +58,46 @@ class Route53(HostedApi):
         match call.method, call.path.strip("/").split("/")[1:]:
             case "GET", ["hostedzone"]:
                 zones = {"Z": ZONE, "Y": INNER_ZONE}.items()
-                listed = [{"Id": f"/hostedzone/{id_}", "Name": f"{name}."} for id_, name in zones]
-                return _listing("HostedZone", listed)
+                zone_listing = [
+                    {"Id": f"/hostedzone/{id_}", "Name": f"{name}."} for id_, name in zones
+                ]
+                return _listing("HostedZone", zone_listing)
             case "GET", ["hostedzone", "Z", "rrset"]:
-                return _listing("ResourceRecordSet", [*map(_shown, self.sets)])
+                return _listing("ResourceRecordSet", [*map(_rrset_fields, self.record_sets)])
             case "POST", ["hostedzone", "Z", "rrset"] if not self.is_read_only:
-                sets = list(self.sets)
+                record_sets = list(self.record_sets)
                 for change in ElementTree.fromstring(call.body).iterfind(".//{*}Change"):
-                    _change(sets, change)
-                self.sets = sets
-                info = {"Id": "/change/C", "Status": "PENDING"}
-                return Reply(200, _xml({"Response": {"ChangeInfo": info}}))
-        return DENIED
+                    _change(record_sets, change)
+                self.record_sets = record_sets
+                change_info = {"Id": "/change/C", "Status": "PENDING"}
+                return Reply(200, _xml({"Response": {"ChangeInfo": change_info}}))
+        return DENIED_REPLY
 
 
-def _change(sets: list[dict[str, Any]], change: ElementTree.Element) -> None:
+def _change(record_sets: list[dict[str, Any]], change: ElementTree.Element) -> None:
     action, name, rtype, ttl = (
         change.findtext(f".//{{*}}{tag}", "") for tag in ("Action", "Name", "Type", "TTL")
     )
     values = sorted(value.text or "" for value in change.iterfind(".//{*}Value"))
     name = name.replace("*", r"\052")
-    same = [one for one in sets if (one["Name"], one["Type"]) == (name, rtype)]
-    matches = [(one["TTL"], sorted(one["values"])) for one in same] == [(int(ttl), values)]
-    if any("SetIdentifier" in one for one in same):
+    existing_sets = [
+        rrset for rrset in record_sets if (rrset["Name"], rrset["Type"]) == (name, rtype)
+    ]
+    matches = [(rrset["TTL"], sorted(rrset["values"])) for rrset in existing_sets] == [
+        (int(ttl), values)
+    ]
+    if any("SetIdentifier" in rrset for rrset in existing_sets):
         raise Rejected(error(400, "InvalidChangeBatch", "other RRSets have this name and type"))
-    if (action == "CREATE" and same) or (action == "DELETE" and not matches):
+    if (action == "CREATE" and existing_sets) or (action == "DELETE" and not matches):
         raise Rejected(error(400, "InvalidChangeBatch", f"cannot {action} {name} {rtype}"))
-    sets[:] = [one for one in sets if one not in same]
+    record_sets[:] = [rrset for rrset in record_sets if rrset not in existing_sets]
     if action != "DELETE":
-        sets.append({"Name": name, "Type": rtype, "TTL": int(ttl), "values": values})
+        record_sets.append({"Name": name, "Type": rtype, "TTL": int(ttl), "values": values})
 
 
-def _shown(one: dict[str, Any]) -> dict[str, Any]:
-    records = [{"ResourceRecord": {"Value": value}} for value in one["values"]]
-    return {key: value for key, value in one.items() if key != "values"} | {
+def _rrset_fields(rrset: dict[str, Any]) -> dict[str, Any]:
+    records = [{"ResourceRecord": {"Value": value}} for value in rrset["values"]]
+    return {key: value for key, value in rrset.items() if key != "values"} | {
         "ResourceRecords": records
     }
 

@@ -23,15 +23,15 @@ from tests.doubles.kubernetes_api.server import KubernetesApi
 
 async def _serve(directory: Path, port: int, framing: Framing, names: list[str]) -> None:
     api = KubernetesApi(framing=framing)
-    place = ClientFiles(directory, api)
-    api.look_for_tokens = place.reread_tokens
+    client_files = ClientFiles(directory, api)
+    api.reload_tokens = client_files.reread_tokens
     async with trio.open_nursery() as nursery:
-        place.port = await nursery.start(
-            lambda task_status: api.serve(place.tls(), port=port, task_status=task_status)
+        client_files.port = await nursery.start(
+            lambda task_status: api.serve(client_files.tls(), port=port, task_status=task_status)
         )
         for name in names:
-            place.with_token(name)
-        sys.stdout.write(json.dumps({"url": place.url}) + "\n")
+            client_files.token_kubeconfig(name)
+        sys.stdout.write(json.dumps({"url": client_files.url}) + "\n")
         sys.stdout.flush()
 
 

@@ -19,7 +19,7 @@ Framing = Literal["kept", "closed", "unframed", "http/1.0"]
 
 @dataclass(frozen=True)
 class RecordedRequest:
-    """One request. ``status`` is 0 if no response was sent, and ``at`` is monotonic."""
+    """One request. ``status`` is 0 if no response was sent, and ``received_at`` is monotonic."""
 
     verb: str
     resource: str
@@ -27,15 +27,15 @@ class RecordedRequest:
     user: str
     status: int
     body: Document | None
-    at: float
+    received_at: float
 
 
 @dataclass
 class Fault:
     """A fault that replaces or delays the response to the next ``times`` matching requests.
 
-    With ``lands``, the request is still executed. ``reset`` and ``hangs_up`` end the connection
-    without a response. ``drip_s`` sends the response byte by byte at that interval. ``raw``
+    With ``takes_effect``, the request is still executed. ``reset`` and ``hangs_up`` end the connection
+    without a response. ``drip_s`` sends the response byte by byte at that interval. ``raw_response``
     replaces the whole response, including its headers, and the connection is then closed.
     """
 
@@ -48,12 +48,12 @@ class Fault:
     body: bytes | None = None
     delay_s: float = 0.0
     drip_s: float = 0.0
-    lands: bool = False
+    takes_effect: bool = False
     reset: bool = False
     hangs_up: bool = False
-    raw: bytes | None = None
+    raw_response: bytes | None = None
 
-    def fits(self, verb: str, resource: str, user: str) -> bool:
+    def matches(self, verb: str, resource: str, user: str) -> bool:
         return (
             self.times > 0
             and self.verb in (None, verb)

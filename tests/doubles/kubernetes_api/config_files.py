@@ -69,7 +69,7 @@ class ClientFiles:
         path.chmod(0o600)
         return path
 
-    def with_token(self, name: str, *, user: str = USER) -> Path:
+    def token_kubeconfig(self, name: str, *, user: str = USER) -> Path:
         """Write a kubeconfig whose token is in a separate file, ``<name>.token``."""
         token = f"token-of-{name}"
         self._users[name] = user
@@ -85,7 +85,7 @@ class ClientFiles:
             for name, user in self._users.items()
         }
 
-    def rotate(self, name: str, token: str) -> None:
+    def rotate_token(self, name: str, token: str) -> None:
         """Replace a token in its file as a kubelet does, and invalidate the old one."""
         user = self.api.tokens.pop((self.directory / f"{name}.token").read_text())
         self.api.tokens[token] = user

@@ -41,7 +41,7 @@ class Resource:
         return f"{self.group}/v1" if self.group else "v1"
 
     @property
-    def qualified(self) -> str:
+    def qualified_name(self) -> str:
         return f"{self.name}.{self.group}" if self.group else self.name
 
     def bookmark(self, version: int) -> Document:
@@ -53,9 +53,9 @@ class Resource:
         }
 
     def details(self, name: str, kind: str = "") -> Document:
-        named = {"name": name} if name else {}
-        group = {"group": self.group} if self.group else {}
-        return {**named, **group, "kind": kind or self.name}
+        name_field = {"name": name} if name else {}
+        group_field = {"group": self.group} if self.group else {}
+        return {**name_field, **group_field, "kind": kind or self.name}
 
 
 LEASES = Resource("leases", "Lease", "coordination.k8s.io", True, False)

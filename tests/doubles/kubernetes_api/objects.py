@@ -46,7 +46,7 @@ _METADATA = {
     "managedFields": list,
     "selfLink": str,
 }
-_SPEC = {
+_SPEC_FIELD_TYPES = {
     "holderIdentity": str,
     "leaseDurationSeconds": int,
     "acquireTime": str,
@@ -68,37 +68,40 @@ class Event:
     key: tuple[str, str, str]
     document: Document
 
-    def told(self) -> Document:
+    def watch_document(self) -> Document:
         """Return the event as a watch delivers it, in which a deletion has its own version."""
         metadata = {**self.document["metadata"], "resourceVersion": str(self.version)}
         return {**self.document, "metadata": metadata}
 
 
 @dataclass
-class Objects:
-    """The stored objects. ``changed`` is called after each event; ``warnings`` are the server's."""
+class ObjectStore:
+    """The stored objects. ``on_change`` is called after each event; ``warnings`` are the server's."""
 
     namespaces: set[str] = field(default_factory=lambda: {"default", "dns"})
     version: int = 1000
-    compacted: int = 0
-    stored: dict[tuple[str, str, str], Document] = field(default_factory=dict)
+    compacted_version: int = 0
+    documents: dict[tuple[str, str, str], Document] = field(default_factory=dict)
     events: list[Event] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
-    changed: Callable[[], None] = lambda: None
+    on_change: Callable[[], None] = lambda: None
     # A server continues from where it was; a reinstalled one counts from another number.
 
     def get(self, resource: Resource, namespace: str, name: str) -> Document:
-        found = self.stored.get((resource.name, namespace, name))
-        if found is None:
+        document = self.documents.get((resource.name, namespace, name))
+        if document is None:
             raise _not_found(resource, name)
-        return copy.deepcopy(found)
+        return copy.deepcopy(document)
 
     def list(self, resource: Resource, namespace: str, name: str | None) -> Document:
         items = []
-        for (of, at, called), document in sorted(self.stored.items()):
-            if (of, at) == (resource.name, namespace) and name in (None, called):
-                bare = {k: v for k, v in document.items() if k not in ("kind", "apiVersion")}
-                items.append(copy.deepcopy(bare))
+        for (resource_name, item_namespace, item_name), document in sorted(self.documents.items()):
+            if (resource_name, item_namespace) == (resource.name, namespace) and name in (
+                None,
+                item_name,
+            ):
+                list_item = {k: v for k, v in document.items() if k not in ("kind", "apiVersion")}
+                items.append(copy.deepcopy(list_item))
         return {
             "kind": f"{resource.kind}List",
             "apiVersion": resource.api_version,
@@ -109,8 +112,8 @@ class Objects:
     def create(
         self, resource: Resource, namespace: str, document: Document, now: float
     ) -> Document:
-        new = self._checked(resource, namespace, document)
-        metadata = new["metadata"]
+        new_document = self._decode_document(resource, namespace, document)
+        metadata = new_document["metadata"]
         if namespace not in self.namespaces:
             raise Refused(
                 404,
@@ -120,22 +123,22 @@ class Objects:
             )
         if metadata.get("resourceVersion"):
             raise Refused(500, None, "resourceVersion should not be set on objects to be created")
-        _raise_invalid(resource, new)
+        _raise_invalid(resource, new_document)
         key = (resource.name, namespace, metadata["name"])
-        if key in self.stored:
+        if key in self.documents:
             raise Refused(
                 409,
                 "AlreadyExists",
-                f'{resource.qualified} "{metadata["name"]}" already exists',
+                f'{resource.qualified_name} "{metadata["name"]}" already exists',
                 resource.details(metadata["name"]),
             )
-        return self._make(key, new, now)
+        return self._insert(key, new_document, now)
 
     def replace(
         self, resource: Resource, namespace: str, name: str, document: Document, now: float
     ) -> Document:
-        new = self._checked(resource, namespace, document)
-        metadata = new["metadata"]
+        new_document = self._decode_document(resource, namespace, document)
+        metadata = new_document["metadata"]
         if metadata.get("name") != name:
             raise Refused(
                 400,
@@ -144,133 +147,146 @@ class Objects:
                 f"URL ({name})",
             )
         key = (resource.name, namespace, name)
-        old = self.stored.get(key)
-        _raise_unless_uid(resource, name, metadata.get("uid"), old)
-        if old is None:
+        old_document = self.documents.get(key)
+        _raise_unless_uid(resource, name, metadata.get("uid"), old_document)
+        if old_document is None:
             if not resource.create_on_update:
                 raise _not_found(resource, name)
-            _raise_invalid(resource, new)
-            return self._make(key, new, now)
+            _raise_invalid(resource, new_document)
+            return self._insert(key, new_document, now)
         version = metadata.get("resourceVersion")
         if not version and not resource.unconditional_update:
-            why = "metadata.resourceVersion: must be specified for an update"
-            raise Refused(422, "Invalid", why, resource.details(name))
-        if version and version != old["metadata"]["resourceVersion"]:
+            reason = "metadata.resourceVersion: must be specified for an update"
+            raise Refused(422, "Invalid", reason, resource.details(name))
+        if version and version != old_document["metadata"]["resourceVersion"]:
             raise _conflict(
                 resource,
                 name,
                 "the object has been modified; please apply your changes to the latest version "
                 "and try again",
             )
-        _raise_invalid(resource, new)
-        _raise_if_immutable(resource, name, old, new)
-        kept = {k: old["metadata"][k] for k in ("uid", "creationTimestamp", "managedFields")}
-        new["metadata"] = {
-            **metadata,
-            **kept,
-            "resourceVersion": old["metadata"]["resourceVersion"],
+        _raise_invalid(resource, new_document)
+        _raise_if_immutable(resource, name, old_document, new_document)
+        kept_metadata = {
+            k: old_document["metadata"][k] for k in ("uid", "creationTimestamp", "managedFields")
         }
-        if new == old:
-            return copy.deepcopy(old)  # nothing is written, and the version stays
-        return self._record("MODIFIED", key, new)
+        new_document["metadata"] = {
+            **metadata,
+            **kept_metadata,
+            "resourceVersion": old_document["metadata"]["resourceVersion"],
+        }
+        if new_document == old_document:
+            return copy.deepcopy(old_document)  # nothing is written, and the version stays
+        return self._record("MODIFIED", key, new_document)
 
     def delete(self, resource: Resource, namespace: str, name: str) -> None:
         key = (resource.name, namespace, name)
-        if key not in self.stored:
+        if key not in self.documents:
             raise _not_found(resource, name)
-        self._record("DELETED", key, self.stored[key])
-        del self.stored[key]
+        self._record("DELETED", key, self.documents[key])
+        del self.documents[key]
 
     def compact(self) -> None:
         """Discard the history, so that no watch can start before now."""
-        self.compacted = self.version
+        self.compacted_version = self.version
         self.events.clear()
 
-    def since(
+    def events_since(
         self, resource: Resource, namespace: str, name: str | None, version: int
     ) -> Iterator[Event]:
         for event in self.events:
-            *place, called = event.key
-            is_here = place == [resource.name, namespace] and name in (None, called)
-            if is_here and event.version > version:
+            *collection, object_name = event.key
+            is_match = collection == [resource.name, namespace] and name in (None, object_name)
+            if is_match and event.version > version:
                 yield event
 
-    def _make(self, key: tuple[str, str, str], new: Document, now: float) -> Document:
-        stamp = datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        new["metadata"] |= {
+    def _insert(self, key: tuple[str, str, str], document: Document, now: float) -> Document:
+        timestamp = datetime.fromtimestamp(now, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        document["metadata"] |= {
             "namespace": key[1],
             "uid": str(uuid.uuid4()),
-            "creationTimestamp": stamp,
+            "creationTimestamp": timestamp,
             "managedFields": [
                 {
                     "manager": "test",
                     "operation": "Update",
-                    "apiVersion": new["apiVersion"],
-                    "time": stamp,
+                    "apiVersion": document["apiVersion"],
+                    "time": timestamp,
                     "fieldsType": "FieldsV1",
                     "fieldsV1": {},
                 }
             ],
         }
-        return self._record("ADDED", key, new)
+        return self._record("ADDED", key, document)
 
     def _record(self, type_: str, key: tuple[str, str, str], document: Document) -> Document:
         self.version += 1
-        written = copy.deepcopy(document)
-        written["metadata"]["resourceVersion"] = str(self.version)
-        self.stored[key] = written
-        self.events.append(Event(self.version, type_, key, copy.deepcopy(written)))
-        self.changed()
-        return copy.deepcopy(written)
+        stored_document = copy.deepcopy(document)
+        stored_document["metadata"]["resourceVersion"] = str(self.version)
+        self.documents[key] = stored_document
+        self.events.append(Event(self.version, type_, key, copy.deepcopy(stored_document)))
+        self.on_change()
+        return copy.deepcopy(stored_document)
 
-    def _checked(self, resource: Resource, namespace: str, document: Document) -> Document:
+    def _decode_document(self, resource: Resource, namespace: str, document: Document) -> Document:
         """Decode as Go would: types are checked, and unknown fields are dropped with a warning."""
-        given = (document.get("apiVersion"), document.get("kind"))
-        if given != (resource.api_version, resource.kind):
+        gvk = (document.get("apiVersion"), document.get("kind"))
+        if gvk != (resource.api_version, resource.kind):
             raise Refused(
                 400,
                 "BadRequest",
-                f"the API version in the data ({given[0]}) and kind ({given[1]}) do not match the "
+                f"the API version in the data ({gvk[0]}) and kind ({gvk[1]}) do not match the "
                 f"expected {resource.api_version} {resource.kind}",
             )
-        top: dict[str, type] = {"apiVersion": str, "kind": str, "metadata": dict}
+        top_level_types: dict[str, type] = {"apiVersion": str, "kind": str, "metadata": dict}
         if resource is LEASES:
-            top["spec"] = dict
+            top_level_types["spec"] = dict
         else:
-            top |= {"data": dict, "binaryData": dict, "immutable": bool}
-        new = self._fields(document, top, "")
-        new["metadata"] = self._fields(new.get("metadata", {}), _METADATA, "metadata.")
+            top_level_types |= {"data": dict, "binaryData": dict, "immutable": bool}
+        decoded_document = self._fields(document, top_level_types, "")
+        decoded_document["metadata"] = self._fields(
+            decoded_document.get("metadata", {}), _METADATA, "metadata."
+        )
         if resource is LEASES:
-            new["spec"] = self._fields(new.get("spec", {}), _SPEC, "spec.")
+            decoded_document["spec"] = self._fields(
+                decoded_document.get("spec", {}), _SPEC_FIELD_TYPES, "spec."
+            )
             for key in ("acquireTime", "renewTime"):
-                if key in new["spec"]:
-                    new["spec"][key] = _micro_time(new["spec"][key])
-        for place, mapping in (("labels", new["metadata"]), ("annotations", new["metadata"])):
-            _raise_unless_texts(place, mapping.get(place, {}))
-        _raise_unless_texts("data", new.get("data", {}))
-        if new["metadata"].get("namespace", namespace) != namespace:
+                if key in decoded_document["spec"]:
+                    decoded_document["spec"][key] = _micro_time(decoded_document["spec"][key])
+        for field_name, mapping in (
+            ("labels", decoded_document["metadata"]),
+            ("annotations", decoded_document["metadata"]),
+        ):
+            _raise_unless_texts(field_name, mapping.get(field_name, {}))
+        _raise_unless_texts("data", decoded_document.get("data", {}))
+        if decoded_document["metadata"].get("namespace", namespace) != namespace:
             raise Refused(
                 400,
                 "BadRequest",
                 "the namespace of the provided object does not match the namespace sent on the "
                 "request",
             )
-        new["metadata"]["namespace"] = namespace
-        return new
+        decoded_document["metadata"]["namespace"] = namespace
+        return decoded_document
 
-    def _fields(self, given: Document, known: dict[str, type], place: str) -> Document:
-        kept = {}
-        for key, value in given.items():
-            if key not in known:
-                self.warnings.append(f'unknown field "{place}{key}"')
+    def _fields(
+        self, document: Document, field_types: dict[str, type], path_prefix: str
+    ) -> Document:
+        known_fields = {}
+        for key, value in document.items():
+            if key not in field_types:
+                self.warnings.append(f'unknown field "{path_prefix}{key}"')
             elif value is not None:
-                is_huge = isinstance(value, int) and abs(value) >= 2**31
-                if type(value) is not known[key] or is_huge:
+                overflows_int32 = isinstance(value, int) and abs(value) >= 2**31
+                if type(value) is not field_types[key] or overflows_int32:
                     raise Refused(
-                        400, "BadRequest", f"json: cannot unmarshal {value!r} into {place}{key}"
+                        400,
+                        "BadRequest",
+                        f"json: cannot unmarshal {value!r} into {path_prefix}{key}",
                     )
-                kept[key] = copy.deepcopy(value)
-        return kept
+                known_fields[key] = copy.deepcopy(value)
+        return known_fields
 
 
 def read_body(body: bytes) -> Document:
@@ -299,72 +315,84 @@ def _micro_time(text: str) -> str:
     return datetime.fromisoformat(text).astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-def _raise_unless_texts(place: str, mapping: Document) -> None:
+def _raise_unless_texts(field_path: str, mapping: Document) -> None:
     for key, value in mapping.items():
         if not isinstance(value, str):
-            raise Refused(400, "BadRequest", f"json: cannot unmarshal {value!r} into {place}.{key}")
+            raise Refused(
+                400, "BadRequest", f"json: cannot unmarshal {value!r} into {field_path}.{key}"
+            )
 
 
-def _raise_invalid(resource: Resource, new: Document) -> None:
-    name = new["metadata"].get("name", "")
+def _raise_invalid(resource: Resource, document: Document) -> None:
+    name = document["metadata"].get("name", "")
     if not name:
-        raise _invalid(
+        raise _invalid_error(
             resource, "", "metadata.name: Required value: name or generateName is required"
         )
     if len(name) > 253 or not _SUBDOMAIN.fullmatch(name):
-        raise _invalid(
+        raise _invalid_error(
             resource, name, "metadata.name: a lowercase RFC 1123 subdomain must consist of …"
         )
-    spec = new.get("spec", {})
+    spec = document.get("spec", {})
     if spec.get("leaseDurationSeconds", 1) <= 0:
-        raise _invalid(resource, name, "spec.leaseDurationSeconds: must be greater than 0")
+        raise _invalid_error(resource, name, "spec.leaseDurationSeconds: must be greater than 0")
     if spec.get("leaseTransitions", 0) < 0:
-        raise _invalid(resource, name, "spec.leaseTransitions: must be greater than or equal to 0")
+        raise _invalid_error(
+            resource, name, "spec.leaseTransitions: must be greater than or equal to 0"
+        )
     size = 0
-    for key, value in {**new.get("data", {}), **new.get("binaryData", {})}.items():
+    for key, value in {**document.get("data", {}), **document.get("binaryData", {})}.items():
         if not _DATA_KEY.fullmatch(key) or key == "." or key.startswith(".."):
-            raise _invalid(resource, name, f"data[{key}]: a valid config key must consist of …")
+            raise _invalid_error(
+                resource, name, f"data[{key}]: a valid config key must consist of …"
+            )
         size += len(value.encode())
-    for key, value in new.get("binaryData", {}).items():
-        if key in new.get("data", {}):
-            raise _invalid(resource, name, f"data[{key}]: duplicate of key present in binaryData")
+    for key, value in document.get("binaryData", {}).items():
+        if key in document.get("data", {}):
+            raise _invalid_error(
+                resource, name, f"data[{key}]: duplicate of key present in binaryData"
+            )
         try:
             base64.b64decode(value, validate=True)
         except binascii.Error as e:
             raise Refused(400, "BadRequest", f"illegal base64 data in {key}: {e}") from e
     if size > CONFIG_MAP_BYTES_MAX:
-        raise _invalid(resource, name, f"Too long: must have at most {CONFIG_MAP_BYTES_MAX} bytes")
+        raise _invalid_error(
+            resource, name, f"Too long: must have at most {CONFIG_MAP_BYTES_MAX} bytes"
+        )
 
 
 def _raise_if_immutable(resource: Resource, name: str, old: Document, new: Document) -> None:
     if old.get("immutable") and any(
         old.get(key) != new.get(key) for key in ("immutable", "data", "binaryData")
     ):
-        raise _invalid(resource, name, "field is immutable when `immutable` is set")
+        raise _invalid_error(resource, name, "field is immutable when `immutable` is set")
 
 
-def _raise_unless_uid(resource: Resource, name: str, uid: str | None, old: Document | None) -> None:
-    actual = "" if old is None else old["metadata"]["uid"]
+def _raise_unless_uid(
+    resource: Resource, name: str, uid: str | None, old_document: Document | None
+) -> None:
+    actual_uid = "" if old_document is None else old_document["metadata"]["uid"]
     # Checked before the lookup, which returns "not found" for a kind that no update creates.
-    if uid and uid != actual:
+    if uid and uid != actual_uid:
         raise _conflict(
             resource,
             name,
-            f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual}",
+            f"Precondition failed: UID in precondition: {uid}, UID in object meta: {actual_uid}",
         )
 
 
 def _not_found(resource: Resource, name: str) -> Refused:
     return Refused(
-        404, "NotFound", f'{resource.qualified} "{name}" not found', resource.details(name)
+        404, "NotFound", f'{resource.qualified_name} "{name}" not found', resource.details(name)
     )
 
 
-def _conflict(resource: Resource, name: str, why: str) -> Refused:
-    message = f'Operation cannot be fulfilled on {resource.qualified} "{name}": {why}'
+def _conflict(resource: Resource, name: str, reason: str) -> Refused:
+    message = f'Operation cannot be fulfilled on {resource.qualified_name} "{name}": {reason}'
     return Refused(409, "Conflict", message, resource.details(name))
 
 
-def _invalid(resource: Resource, name: str, why: str) -> Refused:
-    message = f'{resource.kind}.{resource.group} "{name}" is invalid: {why}'
+def _invalid_error(resource: Resource, name: str, reason: str) -> Refused:
+    message = f'{resource.kind}.{resource.group} "{name}" is invalid: {reason}'
     return Refused(422, "Invalid", message, resource.details(name, resource.kind))

@@ -25,7 +25,7 @@ import trio
 
 from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing, RecordedRequest
 from tests.doubles.kubernetes_api.kinds import RESOURCES, Document, Refused, Resource
-from tests.doubles.kubernetes_api.objects import Objects, read_body
+from tests.doubles.kubernetes_api.objects import ObjectStore, read_body
 
 _PATHS = (
     re.compile(r"/apis/coordination\.k8s\.io/v1/namespaces/([^/]+)/(leases)(?:/([^/]+))?"),
@@ -34,7 +34,7 @@ _PATHS = (
 _VERBS = {"POST": "create", "PUT": "update"}
 
 
-class _Cut(Exception):
+class _CloseConnection(Exception):
     """Closes the connection; with ``reset``, by sending RST."""
 
     def __init__(self, reset: bool) -> None:
@@ -46,29 +46,29 @@ class _Cut(Exception):
 class KubernetesApi:
     """The API server double.
 
-    ``tokens`` maps bearer tokens to users, and ``look_for_tokens`` refreshes it before each lookup.
+    ``tokens`` maps bearer tokens to users, and ``reload_tokens`` refreshes it before each lookup.
     A watch ends after ``watch_s_max``, and sends a bookmark every ``bookmark_s``. If ``can_watch``
     is False, only lists work. ``framing`` applies to every response.
     """
 
-    objects: Objects = field(default_factory=Objects)
+    objects: ObjectStore = field(default_factory=ObjectStore)
     tokens: dict[str, str] = field(default_factory=dict)
     faults: list[Fault] = field(default_factory=list)
-    seen: list[RecordedRequest] = field(default_factory=list)
+    requests: list[RecordedRequest] = field(default_factory=list)
     watch_s_max: float = 300.0
     bookmark_s: float = 60.0
     can_watch: bool = True
     framing: Framing = "kept"
-    look_for_tokens: Callable[[], None] = lambda: None
+    reload_tokens: Callable[[], None] = lambda: None
 
     def __post_init__(self) -> None:
         self.is_online = True
         self.port = 0
         self.counts: Counter[str] = Counter()
-        self._news, self._used = trio.Event(), trio.Event()
-        self._accepting = trio.CancelScope()
+        self._change_event, self._use_event = trio.Event(), trio.Event()
+        self._accept_scope = trio.CancelScope()
         self._scopes: dict[trio.CancelScope, str] = {}
-        self.objects.changed = self._wake
+        self.objects.on_change = self._wake
 
     def allow(self, token: str, user: str) -> None:
         self.tokens[token] = user
@@ -76,7 +76,7 @@ class KubernetesApi:
     def go_offline(self) -> None:
         """Connections are reset, and new ones refused, until `go_online`."""
         self.is_online = False
-        for scope in (*self._scopes, self._accepting):
+        for scope in (*self._scopes, self._accept_scope):
             scope.cancel()
 
     def go_online(self) -> None:
@@ -85,8 +85,8 @@ class KubernetesApi:
 
     def cut_watches(self) -> None:
         """Break off each open watch in the middle of its response."""
-        for scope, what in list(self._scopes.items()):
-            if what == "watch":
+        for scope, activity in list(self._scopes.items()):
+            if activity == "watch":
                 scope.cancel()
 
     async def serve(
@@ -102,29 +102,29 @@ class KubernetesApi:
         task_status.started(self.port)
         async with trio.open_nursery() as nursery:
             while True:
-                with trio.CancelScope() as self._accepting:
-                    serve_one = partial(self._serve_one, tls)
-                    await trio.serve_listeners(serve_one, listeners, handler_nursery=nursery)
+                with trio.CancelScope() as self._accept_scope:
+                    serve_connection = partial(self._serve_connection, tls)
+                    await trio.serve_listeners(serve_connection, listeners, handler_nursery=nursery)
                 # Bound, but not listening, so that no other process takes the port meanwhile.
-                with trio.socket.socket() as place:
-                    place.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
-                    await place.bind((host, self.port))
+                with trio.socket.socket() as port_holder:
+                    port_holder.setsockopt(SOL_SOCKET, SO_REUSEADDR, 1)
+                    await port_holder.bind((host, self.port))
                     while not self.is_online:
-                        await self._news.wait()
+                        await self._change_event.wait()
                 listeners = await trio.open_tcp_listeners(self.port, host=host)
 
-    async def _serve_one(self, tls: ssl.SSLContext, stream: trio.SocketStream) -> None:
+    async def _serve_connection(self, tls: ssl.SSLContext, stream: trio.SocketStream) -> None:
         with trio.CancelScope() as scope:
             self._scopes[scope] = "idle"
             try:
                 await self._serve_stream(stream, tls, scope)
-            except _Cut as cut:
-                if cut.reset:
-                    _will_reset(stream)
+            except _CloseConnection as closure:
+                if closure.reset:
+                    _reset_on_close(stream)
             finally:
                 del self._scopes[scope]
         if scope.cancelled_caught:
-            _will_reset(stream)
+            _reset_on_close(stream)
         await trio.aclose_forcefully(stream)
 
     async def _serve_stream(
@@ -145,31 +145,31 @@ class KubernetesApi:
         except (trio.BrokenResourceError, trio.ClosedResourceError, h11.RemoteProtocolError):
             self.counts["broken"] += 1
 
-    def user_of(self, authorization: str, certified: str) -> str:
+    def user_of(self, authorization: str, cert_user: str) -> str:
         scheme, _, token = authorization.partition(" ")
         if scheme.lower() == "bearer":
-            self.look_for_tokens()
+            self.reload_tokens()
             if token not in self.tokens:
                 raise Refused(401, "Unauthorized", "Unauthorized")
             return self.tokens[token]
-        if not certified:
+        if not cert_user:
             raise Refused(401, "Unauthorized", "Unauthorized")
-        return certified
+        return cert_user
 
     def fault_for(self, verb: str, resource: str, user: str) -> Fault | None:
         for fault in self.faults:
-            if fault.fits(verb, resource, user):
+            if fault.matches(verb, resource, user):
                 fault.times -= 1
                 return fault
         return None
 
     def _wake(self) -> None:
-        self._news.set()
-        self._news = trio.Event()
+        self._change_event.set()
+        self._change_event = trio.Event()
 
-    async def wait_news(self, timeout_s: float) -> None:
+    async def wait_for_change(self, timeout_s: float) -> None:
         with trio.move_on_after(timeout_s):
-            await self._news.wait()
+            await self._change_event.wait()
 
     @property
     def is_watched(self) -> bool:
@@ -178,17 +178,17 @@ class KubernetesApi:
     async def wait_watched(self) -> None:
         """Wait until a watch is open."""
         while not self.is_watched:
-            await self._used.wait()
+            await self._use_event.wait()
 
-    async def wait_counted(self, verb: str) -> None:
+    async def wait_for_request(self, verb: str) -> None:
         """Wait until such a request has arrived since ``counts`` was cleared."""
         while not self.counts[verb]:
-            await self._used.wait()
+            await self._use_event.wait()
 
-    def note_use(self, scope: trio.CancelScope, what: str) -> None:
-        self._scopes[scope] = what
-        self._used.set()
-        self._used = trio.Event()
+    def note_use(self, scope: trio.CancelScope, activity: str) -> None:
+        self._scopes[scope] = activity
+        self._use_event.set()
+        self._use_event = trio.Event()
 
 
 @dataclass
@@ -198,14 +198,14 @@ class _Exchange:
     api: KubernetesApi
     stream: trio.SSLStream[trio.SocketStream]
     connection: h11.Connection
-    certified: str
+    cert_user: str
     scope: trio.CancelScope
     verb: str = ""
     resource: str = ""
     name: str = ""
     user: str = ""
     body: Document | None = None
-    is_bare: bool = False
+    is_unframed: bool = False
     """Whether the response is unframed, so that closing the connection ends it."""
 
     async def run(self) -> bool:
@@ -219,36 +219,36 @@ class _Exchange:
                 return False
             body += event.data
         try:
-            await self._answer(request, body)
-        except _Cut:
-            self._note(0)
+            await self._respond(request, body)
+        except _CloseConnection:
+            self._record_request(0)
             raise
-        return not self.is_bare and self.connection.our_state is h11.DONE
+        return not self.is_unframed and self.connection.our_state is h11.DONE
 
-    async def _answer(self, request: h11.Request, body: bytes) -> None:
+    async def _respond(self, request: h11.Request, body: bytes) -> None:
         headers = {k.decode(): v.decode() for k, v in request.headers}
         target = urlsplit(request.target.decode())
         query = {k: v[-1] for k, v in parse_qs(target.query).items()}
         fault: Fault | None = None
         try:
-            self.user = self.api.user_of(headers.get("authorization", ""), self.certified)
+            self.user = self.api.user_of(headers.get("authorization", ""), self.cert_user)
             resource, namespace = self._read_target(request.method.decode(), target.path, query)
             fault = self.api.fault_for(self.verb, self.resource, self.user)
             if fault is not None and fault.delay_s:
                 await trio.sleep(fault.delay_s)
-            if fault is None or fault.lands or not _instead(fault):
-                if self.verb == "watch" and (fault is None or not _instead(fault)):
+            if fault is None or fault.takes_effect or not _replaces_response(fault):
+                if self.verb == "watch" and (fault is None or not _replaces_response(fault)):
                     return await self._watch(resource, namespace, query)
-                answer = self._carry_out(resource, namespace, headers, body)
+                response = self._execute(resource, namespace, headers, body)
             else:
-                answer = {}
+                response = {}
             status = 201 if self.verb == "create" else 200
-        except Refused as refused:
-            answer, status = refused.document, refused.code
-        if fault is not None and _instead(fault):
+        except Refused as refusal:
+            response, status = refusal.document, refusal.code
+        if fault is not None and _replaces_response(fault):
             return await self._fail(fault)
         drip_s = fault.drip_s if fault is not None else 0.0
-        return await self._send(status, json.dumps(answer).encode() + b"\n", {}, drip_s)
+        return await self._send(status, json.dumps(response).encode() + b"\n", {}, drip_s)
 
     def _read_target(self, method: str, path: str, query: dict[str, str]) -> tuple[Resource, str]:
         for pattern in _PATHS:
@@ -257,16 +257,16 @@ class _Exchange:
                 break
         else:
             raise Refused(404, "NotFound", "the server could not find the requested resource")
-        selected = query.get("fieldSelector", "")
-        self.name = name or selected.removeprefix("metadata.name=")
+        field_selector = query.get("fieldSelector", "")
+        self.name = name or field_selector.removeprefix("metadata.name=")
         if method == "GET":
-            watches = query.get("watch") in ("1", "true")
-            self.verb = "get" if name else ("watch" if watches else "list")
+            is_watch = query.get("watch") in ("1", "true")
+            self.verb = "get" if name else ("watch" if is_watch else "list")
         else:
             self.verb = _VERBS.get(method, method.lower())
         return RESOURCES[self.resource], namespace
 
-    def _carry_out(
+    def _execute(
         self, resource: Resource, namespace: str, headers: dict[str, str], body: bytes
     ) -> Document:
         objects = self.api.objects
@@ -290,33 +290,35 @@ class _Exchange:
             raise Refused(
                 405, "MethodNotAllowed", "watch is not supported on resources of this kind"
             )
-        since = int(query.get("resourceVersion") or 0)
+        since_version = int(query.get("resourceVersion") or 0)
         ends_at = trio.current_time() + min(
             float(query.get("timeoutSeconds", self.api.watch_s_max)), self.api.watch_s_max
         )
-        await self._begin(200, {"content-type": "application/json"})
-        self._note(200)
+        await self._send_headers(200, {"content-type": "application/json"})
+        self._record_request(200)
         self.api.counts["watch"] += 1
         self.api.note_use(self.scope, "watch")
         objects = self.api.objects
-        if since == 0:
+        if since_version == 0:
             for item in objects.list(resource, namespace, self.name or None)["items"]:
-                heading = {"kind": resource.kind, "apiVersion": resource.api_version}
-                await self._line("ADDED", heading | item)
-            since = objects.version
+                type_meta = {"kind": resource.kind, "apiVersion": resource.api_version}
+                await self._line("ADDED", type_meta | item)
+            since_version = objects.version
         bookmark_at = trio.current_time() + self.api.bookmark_s
         while (now := trio.current_time()) < ends_at:
-            if since < objects.compacted:
-                message = f"too old resource version: {since} ({objects.compacted})"
+            if since_version < objects.compacted_version:
+                message = f"too old resource version: {since_version} ({objects.compacted_version})"
                 await self._line("ERROR", Refused(410, "Expired", message).document)
                 break
-            for event in list(objects.since(resource, namespace, self.name or None, since)):
-                await self._line(event.type, event.told())
-            since = objects.version
+            for event in list(
+                objects.events_since(resource, namespace, self.name or None, since_version)
+            ):
+                await self._line(event.type, event.watch_document())
+            since_version = objects.version
             if now >= bookmark_at and query.get("allowWatchBookmarks") == "true":
-                await self._line("BOOKMARK", resource.bookmark(since))
+                await self._line("BOOKMARK", resource.bookmark(since_version))
                 bookmark_at = now + self.api.bookmark_s
-            await self.api.wait_news(min(ends_at, bookmark_at) - now)
+            await self.api.wait_for_change(min(ends_at, bookmark_at) - now)
         await self._emit(h11.EndOfMessage())
         self.api.note_use(self.scope, "idle")
 
@@ -326,11 +328,11 @@ class _Exchange:
 
     async def _fail(self, fault: Fault) -> None:
         if fault.reset or fault.hangs_up:
-            raise _Cut(fault.reset)
-        if fault.raw is not None:
-            self.is_bare = True
-            self._note(0)
-            return await self.stream.send_all(fault.raw)
+            raise _CloseConnection(fault.reset)
+        if fault.raw_response is not None:
+            self.is_unframed = True
+            self._record_request(0)
+            return await self.stream.send_all(fault.raw_response)
         body = fault.body
         if body is None:
             body = json.dumps(
@@ -341,18 +343,22 @@ class _Exchange:
     async def _send(
         self, status: int, body: bytes, headers: dict[str, str], drip_s: float = 0.0
     ) -> None:
-        head = {"content-type": "application/json", "content-length": str(len(body)), **headers}
-        self._note(status)
-        await self._begin(status, head)
+        all_headers = {
+            "content-type": "application/json",
+            "content-length": str(len(body)),
+            **headers,
+        }
+        self._record_request(status)
+        await self._send_headers(status, all_headers)
         if not drip_s:
             await self._emit(h11.Data(data=body))
         else:
-            for at in range(len(body)):
-                await self._emit(h11.Data(data=body[at : at + 1]))
+            for offset in range(len(body)):
+                await self._emit(h11.Data(data=body[offset : offset + 1]))
                 await trio.sleep(drip_s)
         await self._emit(h11.EndOfMessage())
 
-    async def _begin(self, status: int, headers: dict[str, str]) -> None:
+    async def _send_headers(self, status: int, headers: dict[str, str]) -> None:
         headers = {"cache-control": "no-cache, private", "audit-id": "0", **headers}
         framing = self.api.framing
         if framing == "closed":
@@ -361,14 +367,14 @@ class _Exchange:
             response = h11.Response(status_code=status, headers=[*headers.items()])
             return await self._emit(response)
         # h11 writes no such response to an HTTP/1.1 client.
-        self.is_bare = True
+        self.is_unframed = True
         headers.pop("content-length", None)
         version = "HTTP/1.0" if framing == "http/1.0" else "HTTP/1.1"
         lines = [f"{version} {status} Said", *(f"{k}: {v}" for k, v in headers.items()), "", ""]
         return await self.stream.send_all("\r\n".join(lines).encode())
 
     async def _emit(self, event: Any) -> None:
-        if self.is_bare:
+        if self.is_unframed:
             data = bytes(event.data) if isinstance(event, h11.Data) else b""
         else:
             data = self.connection.send(event)
@@ -380,8 +386,8 @@ class _Exchange:
             self.connection.receive_data(bytes(await self.stream.receive_some()))
         return event
 
-    def _note(self, status: int) -> None:
-        self.api.seen.append(
+    def _record_request(self, status: int) -> None:
+        self.api.requests.append(
             RecordedRequest(
                 self.verb,
                 self.resource,
@@ -394,10 +400,15 @@ class _Exchange:
         )
 
 
-def _instead(fault: Fault) -> bool:
-    ends = fault.reset or fault.hangs_up
-    return bool(fault.status or ends or fault.body is not None or fault.raw is not None)
+def _replaces_response(fault: Fault) -> bool:
+    closes_connection = fault.reset or fault.hangs_up
+    return bool(
+        fault.status
+        or closes_connection
+        or fault.body is not None
+        or fault.raw_response is not None
+    )
 
 
-def _will_reset(stream: trio.SocketStream) -> None:
+def _reset_on_close(stream: trio.SocketStream) -> None:
     stream.socket.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))

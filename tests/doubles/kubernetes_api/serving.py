@@ -14,29 +14,29 @@ from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.net.kubernetes.session import connector
 from tests.doubles.kubernetes_api.config_files import NAMESPACE, ClientFiles
 from tests.doubles.kubernetes_api.server import KubernetesApi
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 class ApiServerHarness:
     """A double that serves, and clients of it."""
 
-    def __init__(self, place: ClientFiles, nursery: trio.Nursery) -> None:
-        self.place = place
-        self.api = place.api
+    def __init__(self, client_files: ClientFiles, nursery: trio.Nursery) -> None:
+        self.client_files = client_files
+        self.api = client_files.api
         self.nursery = nursery
         self.clients: list[KubernetesClient] = []
 
     def client(self, kubeconfig: Path | None = None) -> KubernetesClient:
-        path = kubeconfig or self.place.with_token("a")
+        path = kubeconfig or self.client_files.token_kubeconfig("a")
         client = KubernetesClient(NAMESPACE, connector(path))
         self.clients.append(client)
         return client
 
     def statuses(self) -> list[tuple[str, int]]:
-        return [(seen.verb, seen.status) for seen in self.api.seen]
+        return [(request.verb, request.status) for request in self.api.requests]
 
 
-async def idle(client: KubernetesClient) -> None:
+async def wait_until_idle(client: KubernetesClient) -> None:
     """Wait until none of its threads is busy."""
     for _ in range(1000):
         if not client.threads_busy:
@@ -48,11 +48,11 @@ async def idle(client: KubernetesClient) -> None:
 @asynccontextmanager
 async def serving(directory: Path) -> AsyncIterator[ApiServerHarness]:
     api = KubernetesApi()
-    place = ClientFiles(directory, api)
+    client_files = ClientFiles(directory, api)
     async with trio.open_nursery() as nursery:
-        place.port = await nursery.start(partial(api.serve, place.tls()))
-        kube_api = ApiServerHarness(place, nursery)
-        with trio.fail_after(PATIENCE_S):
+        client_files.port = await nursery.start(partial(api.serve, client_files.tls()))
+        kube_api = ApiServerHarness(client_files, nursery)
+        with trio.fail_after(WAIT_TIMEOUT_S):
             yield kube_api
         for client in kube_api.clients:
             await client.aclose()

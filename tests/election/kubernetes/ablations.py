@@ -19,26 +19,28 @@ from dnslb.election.kubernetes.lease import (
 from dnslb.model.current_time import Now
 
 
-class CountsFromAnswer(LeaseElection):
+class CountsFromResponse(LeaseElection):
     """Removes the rule that the lease runs from when a renewal was sent, not from its response."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
-        assert self._sent is not None
-        self._sent = replace(self._sent, at=now.boot)
+        assert self._sent_write is not None
+        self._sent_write = replace(self._sent_write, sent_boot=now.boot)
         super().on_write_succeeded(answer, now)
 
 
-class CountsUnknown(LeaseElection):
+class ExtendsOnUnknownOutcome(LeaseElection):
     """Removes the rule that a renewal with an unknown outcome does not count."""
 
     def on_failure(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
-        sent = self._sent
-        if unknown and sent is not None and self._tenure is not None:
-            self._tenure = replace(self._tenure, good_until=sent.at + self.timing.deadline_s)
+        sent_write = self._sent_write
+        if unknown and sent_write is not None and self._tenure is not None:
+            self._tenure = replace(
+                self._tenure, valid_until=sent_write.sent_boot + self.timing.deadline_s
+            )
         super().on_failure(now, unknown=unknown, retry_after_s=retry_after_s)
 
 
-class TrustsRecorded(LeaseElection):
+class TrustsRecordedDuration(LeaseElection):
     """Removes the rule that the wait for a foreign Lease is at least our own lease duration."""
 
     def _expiry_of(self, found, record: LeaseRecord | None, at: float) -> float:
@@ -59,20 +61,24 @@ class WaitsOnce(LeaseElection):
     def _observe(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> None:
-        free_at, before = self._free_at, self.record
+        free_at, previous_record = self._free_at, self.record
         super()._observe(found, record, at)
-        if before is not None and record is not None and record.holder == before.holder != "":
+        if (
+            previous_record is not None
+            and record is not None
+            and record.holder == previous_record.holder != ""
+        ):
             self._free_at = free_at
 
 
-class HoldsWhatItMade(LeaseElection):
+class HoldsLeaseOnCreation(LeaseElection):
     """Removes the rule that a Lease's creator also waits, since it may just have been deleted."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
-        assert self._sent is not None
-        made = self._sent.write.step == "create"
+        assert self._sent_write is not None
+        was_created = self._sent_write.write.step == "create"
         super().on_write_succeeded(answer, now)
-        if made:
+        if was_created:
             self._free_at = now.boot
 
 
@@ -96,15 +102,15 @@ class RenewsAfterGivingUp(LeaseElection):
     """Removes the rule that a late response does not restore a lease that was given up."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
-        sent = self._sent
-        assert sent is not None
+        sent_write = self._sent_write
+        assert sent_write is not None
         super().on_write_succeeded(answer, now)
-        if sent.write.step == "renew":
-            good_until = sent.at + self.timing.deadline_s
-            self._tenure = LeaseTenure(answer.uid, sent.write.record.transitions, good_until)
+        if sent_write.write.step == "renew":
+            good_until = sent_write.sent_boot + self.timing.deadline_s
+            self._tenure = LeaseTenure(answer.uid, sent_write.write.record.transitions, good_until)
 
 
-class KeepsRightAfterRelease(LeaseElection):
+class KeepsTenureAfterRelease(LeaseElection):
     """Removes the rule that an instance stops writing before it releases the Lease."""
 
     def on_write_sent(self, write: WriteLease, now: Now) -> None:

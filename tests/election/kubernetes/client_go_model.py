@@ -17,12 +17,12 @@ from tests.election.kubernetes.simulation import Conflict, Machine
 
 
 class GoMachine(Machine):
-    def begin(self) -> None:
-        self.identity = f"go-{self.number}_{self.run}"
+    def start_election(self) -> None:
+        self.identity = f"go-{self.index}_{self.run}"
         self.election = None
-        self._seen: KubernetesObject | None = None
+        self._observed_lease: KubernetesObject | None = None
         self._record = LeaseRecord()
-        self._seen_at = -math.inf
+        self._observed_at = -math.inf
         self._leads_until = -math.inf
         self._turn = 0
 
@@ -30,113 +30,125 @@ class GoMachine(Machine):
         super().kill()
         self._leads_until = -math.inf
 
-    def hear(self, found: KubernetesObject | None) -> None:
+    def on_watch_event(self, found: KubernetesObject | None) -> None:
         """Ignore the event, because client-go does not watch."""
 
     def valid_until(self) -> float:
-        return self.clocks.true_s(self._leads_until) if self.lives else -math.inf
+        return self.clocks.true_s(self._leads_until) if self.is_running else -math.inf
 
     def resign(self, calm_s: float) -> None:
-        if self._leads_until < self._boot():
+        if self._leads_until < self._boot_time():
             return
-        self.sim.note(f"{self.identity} resigns")
+        self.sim.add_trace(f"{self.identity} resigns")
         self._leads_until = -math.inf
-        time = micro_time(self.now().wall)
-        self._put(LeaseRecord("", 1, time, time, self._record.transitions), lambda stored: None)
-        self.later(calm_s, self.step)
+        timestamp = micro_time(self.now().wall)
+        self._put(
+            LeaseRecord("", 1, timestamp, timestamp, self._record.transitions), lambda stored: None
+        )
+        self.call_later(calm_s, self.step)
 
-    def _boot(self) -> float:
+    def _boot_time(self) -> float:
         return self.clocks.now(self.sim.true_s).boot
 
-    def _leads(self) -> bool:
+    def _is_holder(self) -> bool:
         return self._record.holder == self.identity
 
     def _is_valid(self) -> bool:
-        return self._seen_at + self._record.duration_s > self._boot()
+        return self._observed_at + self._record.duration_s > self._boot_time()
 
     def step(self) -> None:
         self._turn += 1
-        if self._leads_until > self._boot() and self._leads() and self._is_valid():
+        if self._leads_until > self._boot_time() and self._is_holder() and self._is_valid():
             self._renew(self._turn)
         else:
-            self._look(self._turn)
+            self._read_lease(self._turn)
 
-    def _again(self, turn: int) -> None:
+    def _schedule_retry(self, turn: int) -> None:
         if turn != self._turn:
             return
-        retry_s, jitter = self.sim.plan.timing.retry_s, self.sim.jitter
-        if not self._leads():
-            retry_s *= 1 + 1.2 * jitter.random()
-        self.later(retry_s / self.clocks.rate, self.step)
+        retry_s, rng = self.sim.plan.timing.retry_s, self.sim.rng
+        if not self._is_holder():
+            retry_s *= 1 + 1.2 * rng.random()
+        self.call_later(retry_s / self.clocks.rate, self.step)
 
-    def _answers(self) -> tuple[float, float] | None:
-        jitter = self.sim.jitter
-        if self.cut_off or (not self.sim.healed and jitter.random() < 0.08):
+    def _sample_latencies(self) -> tuple[float, float] | None:
+        rng = self.sim.rng
+        if self.is_cut_off or (not self.sim.faults_stopped and rng.random() < 0.08):
             return None
-        return jitter.choice((0.002, 0.03)), jitter.choice((0.002, 0.03, 0.8))
+        return rng.choice((0.002, 0.03)), rng.choice((0.002, 0.03, 0.8))
 
-    def _look(self, turn: int) -> None:
+    def _read_lease(self, turn: int) -> None:
         # A read's response and the next step happen in one turn, which only loses time.
-        times = self._answers()
-        self._again(turn)
-        if times is not None:
-            found = self.sim.server.stored
-            self.later(sum(times), lambda: self._found(found))
+        latencies = self._sample_latencies()
+        self._schedule_retry(turn)
+        if latencies is not None:
+            lease_object = self.sim.server.lease
+            self.call_later(sum(latencies), lambda: self._on_read(lease_object))
 
-    def _found(self, found: KubernetesObject | None) -> None:
-        time, duration_s = micro_time(self.now().wall), self.sim.plan.timing.duration_s
-        mine = LeaseRecord(self.identity, duration_s, time, time, 0)
-        if found is None:
-            self._seen = None
-            self._put(mine, self._won)
+    def _on_read(self, lease_object: KubernetesObject | None) -> None:
+        timestamp, duration_s = micro_time(self.now().wall), self.sim.plan.timing.duration_s
+        own_record = LeaseRecord(self.identity, duration_s, timestamp, timestamp, 0)
+        if lease_object is None:
+            self._observed_lease = None
+            self._put(own_record, self._on_write_succeeded)
             return
-        record = from_spec(found.payload)
+        record = from_spec(lease_object.payload)
         assert record.acquired, "client-go before 0.17 ends with a panic"
-        assert record.renewed, "client-go before 0.17 ends with a panic"
+        assert record.renew_time, "client-go before 0.17 ends with a panic"
         if record != self._record:
-            self._record, self._seen_at = record, self._boot()
-        self._seen = found
-        if record.holder and self._is_valid() and not self._leads():
+            self._record, self._observed_at = record, self._boot_time()
+        self._observed_lease = lease_object
+        if record.holder and self._is_valid() and not self._is_holder():
             return
-        if self._leads():
-            mine = LeaseRecord(self.identity, duration_s, record.acquired, time, record.transitions)
+        if self._is_holder():
+            own_record = LeaseRecord(
+                self.identity, duration_s, record.acquired, timestamp, record.transitions
+            )
         else:
-            mine = LeaseRecord(self.identity, duration_s, time, time, record.transitions + 1)
-        self._put(mine, self._won)
+            own_record = LeaseRecord(
+                self.identity, duration_s, timestamp, timestamp, record.transitions + 1
+            )
+        self._put(own_record, self._on_write_succeeded)
 
     def _renew(self, turn: int) -> None:
         record = self._record
-        time = micro_time(self.now().wall)
+        timestamp = micro_time(self.now().wall)
         duration_s = self.sim.plan.timing.duration_s
-        mine = LeaseRecord(self.identity, duration_s, record.acquired, time, record.transitions)
-        self._again(turn)
-        self._put(mine, self._won, otherwise=lambda: self._look(0))
+        own_record = LeaseRecord(
+            self.identity, duration_s, record.acquired, timestamp, record.transitions
+        )
+        self._schedule_retry(turn)
+        self._put(own_record, self._on_write_succeeded, on_failure=lambda: self._read_lease(0))
 
     def _put(
         self,
         record: LeaseRecord,
-        won: Callable[[KubernetesObject], None],
-        otherwise: Callable[[], None] = lambda: None,
+        on_success: Callable[[KubernetesObject], None],
+        on_failure: Callable[[], None] = lambda: None,
     ) -> None:
-        times, seen = self._answers(), self._seen
-        if times is None:
+        latencies, observed_lease = self._sample_latencies(), self._observed_lease
+        if latencies is None:
             return
-        payload = to_spec(record, {} if seen is None else seen.payload)
+        payload = to_spec(record, {} if observed_lease is None else observed_lease.payload)
 
-        def arrive() -> None:
+        def apply_write() -> None:
             try:
-                stored = self.sim.server.carry_out(seen, payload)
+                stored_lease = self.sim.server.apply_write(observed_lease, payload)
             except Conflict:
-                self.later(times[1], otherwise)
+                self.call_later(latencies[1], on_failure)
                 return
-            self.sim.note(f"{self.identity} wrote {record.holder!r}")
-            self.sim.tell_watchers()
-            self.later(times[1], lambda: won(stored))
+            self.sim.add_trace(f"{self.identity} wrote {record.holder!r}")
+            self.sim.notify_watchers()
+            self.call_later(latencies[1], lambda: on_success(stored_lease))
 
-        self.sim.after(times[0], arrive)
+        self.sim.call_after(latencies[0], apply_write)
 
-    def _won(self, stored: KubernetesObject) -> None:
+    def _on_write_succeeded(self, stored_lease: KubernetesObject) -> None:
         timing = self.sim.plan.timing
-        self._seen, self._record, self._seen_at = stored, from_spec(stored.payload), self._boot()
+        self._observed_lease, self._record, self._observed_at = (
+            stored_lease,
+            from_spec(stored_lease.payload),
+            self._boot_time(),
+        )
         if self._record.holder == self.identity:
-            self._leads_until = self._boot() + timing.retry_s + timing.deadline_s
+            self._leads_until = self._boot_time() + timing.retry_s + timing.deadline_s

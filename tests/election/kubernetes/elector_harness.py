@@ -23,23 +23,23 @@ EPOCH = 1_767_225_600
 class FakeTermStore:
     def __init__(self) -> None:
         self.claims: list[tuple[str, int, str]] = []
-        self.ended = 0
-        self.broken = False
-        self.slow_s = 0.001
+        self.ended_terms = 0
+        self.is_broken = False
+        self.delay_s = 0.001
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
-        await trio.sleep(self.slow_s)
-        if self.broken:
+        await trio.sleep(self.delay_s)
+        if self.is_broken:
             raise StoreError("the ConfigMap dns/dnslb cannot be read")
         self.claims.append((lease_uid, term, nonce))
-        number = lease_uid.removeprefix("uid-")
-        return EPOCH + (int(number) if number.isdigit() else 0)
+        uid_suffix = lease_uid.removeprefix("uid-")
+        return EPOCH + (int(uid_suffix) if uid_suffix.isdigit() else 0)
 
     def end_term(self) -> None:
-        self.ended += 1
+        self.ended_terms += 1
 
 
-class Workers:
+class FakeWorkers:
     def __init__(self) -> None:
         self.quiesced_tokens: list[FencingToken] = []
         self.busy_s = 0.0
@@ -56,19 +56,19 @@ class Workers:
 
 class AlertRecorder:
     def __init__(self) -> None:
-        self.rows: dict[str, tuple[str, str]] = {}
+        self.active_alerts: dict[str, tuple[str, str]] = {}
         self.steps: dict[str, str] = {}
-        self.ever: list[str] = []
+        self.raised_kinds: list[str] = []
 
     def put(
         self, severity: str, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
-        self.rows[kind] = (severity, sentence)
+        self.active_alerts[kind] = (severity, sentence)
         self.steps[kind] = next_step
-        self.ever.append(kind)
+        self.raised_kinds.append(kind)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.rows.pop(kind, None)
+        self.active_alerts.pop(kind, None)
 
 
 class Member:
@@ -85,29 +85,29 @@ class Member:
     ) -> None:
         self.name = name
         self.api_client = MemoryClient(server)
-        self.store, self.workers, self.board = FakeTermStore(), Workers(), AlertRecorder()
-        self.fake = FakeClock()
-        self.clock = clock or self.fake
-        self.notes: list[str] = []
+        self.store, self.workers, self.alerts = FakeTermStore(), FakeWorkers(), AlertRecorder()
+        self.fake_clock = FakeClock()
+        self.clock = clock or self.fake_clock
+        self.log_lines: list[str] = []
         self.errors = 0
         self.lease: Lease | None = None
-        self.lost, self.told = trio.Event(), trio.Event()
-        self.published: list[Lease | None] = []
+        self.loss_event, self.publish_event = trio.Event(), trio.Event()
+        self.published_leases: list[Lease | None] = []
         self.place = LeaseIdentity("dns", "dnslb", name, "example", f"n{seed}")
-        jitter = random.Random(f"{name} {seed}")
-        self.election = LeaseElection(self.place.identity, timing, jitter.random)
-        self.use(self.api_client)
-        self.life = trio.CancelScope()
+        rng = random.Random(f"{name} {seed}")
+        self.election = LeaseElection(self.place.identity, timing, rng.random)
+        self.use_objects(self.api_client)
+        self.cancel_scope = trio.CancelScope()
 
-    def use(self, objects: KubernetesObjects) -> None:
+    def use_objects(self, objects: KubernetesObjects) -> None:
         """Use these objects instead of the in-memory server. Call this before `run`."""
         parts = ElectorContext(
-            objects, self.store, self.workers, self._note, self.board, self._count_error
+            objects, self.store, self.workers, self._log_event, self.alerts, self._count_error
         )
         self.elector = KubernetesElector(self.place, self.election, parts, self.clock)
 
-    def _note(self, kind: str, message: str, **fields: object) -> None:
-        self.notes.append(f"{kind}: {message}")
+    def _log_event(self, kind: str, message: str, **fields: object) -> None:
+        self.log_lines.append(f"{kind}: {message}")
 
     def _count_error(self) -> None:
         self.errors += 1
@@ -115,40 +115,40 @@ class Member:
     def publish(self, lease: Lease | None) -> None:
         self.lease = lease
         if lease is None:
-            self.lost.set()
-            self.lost = trio.Event()
-        self.told.set()
-        self.told = trio.Event()
-        self.published.append(lease)
+            self.loss_event.set()
+            self.loss_event = trio.Event()
+        self.publish_event.set()
+        self.publish_event = trio.Event()
+        self.published_leases.append(lease)
 
     async def run(self) -> None:
-        with self.life:
+        with self.cancel_scope:
             await self.elector.run(self.publish)
 
     def kill(self) -> None:
-        self.life.cancel()
+        self.cancel_scope.cancel()
         self.lease = None
 
     async def wait_publication(self) -> None:
         """Wait until a lease is gained, extended or lost."""
-        await self.told.wait()
+        await self.publish_event.wait()
 
     async def wait_loss(self) -> None:
-        await self.lost.wait()
+        await self.loss_event.wait()
 
-    def holds(self) -> bool:
+    def holds_lease(self) -> bool:
         return self.lease is not None and self.lease.is_valid_at(self.clock.now().boot)
 
 
 def spec(server: MemoryServer) -> dict[str, object]:
-    return dict(server.stored[ObjectKind.LEASE, "dnslb"].payload)
+    return dict(server.objects[ObjectKind.LEASE, "dnslb"].payload)
 
 
 async def wait_holder(*members: Member, within_s: float) -> Member:
     """Return the first of these instances that may write, and assert that there are never two."""
     with trio.fail_after(within_s):
         while True:
-            holders = [member for member in members if member.holds()]
+            holders = [member for member in members if member.holds_lease()]
             assert len(holders) < 2, "two may write at once"
             if holders:
                 return holders[0]
@@ -156,7 +156,7 @@ async def wait_holder(*members: Member, within_s: float) -> Member:
 
 
 @asynccontextmanager
-async def running(*members: Member) -> AsyncIterator[None]:
+async def running_members(*members: Member) -> AsyncIterator[None]:
     async with trio.open_nursery() as nursery:
         for member in members:
             nursery.start_soon(member.run)
@@ -165,9 +165,9 @@ async def running(*members: Member) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def holding(server: MemoryServer) -> AsyncIterator[Member]:
+async def running_holder(server: MemoryServer) -> AsyncIterator[Member]:
     """Run a single instance, and provide it as soon as it may write."""
     a = Member(server, "a")
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
         yield a

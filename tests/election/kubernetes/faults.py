@@ -22,101 +22,106 @@ class FaultInjector:
             self._set_wall_clock,
             self._annotate,
         ]
-        if not sim.plan.go:
-            self.kinds.append(self._stand_still)
-        if sim.plan.by_hand and not sim.plan.go:
-            self.kinds += [self._delete, self._empty, self._shorten, self._turn_back]
-            self.kinds += [self._restore, self._rename]
+        if not sim.plan.has_client_go:
+            self.kinds.append(self._freeze)
+        if sim.plan.has_manual_edits and not sim.plan.has_client_go:
+            self.kinds += [
+                self._delete,
+                self._clear_holder,
+                self._shorten_duration,
+                self._turn_back,
+            ]
+            self.kinds += [self._restore, self._set_holder]
 
     def begin(self) -> None:
-        self.sim.after(self.sim.jitter.expovariate(1 / 5), self._strike)
+        self.sim.call_after(self.sim.rng.expovariate(1 / 5), self._inject_fault)
 
-    def _strike(self) -> None:
+    def _inject_fault(self) -> None:
         sim = self.sim
-        if sim.healed:
+        if sim.faults_stopped:
             return
-        machine = sim.jitter.choice(sim.places)
-        sim.jitter.choice(self.kinds)(machine)
-        sim.after(sim.jitter.expovariate(1 / 5), self._strike)
+        machine = sim.rng.choice(sim.machines)
+        sim.rng.choice(self.kinds)(machine)
+        sim.call_after(sim.rng.expovariate(1 / 5), self._inject_fault)
 
     def end(self) -> None:
         sim = self.sim
-        sim.healed = True
-        sim.note("all is well again")
-        for machine in sim.places:
-            machine.cut_off = False
-            if machine.still:
-                machine.wake()
+        sim.faults_stopped = True
+        sim.add_trace("all is well again")
+        for machine in sim.machines:
+            machine.is_cut_off = False
+            if machine.is_paused:
+                machine.resume()
             machine.start()
 
     # ------------------------------------------------------------------------- to an instance
 
-    def _for(self, seconds: float, undo: Callable[[], None]) -> None:
-        self.sim.after(seconds, undo)
+    def _undo_after(self, seconds: float, undo: Callable[[], None]) -> None:
+        self.sim.call_after(seconds, undo)
 
     def _cut_off(self, machine: Machine) -> None:
-        machine.cut_off = True
-        self.sim.note(f"{machine.identity} is cut off")
+        machine.is_cut_off = True
+        self.sim.add_trace(f"{machine.identity} is cut off")
 
         def undo() -> None:
-            machine.cut_off = False
+            machine.is_cut_off = False
 
-        self._for(self.sim.jitter.uniform(1, 30), undo)
+        self._undo_after(self.sim.rng.uniform(1, 30), undo)
 
-    def _stand_still(self, machine: Machine) -> None:
-        if machine.lives and not machine.still:
-            machine.still = True
-            self.sim.note(f"{machine.identity} stands still")
-            self._for(self.sim.jitter.uniform(0.5, 25), machine.wake)
+    def _freeze(self, machine: Machine) -> None:
+        if machine.is_running and not machine.is_paused:
+            machine.is_paused = True
+            self.sim.add_trace(f"{machine.identity} stands still")
+            self._undo_after(self.sim.rng.uniform(0.5, 25), machine.resume)
 
     def _kill(self, machine: Machine) -> None:
-        if machine.lives:
+        if machine.is_running:
             machine.kill()
-            self._for(self.sim.jitter.uniform(0.2, 20), machine.start)
+            self._undo_after(self.sim.rng.uniform(0.2, 20), machine.start)
 
     def _resign(self, machine: Machine) -> None:
-        if machine.lives and not machine.still:
+        if machine.is_running and not machine.is_paused:
             machine.resign(10.0)
 
     def _stop(self, machine: Machine) -> None:
         """Stop the instance, as on SIGTERM."""
-        if machine.lives and not machine.still:
+        if machine.is_running and not machine.is_paused:
             machine.resign(9999.0)
-            machine.later(2.5, machine.kill)
-            self._for(self.sim.jitter.uniform(3, 20), machine.start)
+            machine.call_later(2.5, machine.kill)
+            self._undo_after(self.sim.rng.uniform(3, 20), machine.start)
 
     def _set_wall_clock(self, machine: Machine) -> None:
-        machine.clocks.wall_at += self.sim.jitter.choice((-3600, -5, 5, 86400))
+        machine.clocks.initial_wall += self.sim.rng.choice((-3600, -5, 5, 86400))
 
     # ------------------------------------------------------------------------- to the Lease
 
     def _annotate(self, machine: Machine) -> None:
         self.sim.server.edit({})
-        self.sim.tell_watchers()
+        self.sim.notify_watchers()
 
-    def _edit(self, **changed: JsonValue) -> None:
-        self.sim.note(f"a person sets {changed}")
-        self.sim.server.edit(changed)
-        self.sim.tell_watchers()
+    def _edit(self, **fields: JsonValue) -> None:
+        self.sim.add_trace(f"a person sets {fields}")
+        self.sim.server.edit(fields)
+        self.sim.notify_watchers()
 
     def _delete(self, machine: Machine) -> None:
-        self.sim.note("a person deletes the Lease")
-        self.sim.server.stored = None
-        self.sim.tell_watchers()
+        self.sim.add_trace("a person deletes the Lease")
+        self.sim.server.lease = None
+        self.sim.notify_watchers()
 
-    def _empty(self, machine: Machine) -> None:
-        self._edit(holderIdentity=self.sim.jitter.choice(("", None)))
+    def _clear_holder(self, machine: Machine) -> None:
+        self._edit(holderIdentity=self.sim.rng.choice(("", None)))
 
-    def _shorten(self, machine: Machine) -> None:
+    def _shorten_duration(self, machine: Machine) -> None:
         self._edit(leaseDurationSeconds=1)
 
     def _turn_back(self, machine: Machine) -> None:
-        self._edit(leaseTransitions=self.sim.jitter.choice((0, None)))
+        self._edit(leaseTransitions=self.sim.rng.choice((0, None)))
 
-    def _rename(self, machine: Machine) -> None:
+    def _set_holder(self, machine: Machine) -> None:
         self._edit(holderIdentity=machine.identity)
 
     def _restore(self, machine: Machine) -> None:
-        older = self.sim.server.older
-        if older:
-            self._edit(**self.sim.jitter.choice(older))
+        older_versions = self.sim.server.older_versions
+        if older_versions:
+            self._edit(**self.sim.rng.choice(older_versions))

@@ -7,23 +7,23 @@ from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, Wait, Wr
 from dnslb.model.current_time import Now
 
 TIMING = LeaseTiming(15, 10.0, 2.0)
-WALL = 1_767_225_600.0
+START_WALL = 1_767_225_600.0
 
 
-def at(seconds: float) -> Now:
-    return Now(seconds, 1000 + seconds, WALL + seconds)
+def now_at(seconds: float) -> Now:
+    return Now(seconds, 1000 + seconds, START_WALL + seconds)
 
 
-def foreign(version: int = 1, **changed: JsonValue) -> KubernetesObject:
+def foreign_lease(version: int = 1, **fields: JsonValue) -> KubernetesObject:
     spec: dict[str, JsonValue] = {
         "holderIdentity": "b_2",
         "leaseDurationSeconds": 15,
-        "acquireTime": micro_time(WALL),
-        "renewTime": micro_time(WALL + version),
+        "acquireTime": micro_time(START_WALL),
+        "renewTime": micro_time(START_WALL + version),
         "leaseTransitions": 6,
         "strategy": "OldestEmulationVersion",
     }
-    spec |= changed
+    spec |= fields
     return KubernetesObject(ObjectKind.LEASE, "dnslb", "u1", str(version), spec)
 
 
@@ -31,40 +31,40 @@ def election(jitter: float = 0.0) -> LeaseElection:
     return LeaseElection("a_1", TIMING, lambda: jitter)
 
 
-def answered(one: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
+def write_response(candidate: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
     uid = "u1" if write.existing is None else write.existing.uid
     return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 
 
-def write(one: LeaseElection, seconds: float, step: str) -> WriteLease:
-    next_call = one.next_call(at(seconds))
+def write(candidate: LeaseElection, seconds: float, step: str) -> WriteLease:
+    next_call = candidate.next_call(now_at(seconds))
     assert isinstance(next_call, WriteLease), next_call
     assert next_call.step == step
     return next_call
 
 
-def until(one: LeaseElection, seconds: float) -> float:
-    next_call = one.next_call(at(seconds))
+def wait_deadline(candidate: LeaseElection, seconds: float) -> float:
+    next_call = candidate.next_call(now_at(seconds))
     assert isinstance(next_call, Wait), next_call
-    return next_call.until
+    return next_call.until_boot
 
 
-def has_right(one: LeaseElection, seconds: float) -> bool:
-    return one.tenure_at(1000 + seconds) is not None
+def has_tenure(candidate: LeaseElection, seconds: float) -> bool:
+    return candidate.tenure_at(1000 + seconds) is not None
 
 
-def held(seconds: float = 0.0) -> LeaseElection:
+def holding_election(seconds: float = 0.0) -> LeaseElection:
     """Return an instance that acquired version 2 with a request sent at that time."""
-    one = election()
-    one.on_read(foreign(), at(seconds - 15))
-    next_call = write(one, seconds, "acquire")
-    one.on_write_sent(next_call, at(seconds))
-    one.on_write_succeeded(answered(one, next_call, 2), at(seconds))
-    return one
+    candidate = election()
+    candidate.on_read(foreign_lease(), now_at(seconds - 15))
+    next_call = write(candidate, seconds, "acquire")
+    candidate.on_write_sent(next_call, now_at(seconds))
+    candidate.on_write_succeeded(write_response(candidate, next_call, 2), now_at(seconds))
+    return candidate
 
 
-def write_of(one: LeaseElection) -> WriteLease:
+def write_of(candidate: LeaseElection) -> WriteLease:
     """Return the instance's view of the Lease as a write."""
-    record = one.record
+    record = candidate.record
     assert record is not None
-    return WriteLease("renew", foreign(1), record, 1.0)
+    return WriteLease("renew", foreign_lease(1), record, 1.0)

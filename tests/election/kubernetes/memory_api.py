@@ -20,35 +20,35 @@ from dnslb.election.kubernetes.api_codec import (
 )
 from dnslb.errors import KubernetesConflict, KubernetesOutcomeUnknown, KubernetesTemporary
 
-Fate = Literal["done", "hangs", "refused", "unknown", "lost"]
+CallOutcome = Literal["done", "hangs", "refused", "unknown", "lost"]
 """A call's fate. ``lost`` and ``unknown`` are executed, and then hang or lose the connection."""
 
 
 class MemoryServer:
     def __init__(self) -> None:
-        self.stored: dict[tuple[ObjectKind, str], KubernetesObject] = {}
+        self.objects: dict[tuple[ObjectKind, str], KubernetesObject] = {}
         self.changed = trio.Event()
-        self._versions = 0
+        self._last_version = 0
 
     def put(self, kind: ObjectKind, name: str, uid: str, payload: Payload) -> KubernetesObject:
-        self._versions += 1
-        made = KubernetesObject(kind, name, uid, str(self._versions), dict(payload))
-        self.stored[kind, name] = made
-        self._tell()
-        return made
+        self._last_version += 1
+        new_object = KubernetesObject(kind, name, uid, str(self._last_version), dict(payload))
+        self.objects[kind, name] = new_object
+        self._notify_watchers()
+        return new_object
 
     def delete(self, kind: ObjectKind, name: str) -> None:
-        del self.stored[kind, name]
-        self._tell()
+        del self.objects[kind, name]
+        self._notify_watchers()
 
-    def edit(self, kind: ObjectKind, name: str, **changed: JsonValue) -> None:
-        there = self.stored[kind, name]
-        self.put(kind, name, there.uid, {**there.payload, **changed})
+    def edit(self, kind: ObjectKind, name: str, **fields: JsonValue) -> None:
+        current_object = self.objects[kind, name]
+        self.put(kind, name, current_object.uid, {**current_object.payload, **fields})
 
     def new_uid(self) -> str:
-        return f"uid-{self._versions + 1}"
+        return f"uid-{self._last_version + 1}"
 
-    def _tell(self) -> None:
+    def _notify_watchers(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
 
@@ -56,44 +56,46 @@ class MemoryServer:
 class MemoryClient:
     """Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects` for one instance."""
 
-    def __init__(self, server: MemoryServer, fate: Callable[[str], Fate] = lambda verb: "done"):
+    def __init__(
+        self, server: MemoryServer, outcome_for: Callable[[str], CallOutcome] = lambda verb: "done"
+    ):
         self.server = server
-        self.fate = fate
+        self.outcome_for = outcome_for
         self.delay_s = 0.002
         self.cut_off = trio.Event()
         self.is_cut_off = False
-        self.asked: list[str] = []
+        self.requested_verbs: list[str] = []
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         async with self._call("read"):
-            return self.server.stored.get((kind, name))
+            return self.server.objects.get((kind, name))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         async with self._call("create"):
-            if (kind, name) in self.server.stored:
+            if (kind, name) in self.server.objects:
                 raise KubernetesConflict("it is there already")
             return self.server.put(kind, name, self.server.new_uid(), payload)
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         async with self._call("replace"):
-            if self.server.stored.get((existing.kind, existing.name)) != existing:
+            if self.server.objects.get((existing.kind, existing.name)) != existing:
                 raise KubernetesConflict("it is another version")
             return self.server.put(existing.kind, existing.name, existing.uid, payload)
 
     @asynccontextmanager
     async def _call(self, verb: str) -> AsyncIterator[None]:
-        self.asked.append(verb)
-        fate = "hangs" if self.is_cut_off else self.fate(verb)
+        self.requested_verbs.append(verb)
+        outcome = "hangs" if self.is_cut_off else self.outcome_for(verb)
         await trio.sleep(self.delay_s)
-        if fate == "hangs":
+        if outcome == "hangs":
             await trio.sleep_forever()
-        if fate == "refused":
+        if outcome == "refused":
             raise KubernetesTemporary("the API server answers 500")
         yield
         await trio.sleep(self.delay_s)
-        if fate == "unknown":
+        if outcome == "unknown":
             raise KubernetesOutcomeUnknown("the connection broke")
-        if fate == "lost":
+        if outcome == "lost":
             await trio.sleep_forever()
 
     @asynccontextmanager
@@ -106,5 +108,5 @@ class MemoryClient:
             if self.is_cut_off:
                 raise KubernetesTemporary("no connection")
             changed = self.server.changed
-            yield self.server.stored.get((kind, name))
+            yield self.server.objects.get((kind, name))
             await changed.wait()

@@ -9,7 +9,7 @@ import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.net.kubernetes.session import connector
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.kubernetes.kube_namespace import Namespace, Object
 
 
@@ -19,5 +19,5 @@ async def real_client(
 ) -> AsyncIterator[KubernetesClient]:
     """Yield a client whose service account has ``rules`` (default: the shipped Role)."""
     async with aclosing(KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))) as client:
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             yield client

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.election.kubernetes.api_codec import Payload
 
-SPEC: Payload = {
+LEASE_SPEC: Payload = {
     "holderIdentity": "a_1",
     "leaseDurationSeconds": 15,
     "acquireTime": "2026-11-25T19:00:00.000000Z",

@@ -20,8 +20,8 @@ from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, ReadLeas
 from dnslb.model.current_time import Now
 
 WALL_JUMP_S = 1.0
-SHORT = LeaseTiming(15, 10.0, 2.0)
-LONG = LeaseTiming(30, 15.0, 5.0)
+SHORT_TIMING = LeaseTiming(15, 10.0, 2.0)
+LONG_TIMING = LeaseTiming(30, 15.0, 5.0)
 
 
 class Conflict(Exception):
@@ -32,35 +32,38 @@ class Conflict(Exception):
 class Server:
     """The server's copy of the Lease."""
 
-    stored: KubernetesObject | None = None
+    lease: KubernetesObject | None = None
     version: int = 0
-    made: int = 0
-    older: list[Payload] = field(default_factory=list)
+    creation_count: int = 0
+    older_versions: list[Payload] = field(default_factory=list)
 
-    def carry_out(self, existing: KubernetesObject | None, payload: Payload) -> KubernetesObject:
+    def apply_write(self, existing: KubernetesObject | None, payload: Payload) -> KubernetesObject:
         if existing is None:
-            if self.stored is not None:
+            if self.lease is not None:
                 raise Conflict
-            self.made += 1
-            return self._store(f"uid-{self.made}", payload)
-        found = self.stored
-        wanted = (existing.uid, existing.resource_version)
-        if found is None or (found.uid, found.resource_version) != wanted:
+            self.creation_count += 1
+            return self._store(f"uid-{self.creation_count}", payload)
+        current_lease = self.lease
+        expected_version = (existing.uid, existing.resource_version)
+        if (
+            current_lease is None
+            or (current_lease.uid, current_lease.resource_version) != expected_version
+        ):
             raise Conflict
-        return self._store(found.uid, payload)
+        return self._store(current_lease.uid, payload)
 
     def _store(self, uid: str, payload: Payload) -> KubernetesObject:
         self.version += 1
-        if self.stored is not None:
-            self.older = [*self.older[-5:], self.stored.payload]
+        if self.lease is not None:
+            self.older_versions = [*self.older_versions[-5:], self.lease.payload]
         version = str(self.version)
-        self.stored = KubernetesObject(ObjectKind.LEASE, "dnslb", uid, version, dict(payload))
-        return self.stored
+        self.lease = KubernetesObject(ObjectKind.LEASE, "dnslb", uid, version, dict(payload))
+        return self.lease
 
-    def edit(self, changed: Payload) -> None:
+    def edit(self, fields: Payload) -> None:
         """Change the Lease as `kubectl edit` would."""
-        if self.stored is not None:
-            self._store(self.stored.uid, {**self.stored.payload, **changed})
+        if self.lease is not None:
+            self._store(self.lease.uid, {**self.lease.payload, **fields})
 
 
 @dataclass
@@ -68,26 +71,26 @@ class Clocks:
     """One machine's clocks: their rate and their initial values."""
 
     rate: float
-    boot_at: float
-    wall_at: float
+    initial_boot: float
+    initial_wall: float
 
     def now(self, true_s: float) -> Now:
-        ran_s = true_s * self.rate
-        return Now(ran_s, self.boot_at + ran_s, self.wall_at + ran_s)
+        elapsed_s = true_s * self.rate
+        return Now(elapsed_s, self.initial_boot + elapsed_s, self.initial_wall + elapsed_s)
 
     def true_s(self, boot: float) -> float:
-        return (boot - self.boot_at) / self.rate
+        return (boot - self.initial_boot) / self.rate
 
 
 @dataclass
 class Plan:
     seed: int
     size: int = 3
-    go: bool = False
-    timing: LeaseTiming = SHORT
-    trouble_s: float = 75.0
-    calm_s: float = 75.0
-    by_hand: bool = True
+    has_client_go: bool = False
+    timing: LeaseTiming = SHORT_TIMING
+    fault_phase_s: float = 75.0
+    recovery_phase_s: float = 75.0
+    has_manual_edits: bool = True
 
 
 class LeaseSim:
@@ -95,182 +98,188 @@ class LeaseSim:
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.jitter = random.Random(plan.seed)
+        self.rng = random.Random(plan.seed)
         self.server = Server()
         self.true_s = 0.0
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
-        self._number = 0
+        self._event_seq = 0
         self.trace: list[str] = []
-        self.places = [self.move_in(number) for number in range(plan.size)]
-        self.holdings: set[tuple[str, str]] = set()
-        self.healed = False
+        self.machines = [self.make_machine(index) for index in range(plan.size)]
+        self.tenures: set[tuple[str, str]] = set()
+        self.faults_stopped = False
 
-    def move_in(self, number: int) -> Machine:
+    def make_machine(self, index: int) -> Machine:
         from tests.election.kubernetes.client_go_model import GoMachine
 
-        kind = GoMachine if self.plan.go and number == 0 else Machine
-        return kind(self, number)
+        kind = GoMachine if self.plan.has_client_go and index == 0 else Machine
+        return kind(self, index)
 
     # --------------------------------------------------------------------------- its course
 
-    def at(self, true_s: float, act: Callable[[], None]) -> None:
-        self._number += 1
-        heapq.heappush(self._queue, (max(true_s, self.true_s), self._number, act))
+    def call_at(self, true_s: float, callback: Callable[[], None]) -> None:
+        self._event_seq += 1
+        heapq.heappush(self._queue, (max(true_s, self.true_s), self._event_seq, callback))
 
-    def after(self, seconds: float, act: Callable[[], None]) -> None:
-        self.at(self.true_s + seconds, act)
+    def call_after(self, seconds: float, callback: Callable[[], None]) -> None:
+        self.call_at(self.true_s + seconds, callback)
 
     def run(self) -> None:
         from tests.election.kubernetes.faults import FaultInjector
 
-        for machine in self.places:
-            self.after(self.jitter.uniform(0, 3), machine.start)
-        trouble = FaultInjector(self)
-        trouble.begin()
-        self.at(self.plan.trouble_s, trouble.end)
-        end_s = self.plan.trouble_s + self.plan.calm_s
+        for machine in self.machines:
+            self.call_after(self.rng.uniform(0, 3), machine.start)
+        injector = FaultInjector(self)
+        injector.begin()
+        self.call_at(self.plan.fault_phase_s, injector.end)
+        end_s = self.plan.fault_phase_s + self.plan.recovery_phase_s
         while self._queue and self._queue[0][0] <= end_s:
-            self.true_s, _, act = heapq.heappop(self._queue)
-            act()
-            self.judge()
+            self.true_s, _, callback = heapq.heappop(self._queue)
+            callback()
+            self.check_invariants()
         self.true_s = end_s
-        self.judge()
+        self.check_invariants()
 
-    def note(self, text: str) -> None:
+    def add_trace(self, text: str) -> None:
         self.trace.append(f"{self.true_s:.3f} {text}")
 
     def holders(self) -> list[str]:
         """Return the instances that may write at this instant."""
-        return [machine.identity for machine in self.places if machine.valid_until() > self.true_s]
+        return [
+            machine.identity for machine in self.machines if machine.valid_until() > self.true_s
+        ]
 
-    def judge(self) -> None:
+    def check_invariants(self) -> None:
         holders = self.holders()
         assert len(holders) <= 1, f"two may write at once: {holders}"
-        for machine in self.places:
-            away = machine.clocks.now(self.true_s).boot < machine.away_until
-            assert not (away and machine.identity in holders), f"{machine.identity} may write again"
+        for machine in self.machines:
+            is_backing_off = machine.clocks.now(self.true_s).boot < machine.backoff_until
+            assert not (is_backing_off and machine.identity in holders), (
+                f"{machine.identity} may write again"
+            )
         for identity in holders:
-            stored = self.server.stored
-            self.holdings.add(("" if stored is None else stored.uid, identity))
+            stored_lease = self.server.lease
+            self.tenures.add(("" if stored_lease is None else stored_lease.uid, identity))
 
-    def tell_watchers(self) -> None:
-        found = self.server.stored
-        for machine in self.places:
-            if machine.lives and not machine.cut_off:
-                late_s = self.jitter.choice((0.002, 0.01, 0.05, 1.5))
-                machine.later(late_s, partial(machine.hear, found))
+    def notify_watchers(self) -> None:
+        stored_lease = self.server.lease
+        for machine in self.machines:
+            if machine.is_running and not machine.is_cut_off:
+                delay_s = self.rng.choice((0.002, 0.01, 0.05, 1.5))
+                machine.call_later(delay_s, partial(machine.on_watch_event, stored_lease))
 
 
 class Machine:
     """One machine and the instance on it, dnslb's or another."""
 
-    def __init__(self, sim: LeaseSim, number: int) -> None:
-        self.sim, self.number = sim, number
-        jitter = sim.jitter
-        wall_at = 1_767_225_600 + jitter.uniform(-300, 300)
-        self.clocks = Clocks(jitter.uniform(0.955, 1.045), jitter.uniform(100, 9999), wall_at)
-        self.lives = self.cut_off = self.still = False
+    def __init__(self, sim: LeaseSim, index: int) -> None:
+        self.sim, self.index = sim, index
+        rng = sim.rng
+        initial_wall = 1_767_225_600 + rng.uniform(-300, 300)
+        self.clocks = Clocks(rng.uniform(0.955, 1.045), rng.uniform(100, 9999), initial_wall)
+        self.is_running = self.is_cut_off = self.is_paused = False
         self.run = 0
-        self.busy = False
-        self.away_until = -math.inf
+        self.is_busy = False
+        self.backoff_until = -math.inf
         self.identity = ""
         self.election: LeaseElection | None = None
-        self._last: Now | None = None
-        self._asleep: list[Callable[[], None]] = []
+        self._last_now: Now | None = None
+        self._deferred_calls: list[Callable[[], None]] = []
 
     # ------------------------------------------------------------------------------ its life
 
     def start(self) -> None:
-        if self.lives:
+        if self.is_running:
             return
         self.run += 1
-        self.lives, self.still, self.busy = True, False, False
-        self._asleep = []
-        self._last = None
-        self.away_until = -math.inf
-        self.identity = f"dnslb-{self.number}_{self.run}"
-        self.begin()
-        self.sim.note(f"{self.identity} starts")
-        found = self.sim.server.stored
-        self.later(0.02, lambda: self.hear(found))
+        self.is_running, self.is_paused, self.is_busy = True, False, False
+        self._deferred_calls = []
+        self._last_now = None
+        self.backoff_until = -math.inf
+        self.identity = f"dnslb-{self.index}_{self.run}"
+        self.start_election()
+        self.sim.add_trace(f"{self.identity} starts")
+        stored_lease = self.sim.server.lease
+        self.call_later(0.02, lambda: self.on_watch_event(stored_lease))
         self.step()
 
-    def begin(self) -> None:
-        jitter = self.sim.jitter
-        self.election = self.sim.election(self.identity, self.sim.plan.timing, jitter.random)
+    def start_election(self) -> None:
+        rng = self.sim.rng
+        self.election = self.sim.election(self.identity, self.sim.plan.timing, rng.random)
 
     def kill(self) -> None:
-        self.lives = self.still = False
-        self.election, self._asleep = None, []
-        self.sim.note(f"{self.identity} is killed")
+        self.is_running = self.is_paused = False
+        self.election, self._deferred_calls = None, []
+        self.sim.add_trace(f"{self.identity} is killed")
 
-    def later(self, seconds: float, act: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
         """Schedule a call for this run of the instance, delayed while it is paused."""
         run = self.run
 
-        def go() -> None:
-            if self.run != run or not self.lives:
+        def run_or_defer() -> None:
+            if self.run != run or not self.is_running:
                 return
-            if self.still:
-                self._asleep.append(act)
+            if self.is_paused:
+                self._deferred_calls.append(callback)
             else:
-                act()
+                callback()
 
-        self.sim.after(seconds, go)
+        self.sim.call_after(seconds, run_or_defer)
 
-    def wake(self) -> None:
-        self.still = False
-        asleep, self._asleep = self._asleep, []
-        self.sim.jitter.shuffle(asleep)
-        for act in asleep:
-            if self.lives:
-                act()
+    def resume(self) -> None:
+        self.is_paused = False
+        deferred_calls, self._deferred_calls = self._deferred_calls, []
+        self.sim.rng.shuffle(deferred_calls)
+        for callback in deferred_calls:
+            if self.is_running:
+                callback()
 
     def now(self) -> Now:
         """Return the time as the elector reads it; a wall clock jump drops the lease."""
-        now, last = self.clocks.now(self.sim.true_s), self._last
-        if last is not None and self.election is not None:
-            jump_s = (now.wall - last.wall) - (now.boot - last.boot)
+        now, last_now = self.clocks.now(self.sim.true_s), self._last_now
+        if last_now is not None and self.election is not None:
+            jump_s = (now.wall - last_now.wall) - (now.boot - last_now.boot)
             if abs(jump_s) > WALL_JUMP_S:
                 self.election.invalidate_tenure(now)
-        self._last = now
+        self._last_now = now
         return now
 
     def valid_until(self) -> float:
         if self.election is None:
             return -math.inf
-        right = self.election.tenure_at(self.clocks.now(self.sim.true_s).boot)
-        return -math.inf if right is None else self.clocks.true_s(right.good_until)
+        tenure = self.election.tenure_at(self.clocks.now(self.sim.true_s).boot)
+        return -math.inf if tenure is None else self.clocks.true_s(tenure.valid_until)
 
     # ----------------------------------------------------------------------------- its doing
 
-    def hear(self, found: KubernetesObject | None) -> None:
+    def on_watch_event(self, found: KubernetesObject | None) -> None:
         assert self.election is not None
         self.election.on_watch_event(found, self.now())
         self.step()
 
     def step(self) -> None:
-        if self.busy or self.still or self.election is None:
+        if self.is_busy or self.is_paused or self.election is None:
             return
         now = self.now()
         next_call = self.election.next_call(now)
         if isinstance(next_call, Wait):
-            if next_call.until < math.inf:
+            if next_call.until_boot < math.inf:
                 # A clock that goes on in steps: never a hair too early.
-                self.later((next_call.until - now.boot) / self.clocks.rate + 1e-6, self.step)
+                self.call_later(
+                    (next_call.until_boot - now.boot) / self.clocks.rate + 1e-6, self.step
+                )
             return
-        self.busy = True
+        self.is_busy = True
         Call(self, next_call).begin(now)
 
     def resign(self, calm_s: float) -> None:
         """Give up the lease; writes in flight finish a little later."""
         if self.election is not None:
-            self.away_until = self.now().boot + calm_s
-            self.election.give_up(self.away_until)
-            self.sim.note(f"{self.identity} resigns")
-            self.later(self.sim.jitter.uniform(0, 2), self._rested)
+            self.backoff_until = self.now().boot + calm_s
+            self.election.give_up(self.backoff_until)
+            self.sim.add_trace(f"{self.identity} resigns")
+            self.call_later(self.sim.rng.uniform(0, 2), self._on_quiesced)
 
-    def _rested(self) -> None:
+    def _on_quiesced(self) -> None:
         assert self.election is not None
         self.election.allow_release()
         self.step()
@@ -282,77 +291,79 @@ class Call:
     def __init__(self, machine: Machine, next_call: ReadLease | WriteLease) -> None:
         self.machine, self.next_call, self.sim = machine, next_call, machine.sim
         self.run = machine.run
-        self.over = False
+        self.is_finished = False
 
     def begin(self, now: Now) -> None:
-        machine, jitter = self.machine, self.sim.jitter
+        machine, rng = self.machine, self.sim.rng
         assert machine.election is not None
         if isinstance(self.next_call, WriteLease):
             machine.election.on_write_sent(self.next_call, now)
-        machine.later(self.next_call.within_s / machine.clocks.rate, self.give_up)
-        fate = jitter.random() if not self.sim.healed else 1.0
-        if machine.cut_off or fate < 0.03:
+        machine.call_later(self.next_call.within_s / machine.clocks.rate, self.give_up)
+        fault_roll = rng.random() if not self.sim.faults_stopped else 1.0
+        if machine.is_cut_off or fault_roll < 0.03:
             return
-        if fate < 0.08:
-            machine.later(0.005, lambda: self.fail(retry_after_s=jitter.choice((0.0, 1.0, 7.0))))
+        if fault_roll < 0.08:
+            machine.call_later(0.005, lambda: self.fail(retry_after_s=rng.choice((0.0, 1.0, 7.0))))
             return
-        slow_s = jitter.choice((0.002, 0.01, 0.03))
-        if fate < 0.16 and not self.sim.plan.go:
-            slow_s = jitter.uniform(0.5, 20.0)
-        answer_s = jitter.choice((0.002, 0.01, 0.03))
-        if 0.16 < fate < 0.24:
-            answer_s = jitter.uniform(0.1, 0.9 if self.sim.plan.go else 12.0)
-        lost = 0.24 < fate < 0.30
-        self.sim.after(slow_s, lambda: self.arrive(answer_s, lost=lost))
+        request_delay_s = rng.choice((0.002, 0.01, 0.03))
+        if fault_roll < 0.16 and not self.sim.plan.has_client_go:
+            request_delay_s = rng.uniform(0.5, 20.0)
+        response_delay_s = rng.choice((0.002, 0.01, 0.03))
+        if 0.16 < fault_roll < 0.24:
+            response_delay_s = rng.uniform(0.1, 0.9 if self.sim.plan.has_client_go else 12.0)
+        is_lost = 0.24 < fault_roll < 0.30
+        self.sim.call_after(
+            request_delay_s, lambda: self.execute(response_delay_s, is_lost=is_lost)
+        )
 
-    def arrive(self, answer_s: float, *, lost: bool) -> None:
+    def execute(self, response_delay_s: float, *, is_lost: bool) -> None:
         """Execute the request at the server, whether or not its sender is still waiting."""
         server = self.sim.server
         if isinstance(self.next_call, ReadLease):
-            found = server.stored
-            self._answer(answer_s, lost, lambda: self.found(found))
+            lease_object = server.lease
+            self._respond(response_delay_s, is_lost, lambda: self.on_read(lease_object))
             return
         try:
-            stored = server.carry_out(self.next_call.existing, self.next_call.payload)
+            stored_lease = server.apply_write(self.next_call.existing, self.next_call.payload)
         except Conflict:
-            self._answer(answer_s, lost, self.conflict)
+            self._respond(response_delay_s, is_lost, self.on_conflict)
             return
-        self.sim.note(f"{self.machine.identity} did {self.next_call.step}")
-        self.sim.tell_watchers()
-        self._answer(answer_s, lost, lambda: self.written(stored))
+        self.sim.add_trace(f"{self.machine.identity} did {self.next_call.step}")
+        self.sim.notify_watchers()
+        self._respond(response_delay_s, is_lost, lambda: self.on_written(stored_lease))
 
-    def _answer(self, seconds: float, lost: bool, act: Callable[[], None]) -> None:
+    def _respond(self, seconds: float, is_lost: bool, callback: Callable[[], None]) -> None:
         # A response to a killed process must not reach the one that replaced it.
-        if not lost and not self.machine.cut_off and self.machine.run == self.run:
-            self.machine.later(seconds, act)
+        if not is_lost and not self.machine.is_cut_off and self.machine.run == self.run:
+            self.machine.call_later(seconds, callback)
 
-    def _ends(self) -> LeaseElection | None:
-        if self.over:
+    def _finish(self) -> LeaseElection | None:
+        if self.is_finished:
             return None
-        self.over, self.machine.busy = True, False
+        self.is_finished, self.machine.is_busy = True, False
         return self.machine.election
 
-    def found(self, found: KubernetesObject | None) -> None:
-        if (election := self._ends()) is not None:
-            election.on_read(found, self.machine.now())
+    def on_read(self, lease_object: KubernetesObject | None) -> None:
+        if (election := self._finish()) is not None:
+            election.on_read(lease_object, self.machine.now())
             self.machine.step()
 
-    def written(self, stored: KubernetesObject) -> None:
-        if (election := self._ends()) is not None:
-            election.on_write_succeeded(stored, self.machine.now())
+    def on_written(self, stored_lease: KubernetesObject) -> None:
+        if (election := self._finish()) is not None:
+            election.on_write_succeeded(stored_lease, self.machine.now())
             self.machine.step()
 
-    def conflict(self) -> None:
-        if (election := self._ends()) is not None:
+    def on_conflict(self) -> None:
+        if (election := self._finish()) is not None:
             election.on_conflict(self.machine.now())
             self.machine.step()
 
     def fail(self, *, retry_after_s: float = 0.0) -> None:
-        if (election := self._ends()) is not None:
+        if (election := self._finish()) is not None:
             election.on_failure(self.machine.now(), retry_after_s=retry_after_s)
             self.machine.step()
 
     def give_up(self) -> None:
-        if (election := self._ends()) is not None:
+        if (election := self._finish()) is not None:
             election.on_failure(self.machine.now(), unknown=True)
             self.machine.step()

@@ -13,30 +13,30 @@ from dnslb.model.views.status import Severity
 from dnslb.net.clock import FakeClock
 from tests.doubles.kubernetes_api.direct import DirectObjects
 from tests.doubles.kubernetes_api.kinds import LEASES, Refused
-from tests.doubles.kubernetes_api.objects import Objects
+from tests.doubles.kubernetes_api.objects import ObjectStore
 
 NAME, NAMESPACE = "dnslb", "dns"
 
 
 @dataclass
 class Alerts:
-    rows: dict[str, tuple[Severity, str]] = field(default_factory=dict)
+    active_alerts: dict[str, tuple[Severity, str]] = field(default_factory=dict)
     steps: dict[str, str] = field(default_factory=dict)
-    raised: list[tuple[Severity, str]] = field(default_factory=list)
+    raised_alerts: list[tuple[Severity, str]] = field(default_factory=list)
 
     def put(
         self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str, facts=None
     ) -> None:
-        self.rows[kind] = (severity, sentence)
+        self.active_alerts[kind] = (severity, sentence)
         self.steps[kind] = next_step
-        self.raised.append((severity, kind))
+        self.raised_alerts.append((severity, kind))
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.rows.pop(kind, None)
+        self.active_alerts.pop(kind, None)
 
 
 class Holder:
-    """One instance: holds the Lease from `take` to `lose`."""
+    """One instance: holds the Lease from `take_lease` to `lose_lease`."""
 
     def __init__(self, storage: ConfigMapStoreHarness, name: str) -> None:
         self.storage = storage
@@ -54,10 +54,10 @@ class Holder:
             self.newest_epoch,
             hand_over=self._hand_over,
         )
-        self.hand_overs = 0
-        self.epoch = self.surveys = 0
+        self.handover_count = 0
+        self.epoch = self.epoch_lookups = 0
 
-    async def take(self, *, for_s: float = math.inf) -> None:
+    async def take_lease(self, *, for_s: float = math.inf) -> None:
         storage = self.storage
         storage.term += 1
         term = storage.term
@@ -66,21 +66,21 @@ class Holder:
         self.lease = Lease(self.name, token, storage.clock.now().boot + for_s)
 
     async def newest_epoch(self) -> int:
-        self.surveys += 1
+        self.epoch_lookups += 1
         return self.storage.newest_epoch
 
     async def _hand_over(self, reason: str) -> None:
-        self.hand_overs += 1
-        self.lose()
+        self.handover_count += 1
+        self.lose_lease()
 
-    def lose(self) -> None:
+    def lose_lease(self) -> None:
         self.lease = None
         self.store.end_term()
 
 
 class ConfigMapStoreHarness:
     def __init__(self) -> None:
-        self.objects = Objects()
+        self.objects = ObjectStore()
         self.clock = FakeClock()
         self.term = self.newest_epoch = 0
         self.holders: list[Holder] = []
@@ -91,8 +91,10 @@ class ConfigMapStoreHarness:
         try:
             lease = self.objects.get(LEASES, NAMESPACE, NAME)
         except Refused:
-            new = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1"}
-            lease = self.objects.create(LEASES, NAMESPACE, new | {"metadata": {"name": NAME}}, 0)
+            new_lease = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1"}
+            lease = self.objects.create(
+                LEASES, NAMESPACE, new_lease | {"metadata": {"name": NAME}}, 0
+            )
         self.objects.replace(LEASES, NAMESPACE, NAME, lease | {"spec": spec}, 0)
         return str(lease["metadata"]["uid"])
 

@@ -7,7 +7,13 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.election.kubernetes.api_codec import ObjectKind
-from tests.election.kubernetes.elector_harness import Member, holding, running, spec, wait_holder
+from tests.election.kubernetes.elector_harness import (
+    Member,
+    running_holder,
+    running_members,
+    spec,
+    wait_holder,
+)
 from tests.election.kubernetes.memory_api import MemoryServer
 
 
@@ -20,15 +26,15 @@ async def test_resigned_instance_yields_the_lease_and_competes_again_later(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
-        async with running(b):
+        async with running_members(b):
             await trio.sleep(1)
             await a.elector.resign("another writer holds the fence")
-            assert not a.holds()
+            assert not a.holds_lease()
             await wait_holder(a, b, within_s=0.5)
-            assert b.holds()
-            assert any("another writer holds the fence" in note for note in a.notes)
+            assert b.holds_lease()
+            assert any("another writer holds the fence" in line for line in a.log_lines)
             assert a.workers.quiesced_tokens
         await wait_holder(a, within_s=16)
         assert a.lease is not None
@@ -41,23 +47,26 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
     """The counter was manually set to its maximum."""
     server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
     a = Member(server, "a")
-    async with running(a):
+    async with running_members(a):
         await trio.sleep(20)
-        assert not a.holds()
-        assert "leaseTransitions counter has reached the maximum" in a.board.rows["lease-stuck"][1]
+        assert not a.holds_lease()
+        assert (
+            "leaseTransitions counter has reached the maximum"
+            in a.alerts.active_alerts["lease-stuck"][1]
+        )
         server.delete(ObjectKind.LEASE, "dnslb")
         await wait_holder(a, within_s=20)
-        assert not a.board.rows
+        assert not a.alerts.active_alerts
 
 
 async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with holding(server) as a:
-        for term, calm_s in ((2, 10), (3, 20), (4, 40)):
+    async with running_holder(server) as a:
+        for term, backoff_s in ((2, 10), (3, 20), (4, 40)):
             await a.elector.resign("refused")
-            await trio.sleep(calm_s - 0.5)
-            assert not a.holds()
+            await trio.sleep(backoff_s - 0.5)
+            assert not a.holds_lease()
             await wait_holder(a, within_s=3)
             assert a.lease is not None
             assert a.lease.term == term
@@ -67,10 +76,10 @@ async def test_resigning_just_after_lease_expiry_still_ends_the_term(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """The right has just run out when it is given up: its term does not come back."""
-    async with holding(server) as a:
+    async with running_holder(server) as a:
         a.api_client.is_cut_off = True
         await trio.sleep(11)
-        assert a.published[-1] is None
+        assert a.published_leases[-1] is None
         await a.elector.resign("refused")
         a.api_client.is_cut_off = False
         await wait_holder(a, within_s=40)
@@ -82,40 +91,40 @@ async def test_lease_is_not_published_before_the_state_is_claimed(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
-    a.store.broken = True
-    async with running(a):
+    a.store.is_broken = True
+    async with running_members(a):
         await trio.sleep(18)
         assert spec(server)["holderIdentity"] == "a_n0"
-        assert a.published == []
-        assert "ConfigMap dns/dnslb cannot be read" in a.board.rows["lease-state"][1]
+        assert a.published_leases == []
+        assert "ConfigMap dns/dnslb cannot be read" in a.alerts.active_alerts["lease-state"][1]
         await trio.sleep(10)
         assert spec(server)["holderIdentity"] == "", "another one may have more luck"
-        a.store.broken = False
+        a.store.is_broken = False
         await wait_holder(a, within_s=30)
-        assert not a.board.rows
+        assert not a.alerts.active_alerts
 
 
 async def test_state_claim_alert_resolves_once_another_instance_leads(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    a.store.broken = True
-    async with running(a):
+    a.store.is_broken = True
+    async with running_members(a):
         await trio.sleep(18)
-        assert "lease-state" in a.board.rows
-        async with running(b):
+        assert "lease-state" in a.alerts.active_alerts
+        async with running_members(b):
             await wait_holder(a, b, within_s=30)
             await trio.sleep(1)
-            assert b.holds()
-            assert "lease-state" not in a.board.rows
+            assert b.holds_lease()
+            assert "lease-state" not in a.alerts.active_alerts
 
 
 async def test_state_is_claimed_once_despite_concurrent_lease_updates(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
-    a.store.slow_s = 3.0
-    async with running(a):
+    a.store.delay_s = 3.0
+    async with running_members(a):
         await trio.sleep(16)
         server.edit(ObjectKind.LEASE, "dnslb")
         await wait_holder(a, within_s=4)
@@ -127,15 +136,15 @@ async def test_resignation_back_off_resets_after_a_stable_period(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
-    async with running(a):
-        for calm_s in (0, 0, 700):
+    async with running_members(a):
+        for stable_s in (0, 0, 700):
             await wait_holder(a, within_s=60)
-            await trio.sleep(calm_s)
+            await trio.sleep(stable_s)
             await a.elector.resign("tried")
-        waits = [
-            note.split(" for ")[1].split()[0] for note in a.notes if note.startswith("resigned")
+        backoffs = [
+            line.split(" for ")[1].split()[0] for line in a.log_lines if line.startswith("resigned")
         ]
-        assert waits == ["10", "20", "10"]
+        assert backoffs == ["10", "20", "10"]
 
 
 async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(
@@ -143,12 +152,12 @@ async def test_resigning_instance_releases_the_lease_only_after_its_writes_finis
 ) -> None:
     a = Member(server, "a")
     a.workers.busy_s = 5
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(a.elector.resign, "tried")
             await trio.sleep(4)
-            assert not a.holds()
+            assert not a.holds_lease()
             assert spec(server)["holderIdentity"] == "a_n0"
             await trio.sleep(2)
             assert spec(server)["holderIdentity"] == ""

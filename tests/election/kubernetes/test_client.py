@@ -26,7 +26,7 @@ from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import serving
 from tests.doubles.pki import Authority
 from tests.election.kubernetes.real_client import real_client
-from tests.election.kubernetes.sample_data import SPEC
+from tests.election.kubernetes.sample_data import LEASE_SPEC
 from tests.system.kubernetes.kube_namespace import Namespace
 
 # --------------------------------------------------------------------------------- every call
@@ -35,23 +35,23 @@ from tests.system.kubernetes.kube_namespace import Namespace
 async def test_lease_spec_round_trips_through_create_read_and_replace(kube: Namespace) -> None:
     async with real_client(kube) as client:
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
-        assert made.payload == SPEC
-        assert await client.read(ObjectKind.LEASE, NAME) == made
-        renewed = {**SPEC, "renewTime": "2026-11-25T19:00:02.000000Z"}
-        replaced = await client.replace(made, renewed)
-        assert replaced.payload == renewed
-        assert replaced.uid == made.uid
-        assert replaced.resource_version != made.resource_version
-        assert await client.read(ObjectKind.LEASE, NAME) == replaced
+        new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
+        assert new_lease.payload == LEASE_SPEC
+        assert await client.read(ObjectKind.LEASE, NAME) == new_lease
+        renewed_spec = {**LEASE_SPEC, "renewTime": "2026-11-25T19:00:02.000000Z"}
+        updated_lease = await client.replace(new_lease, renewed_spec)
+        assert updated_lease.payload == renewed_spec
+        assert updated_lease.uid == new_lease.uid
+        assert updated_lease.resource_version != new_lease.resource_version
+        assert await client.read(ObjectKind.LEASE, NAME) == updated_lease
 
 
 async def test_configmap_text_round_trips(kube: Namespace) -> None:
     async with real_client(kube) as client:
         text = json.dumps({"ü": "\n\x7f"}) * 1000
-        made = await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": text})
-        assert made.payload == {"state": text}
-        assert (await client.replace(made, {"state": "x"})).payload == {"state": "x"}
+        configmap = await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": text})
+        assert configmap.payload == {"state": text}
+        assert (await client.replace(configmap, {"state": "x"})).payload == {"state": "x"}
 
 
 async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> None:
@@ -60,12 +60,15 @@ async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> N
         kube.patch(
             "ConfigMap", NAME, binaryData={"other": "AAAA"}, metadata={"labels": {"team": "dns"}}
         )
-        found = await client.read(ObjectKind.CONFIG_MAP, NAME)
-        assert found is not None
-        await client.replace(found, {"state": "y"})
-        stored = kube.get("ConfigMap", NAME)
-        assert stored["metadata"]["labels"]["team"] == "dns"
-        assert (stored["binaryData"], stored["data"]) == ({"other": "AAAA"}, {"state": "y"})
+        configmap = await client.read(ObjectKind.CONFIG_MAP, NAME)
+        assert configmap is not None
+        await client.replace(configmap, {"state": "y"})
+        stored_configmap = kube.get("ConfigMap", NAME)
+        assert stored_configmap["metadata"]["labels"]["team"] == "dns"
+        assert (stored_configmap["binaryData"], stored_configmap["data"]) == (
+            {"other": "AAAA"},
+            {"state": "y"},
+        )
 
 
 # ------------------------------------------------------------------------------ compare and set
@@ -73,14 +76,14 @@ async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> N
 
 async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> None:
     async with real_client(kube) as client:
-        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
-        await client.replace(made, {**SPEC, "leaseTransitions": 4})
+        new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
+        await client.replace(new_lease, {**LEASE_SPEC, "leaseTransitions": 4})
         with pytest.raises(
             KubernetesConflict, match=f"409 for the request to update Lease {kube.name}/"
         ):
-            await client.replace(made, SPEC)
+            await client.replace(new_lease, LEASE_SPEC)
         with pytest.raises(KubernetesConflict, match="already exists"):
-            await client.create(ObjectKind.LEASE, NAME, SPEC)
+            await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
 
 
 @pytest.mark.parametrize("kind", list(ObjectKind))
@@ -89,15 +92,17 @@ async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
 ) -> None:
     kind_name = {ObjectKind.LEASE: "Lease", ObjectKind.CONFIG_MAP: "ConfigMap"}[kind]
     async with real_client(kube) as client:
-        made = await client.create(kind, NAME, {})
+        original_object = await client.create(kind, NAME, {})
         kube.delete(kind_name, NAME)
         with pytest.raises(KubernetesConflict):
-            await client.replace(made, {})
+            await client.replace(original_object, {})
         assert kube.get(kind_name, NAME) is None
-        anew = await client.create(kind, NAME, {})
-        stale = KubernetesObject(kind, NAME, made.uid, anew.resource_version, {}, {})
+        recreated_object = await client.create(kind, NAME, {})
+        stale_object = KubernetesObject(
+            kind, NAME, original_object.uid, recreated_object.resource_version, {}, {}
+        )
         with pytest.raises(KubernetesConflict, match="UID"):
-            await client.replace(stale, {})
+            await client.replace(stale_object, {})
 
 
 # -------------------------------------------------------------------------------- what goes wrong
@@ -107,9 +112,9 @@ async def test_status_429_raises_throttled_with_the_retry_after_time(tmp_path: P
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
         kube_api.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
-        with pytest.raises(KubernetesThrottled, match="returned 429") as caught:
+        with pytest.raises(KubernetesThrottled, match="returned 429") as exc_info:
             await client.read(ObjectKind.LEASE, NAME)
-        assert caught.value.retry_after_s == 7.0
+        assert exc_info.value.retry_after_s == 7.0
         assert kube_api.statuses() == [("get", 429)]
 
 
@@ -121,10 +126,10 @@ async def test_status_429_raises_throttled_with_the_retry_after_time(tmp_path: P
         Fault(status=504),
         Fault(reset=True),
         Fault(hangs_up=True),
-        Fault(reset=True, lands=True),
-        Fault(status=500, lands=True),
-        Fault(status=200, body=b"<html>", lands=True),
-        Fault(status=200, body=b"{}", lands=True),
+        Fault(reset=True, takes_effect=True),
+        Fault(status=500, takes_effect=True),
+        Fault(status=200, body=b"<html>", takes_effect=True),
+        Fault(status=200, body=b"{}", takes_effect=True),
         Fault(status=302, headers={"location": "https://127.0.0.1:1/"}),
     ],
     ids=str,
@@ -135,18 +140,18 @@ async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
     fault.times = 2
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
-        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
+        new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
         kube_api.api.faults.append(fault)
         with pytest.raises(KubernetesOutcomeUnknown):
-            await client.replace(made, {**SPEC, "leaseTransitions": 4})
-        with pytest.raises(KubernetesError) as caught:
+            await client.replace(new_lease, {**LEASE_SPEC, "leaseTransitions": 4})
+        with pytest.raises(KubernetesError) as exc_info:
             await client.read(ObjectKind.LEASE, NAME)
-        assert isinstance(caught.value, KubernetesTemporary | KubernetesInvalidResponse)
-        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
-        found = await client.read(ObjectKind.LEASE, NAME)
-        assert found is not None
-        assert found.payload["leaseTransitions"] == (4 if fault.lands else 3)
-        verbs = [seen.verb for seen in kube_api.api.seen]
+        assert isinstance(exc_info.value, KubernetesTemporary | KubernetesInvalidResponse)
+        assert not isinstance(exc_info.value, KubernetesOutcomeUnknown)
+        stored_lease = await client.read(ObjectKind.LEASE, NAME)
+        assert stored_lease is not None
+        assert stored_lease.payload["leaseTransitions"] == (4 if fault.takes_effect else 3)
+        verbs = [request.verb for request in kube_api.api.requests]
         assert verbs == ["create", "update", "get", "get"], "a request was sent twice"
 
 
@@ -155,24 +160,28 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
 ) -> None:
     async with serving(tmp_path) as kube_api:
         server = "https://127.0.0.1:1"
-        client = kube_api.client(kube_api.place.kubeconfig("x", {"token": "t"}, server=server))
+        client = kube_api.client(
+            kube_api.client_files.kubeconfig("x", {"token": "t"}, server=server)
+        )
         with pytest.raises(
             KubernetesTemporary, match=r"Cannot connect to .* request to get Lease dns/dnslb: Conn"
         ):
             await client.read(ObjectKind.LEASE, NAME)
-        with pytest.raises(KubernetesTemporary) as caught:
-            await client.create(ObjectKind.LEASE, NAME, SPEC)
-        assert not isinstance(caught.value, KubernetesOutcomeUnknown), "it was never sent"
+        with pytest.raises(KubernetesTemporary) as exc_info:
+            await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
+        assert not isinstance(exc_info.value, KubernetesOutcomeUnknown), "it was never sent"
 
 
 async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
-        other = Authority(tmp_path / "other").ca_file
-        client = kube_api.client(kube_api.place.kubeconfig("x", {"token": "t"}, ca=other))
-        with pytest.raises(KubernetesTemporary, match="certificate failed verification") as caught:
-            await client.create(ObjectKind.LEASE, NAME, SPEC)
-        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
-        assert kube_api.api.seen == []
+        other_ca = Authority(tmp_path / "other").ca_file
+        client = kube_api.client(kube_api.client_files.kubeconfig("x", {"token": "t"}, ca=other_ca))
+        with pytest.raises(
+            KubernetesTemporary, match="certificate failed verification"
+        ) as exc_info:
+            await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
+        assert not isinstance(exc_info.value, KubernetesOutcomeUnknown)
+        assert kube_api.api.requests == []
 
 
 @pytest.mark.parametrize(
@@ -182,14 +191,14 @@ async def test_forbidden_error_names_the_missing_permission(
     kube: Namespace, verb: str, kind: ObjectKind
 ) -> None:
     async with real_client(kube, rules=[]) as client:
-        with pytest.raises(KubernetesRefusal) as caught:
+        with pytest.raises(KubernetesRefusal) as exc_info:
             await (client.read(kind, NAME) if verb == "get" else client.create(kind, NAME, {}))
-        said = str(caught.value)
-        assert f'{kube.name}:dnslb" cannot {verb} resource' in said
-        assert f"dnslb's Role in namespace {kube.name} must allow {verb}" in said
+        message = str(exc_info.value)
+        assert f'{kube.name}:dnslb" cannot {verb} resource' in message
+        assert f"dnslb's Role in namespace {kube.name} must allow {verb}" in message
         # The Role is for one name, and RBAC cannot restrict a create to a name.
-        assert (f"/{NAME} -n {kube.name}" in said) == (verb == "get")
-        assert (kube.directory / "dnslb.token").read_text() not in said
+        assert (f"/{NAME} -n {kube.name}" in message) == (verb == "get")
+        assert (kube.directory / "dnslb.token").read_text() not in message
 
 
 async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> None:
@@ -197,7 +206,7 @@ async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> Non
     path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
     async with aclosing(KubernetesClient("absent", connector(path))) as client:
         with pytest.raises(KubernetesRefusal, match="Namespace absent does not exist"):
-            await client.create(ObjectKind.LEASE, NAME, SPEC)
+            await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
 
 
 @pytest.mark.parametrize("body", [b"404 page not found\n", b'{"kind":"Status","code":404}', b""])
@@ -216,13 +225,13 @@ async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> Non
             await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
 
 
-def lease(**said: object) -> bytes:
+def lease(**fields: object) -> bytes:
     """Build a valid Lease, with the given differences."""
     metadata = {"name": NAME, "namespace": NAMESPACE, "uid": "u", "resourceVersion": "1"}
-    for key in {*metadata} & {*said}:
-        metadata[key] = str(said.pop(key))
-    whole = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": metadata}
-    return json.dumps({**whole, **said}).encode()
+    for key in {*metadata} & {*fields}:
+        metadata[key] = str(fields.pop(key))
+    document = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1", "metadata": metadata}
+    return json.dumps({**document, **fields}).encode()
 
 
 @pytest.mark.parametrize(

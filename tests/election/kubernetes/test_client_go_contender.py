@@ -29,7 +29,7 @@ pytestmark = [
 ]
 
 
-class Go:
+class GoContender:
     """A kube-scheduler process. It has no pods to schedule."""
 
     def __init__(self, kube: Namespace, name: str) -> None:
@@ -53,8 +53,8 @@ class Go:
     def has_led(self) -> bool:
         return "successfully acquired lease" in self._log.read_text().lower()
 
-    def end(self, number: int) -> None:
-        self.process.send_signal(number)
+    def stop(self, signum: int) -> None:
+        self.process.send_signal(signum)
         self.process.wait()
 
 
@@ -62,43 +62,43 @@ def holder(kube: Namespace) -> str:
     return kube.get("Lease", "dnslb")["spec"]["holderIdentity"]
 
 
-async def wait_for(what: Callable[[], bool]) -> None:
+async def wait_for(condition: Callable[[], bool]) -> None:
     with trio.fail_after(60):
-        while not what():  # noqa: ASYNC110 - another process
+        while not condition():  # noqa: ASYNC110 - another process
             await trio.sleep(0.01)
 
 
 async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube: Namespace) -> None:
     """When either releases the Lease the other takes it; when either is killed, the other waits."""
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
-    first = Go(kube, "first")
-    await wait_for(first.has_led)
-    ours = Member(MemoryServer(), "ours", timing=TIMING, clock=Clock())
-    ours.use(client)
+    first_contender = GoContender(kube, "first")
+    await wait_for(first_contender.has_led)
+    member = Member(MemoryServer(), "ours", timing=TIMING, clock=Clock())
+    member.use_objects(client)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ours.run)
-        await wait_for(lambda: ours.election.holder == holder(kube))
+        nursery.start_soon(member.run)
+        await wait_for(lambda: member.election.holder == holder(kube))
         await trio.sleep(TIMING.duration_s + 1)
-        assert not ours.holds()
-        first.end(signal.SIGTERM)
-        await wait_for(ours.holds)
-        assert ours.lease is not None
-        assert ours.lease.term == 1
-        second = Go(kube, "second")
+        assert not member.holds_lease()
+        first_contender.stop(signal.SIGTERM)
+        await wait_for(member.holds_lease)
+        assert member.lease is not None
+        assert member.lease.term == 1
+        second_contender = GoContender(kube, "second")
         await trio.sleep(TIMING.duration_s + 1)
-        assert ours.holds()
-        assert not second.has_led()
-        await ours.elector.leave()
-        await wait_for(second.has_led)
+        assert member.holds_lease()
+        assert not second_contender.has_led()
+        await member.elector.leave()
+        await wait_for(second_contender.has_led)
         nursery.cancel_scope.cancel()
-    heir = Member(MemoryServer(), "heir", timing=TIMING, clock=Clock())
-    heir.use(client)
+    successor = Member(MemoryServer(), "heir", timing=TIMING, clock=Clock())
+    successor.use_objects(client)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(heir.run)
-        await wait_for(lambda: heir.election.holder == holder(kube))
-        second.end(signal.SIGKILL)
-        await wait_for(heir.holds)
-        assert heir.lease is not None
-        assert heir.lease.term == 3
+        nursery.start_soon(successor.run)
+        await wait_for(lambda: successor.election.holder == holder(kube))
+        second_contender.stop(signal.SIGKILL)
+        await wait_for(successor.holds_lease)
+        assert successor.lease is not None
+        assert successor.lease.term == 3
         nursery.cancel_scope.cancel()
     await client.aclose()

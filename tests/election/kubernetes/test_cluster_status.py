@@ -14,14 +14,14 @@ from tests.election.kubernetes.elector_harness import Member, wait_holder
 from tests.election.kubernetes.memory_api import MemoryServer
 
 
-def seen_by(member: Member, *, takes_part: bool = True) -> KubernetesCluster:
+def cluster_of(member: Member, *, takes_part: bool = True) -> KubernetesCluster:
     return KubernetesCluster(
         member.place,
         "1.0",
         member.election,
         member.clock,
         lambda: member.lease,
-        takes_part=takes_part,
+        is_participant=takes_part,
     )
 
 
@@ -30,18 +30,22 @@ async def test_cluster_view_shows_the_lease_holder_and_this_instance(
 ) -> None:
     server = MemoryServer()
     a, b = Member(server, "a_1"), Member(server, "b")
-    first, second = seen_by(a), seen_by(b)
-    assert (first.view().role, first.view().leader, first.view().term) == ("candidate", None, None)
+    cluster_a, cluster_b = cluster_of(a), cluster_of(b)
+    assert (cluster_a.view().role, cluster_a.view().leader, cluster_a.view().term) == (
+        "candidate",
+        None,
+        None,
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(a.run)
         await wait_holder(a, within_s=16)
         nursery.start_soon(b.run)
         await trio.sleep(1)
-        assert first.view().role == "leader"
-        assert [(m.id, m.role, m.is_self) for m in first.view().members] == [
+        assert cluster_a.view().role == "leader"
+        assert [(m.id, m.role, m.is_self) for m in cluster_a.view().members] == [
             ("a_1", "leader", True)
         ]
-        view = second.view()
+        view = cluster_b.view()
         assert (view.role, view.leader, view.term) == ("follower", ("a_1", ""), 1)
         assert [(m.id, m.role, m.is_self) for m in view.members] == [
             ("b", "follower", True),
@@ -51,8 +55,8 @@ async def test_cluster_view_shows_the_lease_holder_and_this_instance(
         a.kill()
         b.api_client.is_cut_off = True
         await trio.sleep(16)
-        assert second.view().leader is None, "its Lease has run out"
-        assert second.view().role == "candidate"
+        assert cluster_b.view().leader is None, "its Lease has run out"
+        assert cluster_b.view().role == "candidate"
         nursery.cancel_scope.cancel()
 
 
@@ -65,22 +69,22 @@ async def test_resigned_or_non_participating_instance_is_shown_as_standby(
         nursery.start_soon(a.run)
         await wait_holder(a, within_s=16)
         await a.elector.resign("tried")
-        view = seen_by(a).view()
+        view = cluster_of(a).view()
         assert (view.role, view.leader) == ("standby", None)
         nursery.cancel_scope.cancel()
-    assert seen_by(Member(server, "c"), takes_part=False).view().role == "standby"
+    assert cluster_of(Member(server, "c"), takes_part=False).view().role == "standby"
 
 
 async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
     autojump_clock: MockClock,
 ) -> None:
     a = Member(MemoryServer(), "a")
-    a.store.broken = True
+    a.store.is_broken = True
     async with trio.open_nursery() as nursery:
         nursery.start_soon(a.run)
         await trio.sleep(17)
         assert a.election.is_ours
-        assert (seen_by(a).view().role, seen_by(a).view().leader) == ("candidate", None)
+        assert (cluster_of(a).view().role, cluster_of(a).view().leader) == ("candidate", None)
         nursery.cancel_scope.cancel()
 
 
@@ -96,12 +100,12 @@ async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(a.run)
         await trio.sleep(1)
-        assert seen_by(a).view().leader == ("dns-7f9c", "")
+        assert cluster_of(a).view().leader == ("dns-7f9c", "")
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize(
-    ("name", "says"),
+    ("name", "explanation"),
     [
         ("add_voter", "there are no members to manage$"),
         ("leadership_transfer", "stop the leader: kubectl delete pod POD -n dns$"),
@@ -109,11 +113,11 @@ async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock:
     ],
 )
 async def test_raft_commands_are_refused_with_an_explanation(
-    name: str, says: str, autojump_clock: MockClock
+    name: str, explanation: str, autojump_clock: MockClock
 ) -> None:
-    cluster = seen_by(Member(MemoryServer(), "a"))
+    cluster = cluster_of(Member(MemoryServer(), "a"))
     with pytest.raises(
-        CommandRefused, match=f"command {name} needs --election raft; .* dns/dnslb .*{says}"
+        CommandRefused, match=f"command {name} needs --election raft; .* dns/dnslb .*{explanation}"
     ):
         await cluster.execute(ClusterCommand(name, (), "root"))
 

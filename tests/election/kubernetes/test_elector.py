@@ -14,14 +14,14 @@ from dnslb.model.election.lease import FencingToken
 from tests.election.kubernetes.elector_harness import (
     EPOCH,
     Member,
-    holding,
-    running,
+    running_holder,
+    running_members,
     spec,
     wait_holder,
 )
-from tests.election.kubernetes.memory_api import Fate, MemoryServer
+from tests.election.kubernetes.memory_api import CallOutcome, MemoryServer
 
-FATES: tuple[Fate, ...] = ("done", "done", "refused", "unknown", "lost", "hangs")
+CALL_OUTCOMES: tuple[CallOutcome, ...] = ("done", "done", "refused", "unknown", "lost", "hangs")
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=15.2)
         assert trio.current_time() > 15
         assert a.lease is not None
@@ -41,13 +41,13 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
         assert spec(server)["holderIdentity"] == "a_n0"
         assert spec(server)["leaseTransitions"] == 1
         await trio.sleep(60)
-        assert a.holds()
+        assert a.holds_lease()
         assert a.store.claims == [("uid-1", 1, "n0")]
-        assert {lease.token for lease in a.published if lease} == {a.lease.token}
-        assert "replace" in a.api_client.asked
+        assert {lease.token for lease in a.published_leases if lease} == {a.lease.token}
+        assert "replace" in a.api_client.requested_verbs
         # Renewed every two seconds, and read only at the start.
-        assert 28 <= a.api_client.asked.count("replace") <= 33
-        assert a.api_client.asked.count("read") == 1
+        assert 28 <= a.api_client.requested_verbs.count("replace") <= 33
+        assert a.api_client.requested_verbs.count("read") == 1
 
 
 async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
@@ -55,37 +55,37 @@ async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
     autojump_clock: MockClock,
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    async with running(a, b):
-        first = await wait_holder(a, b, within_s=16)
+    async with running_members(a, b):
+        leader = await wait_holder(a, b, within_s=16)
         await trio.sleep(20)
-        heir = b if first is a else a
-        first.kill()
-        assert await wait_holder(a, b, within_s=16) is heir
-        assert heir.lease is not None
-        assert heir.lease.term == 2
-        assert heir.api_client.asked.count("replace") == 1, "no slow polling"
+        successor = b if leader is a else a
+        leader.kill()
+        assert await wait_holder(a, b, within_s=16) is successor
+        assert successor.lease is not None
+        assert successor.lease.term == 2
+        assert successor.api_client.requested_verbs.count("replace") == 1, "no slow polling"
 
 
 async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
-        async with running(b):
+        async with running_members(b):
             await trio.sleep(5)
-            left_at = trio.current_time()
+            shutdown_at = trio.current_time()
             assert a.lease is not None
             token = a.lease.token
             await a.elector.leave()
-            assert not a.holds()
+            assert not a.holds_lease()
             assert a.workers.quiesced_tokens == [token]
-            assert trio.current_time() - left_at < 0.1
+            assert trio.current_time() - shutdown_at < 0.1
             await wait_holder(a, b, within_s=0.3)
             assert b.lease is not None
             assert b.lease.term == 2
             await trio.sleep(60)
-            assert b.holds()
+            assert b.holds_lease()
 
 
 async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
@@ -94,12 +94,12 @@ async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
 ) -> None:
     a = Member(server, "a")
     a.workers.busy_s = 60
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
-        left_at = trio.current_time()
+        shutdown_at = trio.current_time()
         await a.elector.leave()
-        assert trio.current_time() - left_at < 3
-        assert not a.holds()
+        assert trio.current_time() - shutdown_at < 3
+        assert not a.holds_lease()
         await trio.sleep(30)
         assert spec(server)["holderIdentity"] == "a_n0"
 
@@ -108,10 +108,10 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with holding(server) as a:
-        a.api_client.fate = lambda verb: "hangs"
+    async with running_holder(server) as a:
+        a.api_client.outcome_for = lambda verb: "hangs"
         await trio.sleep(3)
-        a.api_client.fate = lambda verb: "done"
+        a.api_client.outcome_for = lambda verb: "done"
         await a.elector.leave()
         assert spec(server)["holderIdentity"] == ""
         assert spec(server)["leaseDurationSeconds"] == 1
@@ -120,44 +120,44 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
 async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with holding(server) as a:
+    async with running_holder(server) as a:
         a.api_client.is_cut_off = True
-        left_at = trio.current_time()
+        shutdown_at = trio.current_time()
         await a.elector.leave()
-        assert trio.current_time() - left_at < 1.5
+        assert trio.current_time() - shutdown_at < 1.5
 
 
 async def test_follower_shutdown_does_not_affect_the_leader(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
-        async with running(b):
+        async with running_members(b):
             await trio.sleep(1)
             await b.elector.leave()
             await trio.sleep(30)
-        assert a.holds()
+        assert a.holds_lease()
 
 
 async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with holding(server) as a:
+    async with running_holder(server) as a:
         await trio.sleep(10)
         a.api_client.is_cut_off = True
         cut_at = trio.current_time()
         await a.wait_loss()
         assert 7.9 < trio.current_time() - cut_at < 10.1
-        assert "no response within" in a.board.rows["kubernetes"][1]
+        assert "no response within" in a.alerts.active_alerts["kubernetes"][1]
         assert a.errors > 2
-        assert a.store.ended == 1
+        assert a.store.ended_terms == 1
         await trio.sleep(60)
-        assert a.published[-1] is None
+        assert a.published_leases[-1] is None
         a.api_client.is_cut_off = False
         await wait_holder(a, within_s=10)
-        assert "kubernetes" not in a.board.rows
+        assert "kubernetes" not in a.alerts.active_alerts
         assert a.lease is not None
         assert a.lease.term == 1, "nobody else had it"
 
@@ -165,86 +165,86 @@ async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
 async def test_single_failed_call_raises_no_alert(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with holding(server) as a:
-        a.api_client.fate = lambda verb: "refused" if a.errors == 0 else "done"
+    async with running_holder(server) as a:
+        a.api_client.outcome_for = lambda verb: "refused" if a.errors == 0 else "done"
         await trio.sleep(10)
         assert a.errors == 1
-        a.api_client.fate = lambda verb: "refused" if a.errors == 1 else "done"
+        a.api_client.outcome_for = lambda verb: "refused" if a.errors == 1 else "done"
         await trio.sleep(10)
         assert a.errors == 2
-        assert not a.board.ever
-        assert a.holds()
+        assert not a.alerts.raised_kinds
+        assert a.holds_lease()
 
 
 async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with holding(server) as a:
+    async with running_holder(server) as a:
         await a.wait_publication()
         await trio.sleep(0.1)
-        a.fake.jump_wall(-5)
+        a.fake_clock.jump_wall(-5)
         with trio.fail_after(1.1):
             await a.wait_loss()
         await wait_holder(a, within_s=0.1)
-        assert a.holds()
+        assert a.holds_lease()
 
 
 async def test_manual_metadata_edit_does_not_interrupt_the_lease(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with holding(server) as a:
-        a.published.clear()
+    async with running_holder(server) as a:
+        a.published_leases.clear()
         server.edit(ObjectKind.LEASE, "dnslb")
         await trio.sleep(15)
         assert a.errors == 0
-        assert None not in a.published
+        assert None not in a.published_leases
 
 
 async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
-        async with running(b):
+        async with running_members(b):
             await trio.sleep(1)
-            b.api_client.fate = lambda verb: "unknown" if b.errors == 0 else "done"
+            b.api_client.outcome_for = lambda verb: "unknown" if b.errors == 0 else "done"
             a.kill()
             await wait_holder(a, b, within_s=20)
             assert b.errors == 1
-            assert any("is still the leader" in note for note in b.notes)
+            assert any("is still the leader" in line for line in b.log_lines)
 
 
 async def test_throttled_elector_honors_retry_after(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def throttle(kind: ObjectKind, name: str) -> None:
-        a.api_client.asked.append("read")
+        a.api_client.requested_verbs.append("read")
         await trio.lowlevel.checkpoint()
         raise KubernetesThrottled("slow down", 7.0)
 
     a = Member(server, "a")
     monkeypatch.setattr(a.api_client, "read", throttle)
-    async with running(a):
+    async with running_members(a):
         await trio.sleep(20)
-        assert a.api_client.asked == ["read"] * 3
+        assert a.api_client.requested_verbs == ["read"] * 3
 
 
 async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with holding(server) as a:
+    async with running_holder(server) as a:
         await trio.sleep(5)
-        a.api_client.fate = lambda verb: "refused"
+        a.api_client.outcome_for = lambda verb: "refused"
         lease = a.lease
         assert lease is not None
         await trio.sleep(0.5)
         await a.wait_loss()
         assert 0 <= a.clock.now().boot - lease.good_until_boot < 2.1
-        (*_, last, _none) = a.published
-        assert last is not None
-        assert a.clock.now().boot - last.good_until_boot < 0.01
+        (*_, last_lease, _none) = a.published_leases
+        assert last_lease is not None
+        assert a.clock.now().boot - last_lease.good_until_boot < 0.01
 
 
 async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
@@ -252,17 +252,17 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
     autojump_clock: MockClock,
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
-    async with running(a, b):
-        first = await wait_holder(a, b, within_s=16)
+    async with running_members(a, b):
+        first_holder = await wait_holder(a, b, within_s=16)
         await trio.sleep(5)
         server.delete(ObjectKind.LEASE, "dnslb")
         deleted_at = trio.current_time()
         await trio.sleep(0.1)
-        assert not first.holds()
-        second = await wait_holder(a, b, within_s=16)
+        assert not first_holder.holds_lease()
+        second_holder = await wait_holder(a, b, within_s=16)
         assert trio.current_time() - deleted_at > 15
-        assert second.lease is not None
-        assert second.lease.token.epoch > EPOCH + 1
+        assert second_holder.lease is not None
+        assert second_holder.lease.token.epoch > EPOCH + 1
 
 
 async def test_instance_without_watch_permission_alerts_and_still_takes_over(
@@ -273,16 +273,16 @@ async def test_instance_without_watch_permission_alerts_and_still_takes_over(
 
     a, b = Member(server, "a"), Member(server, "b")
     monkeypatch.setattr(b.api_client, "watch", refuse)
-    async with running(a):
+    async with running_members(a):
         await wait_holder(a, within_s=16)
-        async with running(b):
+        async with running_members(b):
             await trio.sleep(3)
-            assert "may not be watched" in b.board.rows["kubernetes-watch"][1]
+            assert "may not be watched" in b.alerts.active_alerts["kubernetes-watch"][1]
             a.kill()
             await wait_holder(a, b, within_s=31)
             monkeypatch.undo()
             await trio.sleep(5)
-            assert not b.board.rows
+            assert not b.alerts.active_alerts
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -290,26 +290,28 @@ async def test_random_faults_never_produce_two_lease_holders(
     server: MemoryServer, autojump_clock: MockClock, seed: int
 ) -> None:
     """These are a few of the simulation's runs, with the real elector around the state machine."""
-    jitter = random.Random(seed)
+    rng = random.Random(seed)
     members = [Member(server, name, seed) for name in "abc"[: 2 + seed % 2]]
-    async with running(*members):
+    async with running_members(*members):
         for _ in range(25):
-            member = jitter.choice(members)
-            match jitter.randrange(5):
+            member = rng.choice(members)
+            match rng.randrange(5):
                 case 0:
                     member.api_client.is_cut_off = not member.api_client.is_cut_off
                 case 1:
-                    member.api_client.fate = lambda verb: jitter.choice(FATES)
-                case 2 if (ObjectKind.LEASE, "dnslb") in server.stored:
+                    member.api_client.outcome_for = lambda verb: rng.choice(CALL_OUTCOMES)
+                case 2 if (ObjectKind.LEASE, "dnslb") in server.objects:
                     server.delete(ObjectKind.LEASE, "dnslb")
                 case 3:
-                    member.fake.jump_wall(jitter.choice((-10, 10)))
+                    member.fake_clock.jump_wall(rng.choice((-10, 10)))
                 case 4:
                     await member.elector.resign("tried")
-            for _ in range(jitter.randrange(100)):
-                assert sum(one.holds() for one in members) < 2, "two may write at once"
+            for _ in range(rng.randrange(100)):
+                assert sum(instance.holds_lease() for instance in members) < 2, (
+                    "two may write at once"
+                )
                 await trio.sleep(0.1)
         for member in members:
-            member.api_client.is_cut_off, member.api_client.fate = False, lambda verb: "done"
+            member.api_client.is_cut_off, member.api_client.outcome_for = False, lambda verb: "done"
         await trio.sleep(1)
         await wait_holder(*members, within_s=320)

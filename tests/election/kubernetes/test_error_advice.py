@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.error_advice import next_step
-from dnslb.election.kubernetes.state_store import NOTICE
+from dnslb.election.kubernetes.state_store import STATE_ALERT
 from dnslb.errors import (
     DnslbError,
     KubernetesError,
@@ -50,9 +50,9 @@ KINDS: list[tuple[DnslbError, str]] = [
 def test_advice_matches_the_error_and_mentions_the_role_only_if_forbidden(
     error: DnslbError, step: str
 ) -> None:
-    said = next_step(error, NAMESPACE)
-    assert step in said
-    assert (ROLE in said) == (step == ROLE)
+    advice = next_step(error, NAMESPACE)
+    assert step in advice
+    assert (ROLE in advice) == (step == ROLE)
 
 
 @pytest.mark.parametrize(("error", "step"), KINDS[:-1])
@@ -65,9 +65,9 @@ async def test_state_alert_includes_the_advice_for_the_api_error(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(holder.store.run, PublishedStates())
         await trio.sleep(0.1)
-        said = holder.alerts.steps[NOTICE]
-        assert step in said
-        assert said.endswith("; until then, DNS is not updated by this instance")
+        advice = holder.alerts.steps[STATE_ALERT]
+        assert step in advice
+        assert advice.endswith("; until then, DNS is not updated by this instance")
         nursery.cancel_scope.cancel()
 
 
@@ -88,10 +88,10 @@ async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
         await trio.sleep(60)
-        assert step in member.board.steps["kubernetes"]
-        assert "only if another instance holds it" in member.board.steps["kubernetes"]
+        assert step in member.alerts.steps["kubernetes"]
+        assert "only if another instance holds it" in member.alerts.steps["kubernetes"]
         if isinstance(error, KubernetesRefusal):
-            assert step in member.board.steps["kubernetes-watch"]
+            assert step in member.alerts.steps["kubernetes-watch"]
         nursery.cancel_scope.cancel()
 
 
@@ -107,18 +107,20 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
     permission.
     """
     async with serving(tmp_path) as kube_api:
-        found: dict[int | str, KubernetesError] = {}
+        errors: dict[int | str, KubernetesError] = {}
         for status in (401, 403):
             kube_api.api.faults.append(Fault(status=status, body=b"", times=2))
-            with pytest.raises(KubernetesRefusal) as refused:
+            with pytest.raises(KubernetesRefusal) as refusal:
                 await kube_api.client().read(ObjectKind.LEASE, NAME)
-            found[status] = refused.value
+            errors[status] = refusal.value
             kube_api.api.faults.clear()
-        path = kube_api.place.kubeconfig("gone", {"token": "x"}, server="https://127.0.0.1:1")
-        with pytest.raises(KubernetesTemporary) as gone:
+        path = kube_api.client_files.kubeconfig(
+            "gone", {"token": "x"}, server="https://127.0.0.1:1"
+        )
+        with pytest.raises(KubernetesTemporary) as outage:
             await KubernetesClient(NAMESPACE, connector(path)).read(ObjectKind.LEASE, NAME)
-        found["gone"] = gone.value
-        steps = {key: next_step(error, NAMESPACE) for key, error in found.items()}
+        errors["gone"] = outage.value
+        steps = {key: next_step(error, NAMESPACE) for key, error in errors.items()}
         assert "credentials" in steps[401]
         assert ROLE in steps[403]
         assert "network" in steps["gone"]

@@ -5,46 +5,46 @@ import trio
 
 from dnslb.election.kubernetes.lease import LeaseElection, Wait, micro_time
 from dnslb.errors import CommandRefused
-from tests.election.kubernetes.elector_harness import holding, wait_holder
+from tests.election.kubernetes.elector_harness import running_holder, wait_holder
 from tests.election.kubernetes.lease_steps import (
+    START_WALL,
     TIMING,
-    WALL,
-    answered,
-    at,
     election,
-    foreign,
-    has_right,
-    held,
+    foreign_lease,
+    has_tenure,
+    holding_election,
+    now_at,
     write,
+    write_response,
 )
 from tests.election.kubernetes.memory_api import MemoryServer
 
 
 def test_only_the_successor_takes_a_lease_that_was_handed_over():
-    holder = held()
-    successor, other = (LeaseElection(name, TIMING, lambda: 0.0) for name in ("b_2", "c_3"))
+    holder = holding_election()
+    successor, bystander = (LeaseElection(name, TIMING, lambda: 0.0) for name in ("b_2", "c_3"))
     renewal = write(holder, 2, "renew")
-    holder.on_write_sent(renewal, at(2))
-    before = answered(holder, renewal, 3)
-    holder.on_write_succeeded(before, at(2))
+    holder.on_write_sent(renewal, now_at(2))
+    renewed_lease = write_response(holder, renewal, 3)
+    holder.on_write_succeeded(renewed_lease, now_at(2))
     holder.give_up(1020.0, "b_2")
-    assert not has_right(holder, 3)
-    assert holder.next_call(at(3)) == Wait(1020.0), "writes may still be under way"
+    assert not has_tenure(holder, 3)
+    assert holder.next_call(now_at(3)) == Wait(1020.0), "writes may still be under way"
     holder.allow_release()
     release = write(holder, 3, "release")
-    for one in (successor, other):
-        one.on_read(before, at(2))
-        one.on_watch_event(answered(holder, release, 4), at(3))
-    assert not has_right(successor, 3), "it must acquire the Lease first"
+    for candidate in (successor, bystander):
+        candidate.on_read(renewed_lease, now_at(2))
+        candidate.on_watch_event(write_response(holder, release, 4), now_at(3))
+    assert not has_tenure(successor, 3), "it must acquire the Lease first"
     assert write(successor, 3, "acquire").payload["leaseTransitions"] == 8
-    assert other.next_call(at(3)) == Wait(1018.0)
+    assert bystander.next_call(now_at(3)) == Wait(1018.0)
 
 
 @pytest.mark.parametrize(
     "spec",
     [
         pytest.param({}, id="edited"),
-        pytest.param({"renewTime": micro_time(WALL)}, id="edited right after acquiring"),
+        pytest.param({"renewTime": micro_time(START_WALL)}, id="edited right after acquiring"),
         pytest.param(
             {"acquireTime": micro_time(5), "renewTime": micro_time(5), "leaseTransitions": 4},
             id="restored from a backup",
@@ -52,14 +52,14 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
     ],
 )
 def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec):
-    one = election()
-    one.on_read(foreign(), at(0))
-    one.on_watch_event(foreign(2, holderIdentity="a_1", **spec), at(1))
-    assert one.next_call(at(1)) == Wait(1016.0)
+    candidate = election()
+    candidate.on_read(foreign_lease(), now_at(0))
+    candidate.on_watch_event(foreign_lease(2, holderIdentity="a_1", **spec), now_at(1))
+    assert candidate.next_call(now_at(1)) == Wait(1016.0)
 
 
 async def test_holder_writes_again_after_the_lease_lapsed_during_a_handover(autojump_clock):
-    async with holding(MemoryServer()) as a:
+    async with running_holder(MemoryServer()) as a:
         a.api_client.is_cut_off, a.workers.busy_s = True, 3.0
         await trio.sleep(8)
         with pytest.raises(CommandRefused, match="lost the Lease before"):

@@ -9,14 +9,14 @@ from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, 
 from dnslb.errors import InvalidValue
 
 # As client-go's LeaseLock writes them: held, and after its release.
-GO_HELD: dict[str, JsonValue] = {
+GO_HELD_SPEC: dict[str, JsonValue] = {
     "holderIdentity": "dns-7f9c_0b8c2f3e-6c36-4c0a-9a5c-1f2f6f2f9a11",
     "leaseDurationSeconds": 30,
     "acquireTime": "2026-11-25T19:00:00.000000Z",
     "renewTime": "2026-11-25T19:00:05.123456Z",
     "leaseTransitions": 3,
 }
-GO_RELEASED: dict[str, JsonValue] = {
+GO_RELEASED_SPEC: dict[str, JsonValue] = {
     "holderIdentity": "",
     "leaseDurationSeconds": 1,
     "acquireTime": "2026-11-25T19:00:07.000001Z",
@@ -26,20 +26,20 @@ GO_RELEASED: dict[str, JsonValue] = {
 
 
 def test_client_go_lease_specs_round_trip_unchanged() -> None:
-    for spec in (GO_HELD, GO_RELEASED):
+    for spec in (GO_HELD_SPEC, GO_RELEASED_SPEC):
         assert to_spec(from_spec(spec), spec) == spec
-    assert not from_spec(GO_HELD).is_released
-    assert from_spec(GO_RELEASED).is_released
+    assert not from_spec(GO_HELD_SPEC).is_released
+    assert from_spec(GO_RELEASED_SPEC).is_released
 
 
 @pytest.mark.parametrize("key", ["holderIdentity", "leaseDurationSeconds", "renewTime"])
 def test_lease_is_released_only_if_every_release_field_matches(key: str) -> None:
-    assert not from_spec({**GO_RELEASED, key: GO_HELD[key]}).is_released
+    assert not from_spec({**GO_RELEASED_SPEC, key: GO_HELD_SPEC[key]}).is_released
 
 
-@pytest.mark.parametrize("key", [None, *GO_HELD])
+@pytest.mark.parametrize("key", [None, *GO_HELD_SPEC])
 def test_null_field_is_treated_as_absent(key: str | None) -> None:
-    spec = {} if key is None else {**GO_HELD, key: None}
+    spec = {} if key is None else {**GO_HELD_SPEC, key: None}
     assert from_spec(spec) == from_spec({k: v for k, v in spec.items() if k != key})
 
 
@@ -61,24 +61,24 @@ def test_an_empty_spec_is_an_empty_record() -> None:
 )
 def test_invalid_lease_field_is_rejected(key: str, value: JsonValue) -> None:
     with pytest.raises(InvalidValue, match=r"of the Lease|out-of-range"):
-        from_spec({**GO_HELD, key: value})
+        from_spec({**GO_HELD_SPEC, key: value})
 
 
 def test_unknown_spec_fields_are_preserved() -> None:
-    more: dict[str, JsonValue] = {"preferredHolder": "x", "strategy": "y", "new": [1]}
-    spec = {**GO_HELD, **more}
-    written = to_spec(LeaseRecord("a_1", 15, "t", "t", 4), spec)
-    assert {key: written[key] for key in more} == more
-    assert written["holderIdentity"] == "a_1"
+    unknown_fields: dict[str, JsonValue] = {"preferredHolder": "x", "strategy": "y", "new": [1]}
+    spec = {**GO_HELD_SPEC, **unknown_fields}
+    written_spec = to_spec(LeaseRecord("a_1", 15, "t", "t", 4), spec)
+    assert {key: written_spec[key] for key in unknown_fields} == unknown_fields
+    assert written_spec["holderIdentity"] == "a_1"
 
 
 @pytest.mark.parametrize(
-    ("wall", "text"),
+    ("wall_time", "text"),
     [
         (1_764_097_200.0, "2025-11-25T19:00:00.000000Z"),
         (1_764_097_200.25, "2025-11-25T19:00:00.250000Z"),
         (0.0, "1970-01-01T00:00:00.000000Z"),
     ],
 )
-def test_timestamps_have_microsecond_precision(wall: float, text: str) -> None:
-    assert micro_time(wall) == text
+def test_timestamps_have_microsecond_precision(wall_time: float, text: str) -> None:
+    assert micro_time(wall_time) == text

@@ -15,37 +15,37 @@ from dnslb.net.kubernetes import threads
 from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.kinds import LEASES
-from tests.doubles.kubernetes_api.serving import ApiServerHarness, idle, serving
+from tests.doubles.kubernetes_api.serving import ApiServerHarness, serving, wait_until_idle
 
 FRAMINGS: tuple[Framing, ...] = ("kept", "closed", "unframed", "http/1.0")
-_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
-_CHUNKED = _HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
-ODD = {
+_RESPONSE_HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n"
+_CHUNKED_HEAD = _RESPONSE_HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
+MALFORMED_RESPONSES = {
     "nothing": b"",
     "no-http": b"SSH-2.0-OpenSSH_9.2\r\n",
     "http-2": b"\x00\x00\x12\x04\x00\x00\x00\x00\x00",
     "half-a-head": b"HTTP/1.1 200 OK\r\nContent-Ty",
     "no-headers": b"HTTP/1.1 200 OK\r\n\r\n",
-    "empty": _HEAD + b"Content-Length: 0\r\n\r\n",
-    "empty-and-closed": _HEAD + b"Content-Length: 0\r\nConnection: close\r\n\r\n",
+    "empty": _RESPONSE_HEAD + b"Content-Length: 0\r\n\r\n",
+    "empty-and-closed": _RESPONSE_HEAD + b"Content-Length: 0\r\nConnection: close\r\n\r\n",
     "no-content": b"HTTP/1.1 204 No Content\r\n\r\n",
     "not-modified": b"HTTP/1.1 304 Not Modified\r\n\r\n",
     "switching": b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n",
     "continue": b"HTTP/1.1 100 Continue\r\n\r\n",
     "status-999": b"HTTP/1.1 999 What\r\n\r\n",
     "status-of-words": b"HTTP/1.1 good OK\r\n\r\n",
-    "short-of-its-length": _HEAD + b'Content-Length: 99\r\n\r\n{"type":',
-    "two-lengths": _HEAD + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\n{}",
-    "length-of-words": _HEAD + b"Content-Length: long\r\n\r\n{}",
-    "negative-length": _HEAD + b"Content-Length: -1\r\n\r\n{}",
-    "length-and-chunks": _HEAD
+    "short-of-its-length": _RESPONSE_HEAD + b'Content-Length: 99\r\n\r\n{"type":',
+    "two-lengths": _RESPONSE_HEAD + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\n{}",
+    "length-of-words": _RESPONSE_HEAD + b"Content-Length: long\r\n\r\n{}",
+    "negative-length": _RESPONSE_HEAD + b"Content-Length: -1\r\n\r\n{}",
+    "length-and-chunks": _RESPONSE_HEAD
     + b"Content-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
-    "chunk-of-words": _CHUNKED + b"what\r\n{}",
-    "half-a-chunk": _CHUNKED + b'ff\r\n{"type":"ADDED","obj',
-    "no-last-chunk": _CHUNKED + b"3\r\n{}\n\r\n",
-    "long-chunk-line": _CHUNKED + b"1" * 70_000,
-    "negative-chunk": _CHUNKED + b"-5\r\n{}\r\n",
-    "compressed": _HEAD + b"Content-Encoding: gzip\r\nContent-Length: 2\r\n\r\n\x1f\x8b",
+    "chunk-of-words": _CHUNKED_HEAD + b"what\r\n{}",
+    "half-a-chunk": _CHUNKED_HEAD + b'ff\r\n{"type":"ADDED","obj',
+    "no-last-chunk": _CHUNKED_HEAD + b"3\r\n{}\n\r\n",
+    "long-chunk-line": _CHUNKED_HEAD + b"1" * 70_000,
+    "negative-chunk": _CHUNKED_HEAD + b"-5\r\n{}\r\n",
+    "compressed": _RESPONSE_HEAD + b"Content-Encoding: gzip\r\nContent-Length: 2\r\n\r\n\x1f\x8b",
     "many-headers": b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 200 + b"\r\n",
     "long-header": b"HTTP/1.1 200 OK\r\nA: " + b"b" * 70_000 + b"\r\n\r\n",
     "odd-headers": b"HTTP/1.1 200 OK\r\n: x\r\nno colon\r\n\xff\xfe: \x00\r\n\r\n",
@@ -55,7 +55,7 @@ ODD = {
 }
 
 
-def put(kube_api: ApiServerHarness, transitions: int) -> None:
+def put_lease(kube_api: ApiServerHarness, transitions: int) -> None:
     """Create or replace the Lease externally."""
     objects, key = kube_api.api.objects, (LEASES.name, NAMESPACE, NAME)
     document = {
@@ -64,10 +64,10 @@ def put(kube_api: ApiServerHarness, transitions: int) -> None:
         "metadata": {"name": NAME},
         "spec": {"leaseTransitions": transitions},
     }
-    if key not in objects.stored:
+    if key not in objects.documents:
         objects.create(LEASES, NAMESPACE, document, 0)
         return
-    document["metadata"] = objects.stored[key]["metadata"]
+    document["metadata"] = objects.documents[key]["metadata"]
     objects.replace(LEASES, NAMESPACE, NAME, document, 0)
 
 
@@ -81,16 +81,16 @@ async def test_idle_watch_stays_open_with_every_http_framing(
         client = kube_api.client()
         await client.load_config()
         kube_api.api.framing = framing
-        put(kube_api, 1)
+        put_lease(kube_api, 1)
         async with client.watch(ObjectKind.LEASE, NAME) as changes:
             assert (await anext(changes)) is not None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_put_once_watched, kube_api, 2, 0.8)
-                found = await anext(changes)
-        assert found is not None
-        assert found.payload == {"leaseTransitions": 2}
-        assert [seen.verb for seen in kube_api.api.seen] == ["list", "watch"]
-        await idle(client)
+                lease = await anext(changes)
+        assert lease is not None
+        assert lease.payload == {"leaseTransitions": 2}
+        assert [request.verb for request in kube_api.api.requests] == ["list", "watch"]
+        await wait_until_idle(client)
 
 
 @pytest.mark.parametrize("framing", FRAMINGS)
@@ -99,9 +99,9 @@ async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Fr
         kube_api.api.framing = framing
         client = kube_api.client()
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        made = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
-        replaced = await client.replace(made, {"leaseTransitions": 2})
-        assert await client.read(ObjectKind.LEASE, NAME) == replaced
+        new_lease = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
+        updated_lease = await client.replace(new_lease, {"leaseTransitions": 2})
+        assert await client.read(ObjectKind.LEASE, NAME) == updated_lease
 
 
 async def test_malformed_response_raises_a_kubernetes_error(
@@ -109,51 +109,51 @@ async def test_malformed_response_raises_a_kubernetes_error(
 ) -> None:
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
-        made = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
-        for name, raw in ODD.items():
+        new_lease = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
+        for name, raw_response in MALFORMED_RESPONSES.items():
             with subtests.test(name):
-                kube_api.api.faults.append(Fault(raw=raw, times=2))
+                kube_api.api.faults.append(Fault(raw_response=raw_response, times=2))
                 with pytest.raises(KubernetesError):
                     await client.read(ObjectKind.LEASE, NAME)
-                with pytest.raises(KubernetesError) as caught:
-                    await client.replace(made, {"leaseTransitions": 2})
+                with pytest.raises(KubernetesError) as exc_info:
+                    await client.replace(new_lease, {"leaseTransitions": 2})
                 # Except after a refusal, it is unknown whether it was written.
-                is_refusal = raw.startswith(b"HTTP/1.1 429")
-                assert isinstance(caught.value, KubernetesOutcomeUnknown) != is_refusal
-        assert await client.read(ObjectKind.LEASE, NAME) == made
+                is_refusal = raw_response.startswith(b"HTTP/1.1 429")
+                assert isinstance(exc_info.value, KubernetesOutcomeUnknown) != is_refusal
+        assert await client.read(ObjectKind.LEASE, NAME) == new_lease
 
 
 async def test_watch_survives_malformed_responses(
     tmp_path: Path, subtests: pytest.Subtests, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(kubernetes_client, "_AGAIN", Backoff(first_s=0.01, max_s=0.01))
+    monkeypatch.setattr(kubernetes_client, "_RETRY_BACKOFF", Backoff(first_s=0.01, max_s=0.01))
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
-        put(kube_api, 0)
-        for number, (name, raw) in enumerate(ODD.items(), 1):
+        put_lease(kube_api, 0)
+        for transitions, (name, raw_response) in enumerate(MALFORMED_RESPONSES.items(), 1):
             with subtests.test(name):
-                kube_api.api.faults.append(Fault(verb="watch", raw=raw))
+                kube_api.api.faults.append(Fault(verb="watch", raw_response=raw_response))
                 async with client.watch(ObjectKind.LEASE, NAME) as changes:
                     assert (await anext(changes)) is not None
                     async with trio.open_nursery() as nursery:
-                        nursery.start_soon(_put_once_watched, kube_api, number)
-                        async for found in changes:
-                            assert found is not None
-                            if found.payload == {"leaseTransitions": number}:
+                        nursery.start_soon(_put_once_watched, kube_api, transitions)
+                        async for lease in changes:
+                            assert lease is not None
+                            if lease.payload == {"leaseTransitions": transitions}:
                                 break
 
 
 async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
-        busy = Fault(verb="watch", status=429, headers={"retry-after": "1"})
-        kube_api.api.faults.append(busy)
-        put(kube_api, 1)
+        throttle_fault = Fault(verb="watch", status=429, headers={"retry-after": "1"})
+        kube_api.api.faults.append(throttle_fault)
+        put_lease(kube_api, 1)
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(2):
                 assert (await anext(changes)) is not None
-        refused, again = kube_api.api.seen[1:]
-        assert (refused.status, again.verb) == (429, "list")
-        assert again.at - refused.at >= 1.0
+        throttled_request, retry_request = kube_api.api.requests[1:]
+        assert (throttled_request.status, retry_request.verb) == (429, "list")
+        assert retry_request.received_at - throttled_request.received_at >= 1.0
 
 
 async def _put_once_watched(
@@ -161,4 +161,4 @@ async def _put_once_watched(
 ) -> None:
     await kube_api.api.wait_watched()
     await trio.sleep(after_s)
-    put(kube_api, transitions)
+    put_lease(kube_api, transitions)

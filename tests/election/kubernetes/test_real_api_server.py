@@ -12,10 +12,10 @@ from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import connector
-from tests.conformance.state_store import CHANGES, applied, running
+from tests.conformance.state_store import CHANGES, running_store, state_after
 from tests.election.kubernetes.elector_harness import Member, wait_holder
 from tests.election.kubernetes.memory_api import MemoryServer
-from tests.election.kubernetes.sample_data import SPEC
+from tests.election.kubernetes.sample_data import LEASE_SPEC
 from tests.election.kubernetes.state_store_harness import ConfigMapStoreHarness, Holder
 from tests.system.kubernetes.kube_namespace import Namespace
 
@@ -28,17 +28,17 @@ async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> Non
     with trio.fail_after(60):
         async with client.watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
-            made = await client.create(ObjectKind.LEASE, NAME, SPEC)
-            assert made.payload == SPEC
-            assert await anext(changes) == made
-            renewed = await client.replace(made, {**SPEC, "leaseTransitions": 4})
-            assert await anext(changes) == renewed
+            new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
+            assert new_lease.payload == LEASE_SPEC
+            assert await anext(changes) == new_lease
+            renewed_lease = await client.replace(new_lease, {**LEASE_SPEC, "leaseTransitions": 4})
+            assert await anext(changes) == renewed_lease
             with pytest.raises(KubernetesConflict):
-                await client.replace(made, SPEC)
+                await client.replace(new_lease, LEASE_SPEC)
             kube.delete("Lease", NAME)
             assert await anext(changes) is None
             with pytest.raises(KubernetesConflict):
-                await client.replace(renewed, SPEC)
+                await client.replace(renewed_lease, LEASE_SPEC)
             with pytest.raises(KubernetesRefusal, match="must allow get on leases"):
                 await client.read(ObjectKind.LEASE, "another")
     await client.aclose()
@@ -49,27 +49,30 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
 
     def holder(name: str) -> Holder:
-        made = storage.holder(name)
-        made.store = KubernetesStateStore(
+        new_holder = storage.holder(name)
+        new_holder.store = KubernetesStateStore(
             client,
             kube.name,
             NAME,
             Clock(),
-            made.alerts,
-            lambda: made.lease,
-            made.newest_epoch,
+            new_holder.alerts,
+            lambda: new_holder.lease,
+            new_holder.newest_epoch,
         )
-        return made
+        return new_holder
 
-    first, second = holder("a"), holder("b")
-    async with running(first.store), running(second.store) as published:
-        await first.take()
-        state = await first.store.propose(CHANGES)
-        assert state == applied(*CHANGES)
-        await published.wait_state(state)
-        await second.take()
-        assert await second.store.propose(()) == state
-        assert second.epoch == first.epoch
+    first_holder, second_holder = holder("a"), holder("b")
+    async with (
+        running_store(first_holder.store),
+        running_store(second_holder.store) as published_states,
+    ):
+        await first_holder.take_lease()
+        state = await first_holder.store.propose(CHANGES)
+        assert state == state_after(*CHANGES)
+        await published_states.wait_state(state)
+        await second_holder.take_lease()
+        assert await second_holder.store.propose(()) == state
+        assert second_holder.epoch == first_holder.epoch
     await client.aclose()
 
 
@@ -79,22 +82,22 @@ async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Nam
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
     clients = [KubernetesClient(kube.name, connector(kube.kubeconfig())) for _ in members]
     for member, client in zip(members, clients, strict=True):
-        member.use(client)
+        member.use_objects(client)
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             for member in members:
                 nursery.start_soon(member.run)
-            first = await wait_holder(*members, within_s=30)
-            (heir,) = (member for member in members if member is not first)
-            found = await clients[0].read(ObjectKind.LEASE, NAME)
-            assert found is not None
-            record = from_spec(found.payload)
-            assert (record.holder, record.duration_s) == (first.place.identity, 2)
+            leader = await wait_holder(*members, within_s=30)
+            (successor,) = (member for member in members if member is not leader)
+            lease = await clients[0].read(ObjectKind.LEASE, NAME)
+            assert lease is not None
+            record = from_spec(lease.payload)
+            assert (record.holder, record.duration_s) == (leader.place.identity, 2)
             assert record.transitions == 1
-            await first.elector.leave()
-            assert await wait_holder(*members, within_s=10) is heir
-            assert heir.lease is not None
-            assert heir.lease.term == 2
+            await leader.elector.leave()
+            assert await wait_holder(*members, within_s=10) is successor
+            assert successor.lease is not None
+            assert successor.lease.term == 2
             assert not [member.errors for member in members if member.errors]
             nursery.cancel_scope.cancel()
     for client in clients:

@@ -13,15 +13,15 @@ from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.election.kubernetes.error_advice import next_step
-from dnslb.election.kubernetes.state_store import NOTICE, KubernetesStateStore
+from dnslb.election.kubernetes.state_store import STATE_ALERT, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.state.stored_state import StoredState
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import connector
-from tests.conformance.state_store import DRAIN, PAUSE, PublishedStates, applied, running
+from tests.conformance.state_store import DRAIN, PAUSE, PublishedStates, running_store, state_after
 from tests.election.kubernetes.state_store_harness import Alerts
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.kubernetes.kube_namespace import Namespace, Object, shipped_rules
 
 NAME = "dnslb"
@@ -32,9 +32,9 @@ class Replica:
 
     def __init__(self, kube: Namespace, client: KubernetesClient, name: str) -> None:
         self.kube, self.name = kube, name
-        self.alerts, self.published = Alerts(), PublishedStates()
+        self.alerts, self.published_states = Alerts(), PublishedStates()
         self.lease: Lease | None = None
-        self.notes: list[str] = []
+        self.log_lines: list[str] = []
         self.marker_epoch = 0
         self.store = KubernetesStateStore(
             client,
@@ -44,13 +44,13 @@ class Replica:
             self.alerts,
             lambda: self.lease,
             self._newest_epoch,
-            note=lambda kind, message, **fields: self.notes.append(message),
+            record_event=lambda kind, message, **fields: self.log_lines.append(message),
         )
 
     async def _newest_epoch(self) -> int:
         return self.marker_epoch
 
-    async def take(self, term: int) -> int:
+    async def take_lease(self, term: int) -> int:
         """Take the Lease and claim the state; return the epoch."""
         epoch = await self.store.begin_term(give_lease(self.kube, self.name, term), term, self.name)
         self.lease = Lease(self.name, FencingToken("ours", epoch, term, self.name), math.inf)
@@ -68,27 +68,27 @@ async def replica(
     kube: Namespace, name: str, rules: list[Object] | None = None
 ) -> AsyncIterator[Replica]:
     client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
-    made = Replica(kube, client, name)
-    async with running(made.store) as made.published:
-        yield made
+    new_replica = Replica(kube, client, name)
+    async with running_store(new_replica.store) as new_replica.published_states:
+        yield new_replica
     await client.aclose()
 
 
 async def until(condition: Callable[[], object]) -> None:
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         while not condition():  # noqa: ASYNC110 - polls the API server and plain attributes
             await trio.sleep(0.01)
 
 
 async def state_after_restart(kube: Namespace) -> StoredState:
-    async with replica(kube, "restarted") as restarted:
-        return restarted.published[0][0]
+    async with replica(kube, "restarted") as new_replica:
+        return new_replica.published_states[0][0]
 
 
 def configmap(kube: Namespace) -> Object:
-    found = kube.get("ConfigMap", NAME)
-    assert found is not None
-    return found
+    document = kube.get("ConfigMap", NAME)
+    assert document is not None
+    return document
 
 
 def restore(kube: Namespace, data: Object) -> None:
@@ -97,11 +97,11 @@ def restore(kube: Namespace, data: Object) -> None:
 
 def set_quota(kube: Namespace, configmaps: int) -> None:
     """Allow so many ConfigMaps, with the status that the controller manager would write."""
-    hard = {"count/configmaps": str(configmaps)}
+    hard_limits = {"count/configmaps": str(configmaps)}
     quota = kube.get("ResourceQuota", "few") or kube.create(
-        "ResourceQuota", "few", spec={"hard": hard}
+        "ResourceQuota", "few", spec={"hard": hard_limits}
     )
-    quota["status"] = {"hard": hard, "used": {"count/configmaps": "0"}}
+    quota["status"] = {"hard": hard_limits, "used": {"count/configmaps": "0"}}
     kube.admin.put(f"{kube.path('ResourceQuota', 'few')}/status", json=quota).raise_for_status()
     body = {"metadata": {"name": "trial"}}
     for _ in poll_attempts():
@@ -117,47 +117,47 @@ def set_quota(kube: Namespace, configmaps: int) -> None:
 )
 async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss: str) -> None:
     async with replica(kube, "a") as holder:
-        await holder.take(1)
+        await holder.take_lease(1)
         copies = {"earlier term": configmap(kube)["data"]}
-        await holder.take(2)
+        await holder.take_lease(2)
         copies["same term"] = configmap(kube)["data"]
         await holder.store.propose((DRAIN,))
-        good = configmap(kube)["data"]
+        intact_data = configmap(kube)["data"]
         copies["emptied"] = {}
-        copies["damaged"] = good | {STATE: good[STATE][:-10]}
-        copies["newer format"] = good | {STATE: '{"format": 99}'}
+        copies["damaged"] = intact_data | {STATE: intact_data[STATE][:-10]}
+        copies["newer format"] = intact_data | {STATE: '{"format": 99}'}
         if loss == "deleted":
             kube.delete("ConfigMap", NAME)
         else:
             restore(kube, copies[loss])
-        await until(lambda: holder.notes)
-        assert "rewritten from memory" in holder.notes[0]
-        assert await state_after_restart(kube) == applied(DRAIN)
-        assert await holder.store.propose((PAUSE,)) == applied(DRAIN, PAUSE)
-        assert holder.alerts.raised == []
+        await until(lambda: holder.log_lines)
+        assert "rewritten from memory" in holder.log_lines[0]
+        assert await state_after_restart(kube) == state_after(DRAIN)
+        assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
+        assert holder.alerts.raised_alerts == []
 
 
 async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_lease(
     kube: Namespace,
 ) -> None:
-    async with replica(kube, "a") as former:
-        await former.take(1)
+    async with replica(kube, "a") as old_holder:
+        await old_holder.take_lease(1)
         give_lease(kube, "b", 2)
         kube.delete("ConfigMap", NAME)
         with pytest.raises(StoreError, match="no longer holds the Lease"):
-            await former.store.propose((DRAIN,))
+            await old_holder.store.propose((DRAIN,))
         assert kube.get("ConfigMap", NAME) is None
 
 
 async def test_successor_writes_back_what_a_restored_backup_lacks(kube: Namespace) -> None:
     async with replica(kube, "b") as successor:
         async with replica(kube, "a") as holder:
-            await holder.take(1)
+            await holder.take_lease(1)
             backup = configmap(kube)["data"]
-            await successor.published.wait_state(await holder.store.propose((DRAIN,)))
+            await successor.published_states.wait_state(await holder.store.propose((DRAIN,)))
         restore(kube, backup)
-        await successor.take(2)
-    assert await state_after_restart(kube) == applied(DRAIN)
+        await successor.take_lease(2)
+    assert await state_after_restart(kube) == state_after(DRAIN)
 
 
 @pytest.mark.parametrize("saw_state", [False, True])
@@ -165,63 +165,63 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
     kube: Namespace, saw_state: bool
 ) -> None:
     async with replica(kube, "a") as holder:
-        epoch = await holder.take(1)
+        epoch = await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
-        assert holder.alerts.raised == []
+        assert holder.alerts.raised_alerts == []
     if not saw_state:
         kube.delete("ConfigMap", NAME)
     async with replica(kube, "b") as successor:
         if saw_state:
             kube.delete("ConfigMap", NAME)
         successor.marker_epoch = epoch
-        await successor.take(2)
+        await successor.take_lease(2)
         await successor.store.propose((PAUSE,))
         if saw_state:
-            assert successor.alerts.raised == []
+            assert successor.alerts.raised_alerts == []
         else:
-            await until(lambda: successor.alerts.raised)
-            assert successor.alerts.raised == [("warning", "kubernetes-state-lost")]
+            await until(lambda: successor.alerts.raised_alerts)
+            assert successor.alerts.raised_alerts == [("warning", "kubernetes-state-lost")]
             assert "dnslbctl overrides" in successor.alerts.steps["kubernetes-state-lost"]
 
 
 async def test_backup_restored_while_no_instance_runs_is_used(kube: Namespace) -> None:
     async with replica(kube, "a") as holder:
-        await holder.take(1)
+        await holder.take_lease(1)
         await holder.store.propose((PAUSE,))
         backup = configmap(kube)["data"]
         await holder.store.propose((DRAIN,))
     restore(kube, backup)
-    assert await state_after_restart(kube) == applied(PAUSE)
+    assert await state_after_restart(kube) == state_after(PAUSE)
 
 
 async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube: Namespace) -> None:
-    async with replica(kube, "a") as first, replica(kube, "b") as second:
-        epoch = await first.take(7)
-        await first.store.propose((DRAIN,))
-        first.store.end_term()
-        assert await second.take(3) > epoch
-        assert await second.store.propose((PAUSE,)) == applied(DRAIN, PAUSE)
+    async with replica(kube, "a") as first_replica, replica(kube, "b") as second_replica:
+        epoch = await first_replica.take_lease(7)
+        await first_replica.store.propose((DRAIN,))
+        first_replica.store.end_term()
+        assert await second_replica.take_lease(3) > epoch
+        assert await second_replica.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
 
 
 async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refused(
     kube: Namespace,
 ) -> None:
     async with replica(kube, "a") as holder:
-        await holder.take(1)
+        await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         set_quota(kube, 0)
         kube.delete("ConfigMap", NAME)
-        await until(lambda: holder.alerts.rows)
-        severity, sentence = holder.alerts.rows[NOTICE]
+        await until(lambda: holder.alerts.active_alerts)
+        severity, sentence = holder.alerts.active_alerts[STATE_ALERT]
         assert severity == "critical"
         assert "was deleted and cannot be rewritten" in sentence
-        assert "kubectl describe resourcequota" in holder.alerts.steps[NOTICE]
-        assert "Role" not in sentence + holder.alerts.steps[NOTICE]
+        assert "kubectl describe resourcequota" in holder.alerts.steps[STATE_ALERT]
+        assert "Role" not in sentence + holder.alerts.steps[STATE_ALERT]
         with pytest.raises(StoreError, match="exceeded quota"):
             await holder.store.propose((PAUSE,))
         set_quota(kube, 5)
-        assert await holder.store.propose(()) == applied(DRAIN)
-        assert holder.alerts.rows == {}
+        assert await holder.store.propose(()) == state_after(DRAIN)
+        assert holder.alerts.active_alerts == {}
 
 
 @pytest.mark.parametrize("verb", ["create", "update"])
@@ -229,36 +229,40 @@ async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: st
     rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]}]
     client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
     kube.create("ConfigMap", NAME)
-    found = await client.read(ObjectKind.CONFIG_MAP, NAME)
-    assert found is not None
-    write = client.replace(found, {}) if verb == "update" else client.create(found.kind, "x", {})
-    with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as refused:
+    stored_configmap = await client.read(ObjectKind.CONFIG_MAP, NAME)
+    assert stored_configmap is not None
+    write = (
+        client.replace(stored_configmap, {})
+        if verb == "update"
+        else client.create(stored_configmap.kind, "x", {})
+    )
+    with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as exc_info:
         await write
-    assert "dnslb's Role" in next_step(refused.value, kube.name)
+    assert "dnslb's Role" in next_step(exc_info.value, kube.name)
     await client.aclose()
 
 
 async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespace) -> None:
     async with replica(kube, "a") as holder:
-        await holder.take(1)
+        await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         kube.patch("ConfigMap", NAME, immutable=True)
-        await until(lambda: holder.alerts.rows)
-        assert holder.alerts.rows[NOTICE][0] == "critical"
+        await until(lambda: holder.alerts.active_alerts)
+        assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
         with pytest.raises(StoreError, match="is immutable"):
             await holder.store.propose((PAUSE,))
-        assert f"kubectl delete configmap {NAME} -n {kube.name}" in holder.alerts.steps[NOTICE]
+        assert f"kubectl delete configmap {NAME} -n {kube.name}" in holder.alerts.steps[STATE_ALERT]
         kube.delete("ConfigMap", NAME)
-        await until(lambda: not holder.alerts.rows)
-    assert await state_after_restart(kube) == applied(DRAIN)
+        await until(lambda: not holder.alerts.active_alerts)
+    assert await state_after_restart(kube) == state_after(DRAIN)
 
 
 async def test_configmap_of_another_application_is_not_overwritten(kube: Namespace) -> None:
     async with replica(kube, "a") as holder:
-        await holder.take(1)
+        await holder.take_lease(1)
         restore(kube, {"dnslb.toml": "debug = true"})
-        await until(lambda: holder.alerts.rows)
-        assert holder.alerts.rows[NOTICE][0] == "critical"
+        await until(lambda: holder.alerts.active_alerts)
+        assert holder.alerts.active_alerts[STATE_ALERT][0] == "critical"
         assert configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
 
 
@@ -267,10 +271,10 @@ async def test_empty_configmap_made_by_hand_needs_no_create_permission(kube: Nam
     kube.create("ConfigMap", NAME, metadata={"labels": labels})
     rules = [rule for rule in shipped_rules() if rule["verbs"] != ["create"]]
     async with replica(kube, "a", rules) as holder:
-        await holder.take(1)
-        assert await holder.store.propose((DRAIN,)) == applied(DRAIN)
-    ours = {"app.kubernetes.io/name": "dnslb", "app.kubernetes.io/component": "state"}
-    assert configmap(kube)["metadata"]["labels"] == labels | ours
+        await holder.take_lease(1)
+        assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
+    dnslb_labels = {"app.kubernetes.io/name": "dnslb", "app.kubernetes.io/component": "state"}
+    assert configmap(kube)["metadata"]["labels"] == labels | dnslb_labels
 
 
 @pytest.mark.parametrize(
@@ -282,9 +286,9 @@ async def test_new_objects_have_the_recommended_labels_except_instance(
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
     await client.create(kind, NAME, {})
     await client.aclose()
-    found = kube.get(kind.value, NAME)
-    assert found is not None
-    assert found["metadata"]["labels"] == {
+    document = kube.get(kind.value, NAME)
+    assert document is not None
+    assert document["metadata"]["labels"] == {
         "app.kubernetes.io/name": "dnslb",
         "app.kubernetes.io/component": component,
         "app.kubernetes.io/managed-by": "dnslb",

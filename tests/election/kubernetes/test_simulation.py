@@ -8,13 +8,13 @@ import pytest
 
 from dnslb.election.kubernetes.lease import LeaseElection
 from tests.election.kubernetes import ablations
-from tests.election.kubernetes.simulation import LONG, SHORT, LeaseSim, Plan
+from tests.election.kubernetes.simulation import LONG_TIMING, SHORT_TIMING, LeaseSim, Plan
 
 
 def plan_of(seed: int) -> Plan:
     """Two or three instances; in every fourth run one of them is as client-go's."""
-    timing = LONG if seed % 8 == 7 else SHORT
-    return Plan(seed, size=2 + seed % 2, go=seed % 4 == 3, timing=timing)
+    timing = LONG_TIMING if seed % 8 == 7 else SHORT_TIMING
+    return Plan(seed, size=2 + seed % 2, has_client_go=seed % 4 == 3, timing=timing)
 
 
 def run(plan: Plan, kind: type[LeaseSim] = LeaseSim) -> LeaseSim:
@@ -31,21 +31,23 @@ def run(plan: Plan, kind: type[LeaseSim] = LeaseSim) -> LeaseSim:
 
 # The first run that fails without the rule. They were searched for, and `SEEDS` holds them all: a
 # rule that gets lost is noticed by the runs below, too.
-CAUGHT: dict[type[LeaseElection], int] = {
-    ablations.CountsFromAnswer: 1424,
-    ablations.CountsUnknown: 315,
-    ablations.TrustsRecorded: 25,
+FAILING_SEEDS: dict[type[LeaseElection], int] = {
+    ablations.CountsFromResponse: 1424,
+    ablations.ExtendsOnUnknownOutcome: 315,
+    ablations.TrustsRecordedDuration: 25,
     ablations.EmptyIsReleased: 4,
     ablations.WaitsOnce: 0,
-    ablations.HoldsWhatItMade: 13,
+    ablations.HoldsLeaseOnCreation: 13,
     ablations.KnowsItselfByName: 2,
     ablations.KnowsItselfByIdentity: 2,
     ablations.RenewsAfterGivingUp: 125,
-    ablations.KeepsRightAfterRelease: 0,
+    ablations.KeepsTenureAfterRelease: 0,
     ablations.NoRoomForDrift: 1533,
 }
 EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER = 546, 3809
-SEEDS = sorted({*range(100), *CAUGHT.values(), EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER})
+SEEDS = sorted(
+    {*range(100), *FAILING_SEEDS.values(), EDITED_TO_LOOK_RELEASED, RESTORED_AFTER_TAKEOVER}
+)
 
 
 @pytest.mark.parametrize(
@@ -54,20 +56,20 @@ SEEDS = sorted({*range(100), *CAUGHT.values(), EDITED_TO_LOOK_RELEASED, RESTORED
 def test_simulated_faults_never_yield_two_writers_and_one_leads_afterwards(
     seeds: Sequence[int],
 ) -> None:
-    holdings = sum(len(run(plan_of(seed)).holdings) for seed in seeds)
+    tenure_count = sum(len(run(plan_of(seed)).tenures) for seed in seeds)
     # The runs are worth something: the Lease changed hands often.
-    assert holdings > 2 * len(seeds)
+    assert tenure_count > 2 * len(seeds)
 
 
 def test_a_run_repeats_exactly() -> None:
-    first, again = (run(Plan(7, size=3)).trace for _ in range(2))
-    assert first == again
+    first_trace, second_trace = (run(Plan(7, size=3)).trace for _ in range(2))
+    assert first_trace == second_trace
 
 
-@pytest.mark.parametrize("left_out", CAUGHT, ids=lambda kind: kind.__name__)
-def test_omitting_any_lease_rule_violates_write_safety(left_out: type[LeaseElection]) -> None:
-    class Ablated(LeaseSim):
-        election = left_out
+@pytest.mark.parametrize("ablation", FAILING_SEEDS, ids=lambda kind: kind.__name__)
+def test_omitting_any_lease_rule_violates_write_safety(ablation: type[LeaseElection]) -> None:
+    class AblatedSim(LeaseSim):
+        election = ablation
 
     with pytest.raises(AssertionError, match=r"may write (at once|again)"):
-        Ablated(plan_of(CAUGHT[left_out])).run()
+        AblatedSim(plan_of(FAILING_SEEDS[ablation])).run()

@@ -18,7 +18,7 @@ from tests.election.kubernetes.real_client import real_client
 from tests.system.kubernetes.kube_namespace import Namespace
 
 
-def put(kube_api: ApiServerHarness, resource: Resource, **said: object) -> None:
+def put_object(kube_api: ApiServerHarness, resource: Resource, **fields: object) -> None:
     """Create or replace the object externally."""
     objects = kube_api.api.objects
     key = (resource.name, NAMESPACE, NAME)
@@ -26,37 +26,40 @@ def put(kube_api: ApiServerHarness, resource: Resource, **said: object) -> None:
         "kind": resource.kind,
         "apiVersion": resource.api_version,
         "metadata": {"name": NAME},
-        "spec" if resource is LEASES else "data": said,
+        "spec" if resource is LEASES else "data": fields,
     }
-    if key not in objects.stored:
+    if key not in objects.documents:
         objects.create(resource, NAMESPACE, document, 0)
         return
-    document["metadata"] = objects.stored[key]["metadata"]
+    document["metadata"] = objects.documents[key]["metadata"]
     objects.replace(resource, NAMESPACE, NAME, document, 0)
 
 
-async def transitions(changes: Changes, wanted: int) -> None:
-    async for found in changes:
-        if found is not None and found.payload.get("leaseTransitions") == wanted:
+async def wait_for_transitions(changes: Changes, count: int) -> None:
+    async for lease in changes:
+        if lease is not None and lease.payload.get("leaseTransitions") == count:
             return
     pytest.fail("the watch ended")
 
 
-def requests(kube_api: ApiServerHarness) -> list[str]:
-    return [seen.verb for seen in kube_api.api.seen]
+def request_verbs(kube_api: ApiServerHarness) -> list[str]:
+    return [request.verb for request in kube_api.api.requests]
 
 
 async def test_watch_yields_the_current_state_and_then_each_change(kube: Namespace) -> None:
     async with real_client(kube) as client, client.watch(ObjectKind.LEASE, NAME) as changes:
         assert await anext(changes) is None
         kube.create("Lease", NAME, spec={"leaseTransitions": 1})
-        made = await anext(changes)
-        assert isinstance(made, KubernetesObject)
-        assert made.payload == {"leaseTransitions": 1}
+        created_lease = await anext(changes)
+        assert isinstance(created_lease, KubernetesObject)
+        assert created_lease.payload == {"leaseTransitions": 1}
         kube.patch("Lease", NAME, spec={"leaseTransitions": 2})
-        changed = await anext(changes)
-        assert changed is not None
-        assert (changed.uid, changed.payload) == (made.uid, {"leaseTransitions": 2})
+        changed_lease = await anext(changes)
+        assert changed_lease is not None
+        assert (changed_lease.uid, changed_lease.payload) == (
+            created_lease.uid,
+            {"leaseTransitions": 2},
+        )
         kube.delete("Lease", NAME)
         assert await anext(changes) is None
 
@@ -65,14 +68,14 @@ async def test_watch_ignores_other_objects(kube: Namespace) -> None:
     async with real_client(kube) as client:
         kube.create("ConfigMap", NAME, data={"state": "x"})
         async with client.watch(ObjectKind.CONFIG_MAP, NAME) as changes:
-            first = await anext(changes)
-            assert first is not None
-            assert first.payload == {"state": "x"}
+            first_change = await anext(changes)
+            assert first_change is not None
+            assert first_change.payload == {"state": "x"}
             kube.create("ConfigMap", "other")
             kube.patch("ConfigMap", NAME, data={"state": "y"})
-            second = await anext(changes)
-            assert second is not None
-            assert second.payload == {"state": "y"}
+            second_change = await anext(changes)
+            assert second_change is not None
+            assert second_change.payload == {"state": "y"}
 
 
 async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path: Path) -> None:
@@ -83,10 +86,10 @@ async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path
             assert await anext(changes) is None
             with trio.move_on_after(0.4):
                 await anext(changes)
-            put(kube_api, LEASES, leaseTransitions=7)
-            await transitions(changes, 7)
-        assert requests(kube_api).count("list") == 1
-        assert requests(kube_api).count("watch") > 1
+            put_object(kube_api, LEASES, leaseTransitions=7)
+            await wait_for_transitions(changes, 7)
+        assert request_verbs(kube_api).count("list") == 1
+        assert request_verbs(kube_api).count("watch") > 1
 
 
 async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: Path) -> None:
@@ -96,7 +99,7 @@ async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: 
             assert await anext(changes) is None
             with trio.move_on_after(1.0):
                 await anext(changes)
-        assert requests(kube_api).count("watch") <= 5
+        assert request_verbs(kube_api).count("watch") <= 5
 
 
 async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
@@ -107,55 +110,55 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
             trio.open_nursery() as nursery,
         ):
             assert await anext(changes) is None
-            nursery.start_soon(transitions, changes, 3)
+            nursery.start_soon(wait_for_transitions, changes, 3)
             await kube_api.api.wait_watched()
-            put(kube_api, CONFIG_MAPS, state="x")
+            put_object(kube_api, CONFIG_MAPS, state="x")
             await trio.sleep(0.2)
             # What was before the bookmark is gone: without it the next watch would be too old.
             kube_api.api.objects.compact()
             kube_api.api.counts.clear()
-            await kube_api.api.wait_counted("watch")
-            put(kube_api, LEASES, leaseTransitions=3)
-        assert requests(kube_api).count("list") == 1
+            await kube_api.api.wait_for_request("watch")
+            put_object(kube_api, LEASES, leaseTransitions=3)
+        assert request_verbs(kube_api).count("list") == 1
 
 
 async def test_an_expired_version_lists_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
-        put(kube_api, LEASES, leaseTransitions=1)
+        put_object(kube_api, LEASES, leaseTransitions=1)
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
-            await transitions(changes, 1)
-            put(kube_api, LEASES, leaseTransitions=2)
+            await wait_for_transitions(changes, 1)
+            put_object(kube_api, LEASES, leaseTransitions=2)
             kube_api.api.objects.compact()
-            await transitions(changes, 2)
-            put(kube_api, LEASES, leaseTransitions=3)
-            await transitions(changes, 3)
-        assert requests(kube_api).count("list") == 2
+            await wait_for_transitions(changes, 2)
+            put_object(kube_api, LEASES, leaseTransitions=3)
+            await wait_for_transitions(changes, 3)
+        assert request_verbs(kube_api).count("list") == 2
 
 
 @pytest.mark.parametrize("status", [410, 429, 500, 503])
 async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status: int) -> None:
     async with serving(tmp_path) as kube_api:
-        put(kube_api, LEASES, leaseTransitions=1)
+        put_object(kube_api, LEASES, leaseTransitions=1)
         kube_api.api.faults.append(Fault(verb="watch", status=status, times=2))
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(3):
-                await transitions(changes, 1)
-            put(kube_api, LEASES, leaseTransitions=2)
-            await transitions(changes, 2)
-        assert requests(kube_api).count("list") == 3
+                await wait_for_transitions(changes, 1)
+            put_object(kube_api, LEASES, leaseTransitions=2)
+            await wait_for_transitions(changes, 2)
+        assert request_verbs(kube_api).count("list") == 3
 
 
 async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
-        put(kube_api, LEASES, leaseTransitions=1)
+        put_object(kube_api, LEASES, leaseTransitions=1)
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
-            await transitions(changes, 1)
+            await wait_for_transitions(changes, 1)
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(transitions, changes, 2)
+                nursery.start_soon(wait_for_transitions, changes, 2)
                 await kube_api.api.wait_watched()
                 kube_api.api.cut_watches()
-                put(kube_api, LEASES, leaseTransitions=2)
-        assert requests(kube_api)[:3] == ["list", "watch", "list"]
+                put_object(kube_api, LEASES, leaseTransitions=2)
+        assert request_verbs(kube_api)[:3] == ["list", "watch", "list"]
 
 
 async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
@@ -165,29 +168,29 @@ async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
         kube_api.client().watch(ObjectKind.LEASE, NAME) as changes,
     ):
         assert await anext(changes) is None
-        await following_in_vain(kube_api, changes)
+        await watch_during_outage(kube_api, changes)
 
 
-async def following_in_vain(kube_api: ApiServerHarness, changes: Changes) -> None:
-    async def gone() -> None:
+async def watch_during_outage(kube_api: ApiServerHarness, changes: Changes) -> None:
+    async def take_api_offline() -> None:
         await kube_api.api.wait_watched()
         kube_api.api.go_offline()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(gone)
+        nursery.start_soon(take_api_offline)
         with pytest.raises(KubernetesTemporary):
             await anext(changes)
 
 
 async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
-        put(kube_api, LEASES, leaseTransitions=1)
+        put_object(kube_api, LEASES, leaseTransitions=1)
         for line in (b"{}\n", b"nonsense\n", b'{"type":"X","object":{}}\n'):
             kube_api.api.faults.append(Fault(verb="watch", status=200, body=line))
         async with kube_api.client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(4):
-                await transitions(changes, 1)
-        assert requests(kube_api)[:7] == ["list", "watch"] * 3 + ["list"]
+                await wait_for_transitions(changes, 1)
+        assert request_verbs(kube_api)[:7] == ["list", "watch"] * 3 + ["list"]
 
 
 async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path: Path) -> None:
@@ -214,7 +217,7 @@ async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) 
                 break
             await trio.sleep(0.01)
         assert client.threads_busy == 0
-        assert requests(kube_api).count("list") == rounds
+        assert request_verbs(kube_api).count("list") == rounds
 
 
 async def test_a_watch_that_is_given_up_while_it_opens_is_closed(tmp_path: Path) -> None:
@@ -226,9 +229,9 @@ async def test_a_watch_that_is_given_up_while_it_opens_is_closed(tmp_path: Path)
                 await anext(changes)
         assert scope.cancelled_caught
         await kube_api.api.wait_watched()
-        for number in range(500):
+        for attempt in range(500):
             if not kube_api.api.is_watched:
                 break
-            put(kube_api, LEASES, leaseTransitions=number)
+            put_object(kube_api, LEASES, leaseTransitions=attempt)
             await trio.sleep(0.01)
         assert not kube_api.api.is_watched

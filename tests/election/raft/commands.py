@@ -11,7 +11,7 @@ from tests.election.raft.daemons import RaftDaemon
 
 
 def suffrages(daemon: RaftDaemon) -> dict[str, str]:
-    return {one.id: one.suffrage for one in daemon.member.view().members}
+    return {member.id: member.suffrage for member in daemon.member.view().members}
 
 
 def index(reply: ClusterReply) -> int:
@@ -20,10 +20,10 @@ def index(reply: ClusterReply) -> int:
     return int(str(reply.values["index"]))
 
 
-async def refused(daemon: RaftDaemon, *words: str) -> str:
-    with pytest.raises(CommandRefused) as caught:
-        await daemon.raft(*words)
-    return str(caught.value)
+async def refusal_message(daemon: RaftDaemon, *args: str) -> str:
+    with pytest.raises(CommandRefused) as exc_info:
+        await daemon.raft(*args)
+    return str(exc_info.value)
 
 
 async def pause(leader: RaftDaemon, scope: str) -> None:

@@ -35,7 +35,7 @@ from dnslb.net.watchable import Watchable
 class RaftDaemon:
     """One member and its daemon.
 
-    ``works`` is the remaining time of the write in flight. ``place`` is its address, if that
+    ``work_duration_s`` is the remaining time of the write in flight. ``place`` is its address, if that
     differs from the default for its name.
     """
 
@@ -44,24 +44,24 @@ class RaftDaemon:
     clock: FakeClock = field(default_factory=FakeClock)
     profile: str = "lan"
     version: str = "0.1.0"
-    works: float = 0.0
+    work_duration_s: float = 0.0
     member_: RaftElection | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
-    serving: list[trio.CancelScope] = field(default_factory=list)
+    stream_scopes: list[trio.CancelScope] = field(default_factory=list)
     leases: list[Lease | None] = field(default_factory=list)
     states: list[tuple[StoredState, float]] = field(default_factory=list)
     events: list[tuple[str, str]] = field(default_factory=list)
-    rows: dict[tuple[str, str], str] = field(default_factory=dict)
+    alerts: dict[tuple[str, str], str] = field(default_factory=dict)
     severities: dict[tuple[str, str], str] = field(default_factory=dict)
     facts: dict[tuple[str, str], AlertFacts | None] = field(default_factory=dict)
     steps: dict[tuple[str, str], str] = field(default_factory=dict)
     voters: list[tuple[str, ...]] = field(default_factory=list)
-    agreed: list[str] = field(default_factory=list)
+    agreed_digests: list[str] = field(default_factory=list)
     quiesced_tokens: list[str] = field(default_factory=list)
-    performed: list[Command] = field(default_factory=list)
+    performed_commands: list[Command] = field(default_factory=list)
     reports: list[Report] = field(default_factory=list)
     monitors: Watchable[MonitorList] = field(default_factory=lambda: Watchable(MonitorList()))
-    stopped: bool = False
+    is_stopped: bool = False
     place: str = ""
 
     @property
@@ -80,7 +80,7 @@ class RaftDaemon:
     # ------------------------------------------------------------------- what a daemon does
 
     async def quiesce(self, token: FencingToken) -> None:
-        await trio.sleep(self.works)
+        await trio.sleep(self.work_duration_s)
         self.quiesced_tokens.append(f"rest {token.term}")
 
     def resume(self, token: FencingToken) -> None:
@@ -88,10 +88,10 @@ class RaftDaemon:
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         await trio.lowlevel.checkpoint()
-        await trio.sleep(self.works)
+        await trio.sleep(self.work_duration_s)
         if command.kind == "drop":
             raise CommandRefused("not this one")
-        self.performed.append(command)
+        self.performed_commands.append(command)
         return CommandReply(True, (f"done by {self.name}",))
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes:
@@ -113,54 +113,56 @@ class RaftDaemon:
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         if facts is not None and kind in legacy_text.JOINING:
-            parsed = legacy_text.about(kind, subject, sentence, next_step, ())
-            assert parsed.get("command", "") == facts.command, "older consoles parse the step"
-        self.rows[kind, subject] = sentence
+            parsed_facts = legacy_text.about(kind, subject, sentence, next_step, ())
+            assert parsed_facts.get("command", "") == facts.command, "older consoles parse the step"
+        self.alerts[kind, subject] = sentence
         self.severities[kind, subject] = severity
         self.steps[kind, subject] = next_step
         self.facts[kind, subject] = facts
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.rows = {
+        self.alerts = {
             key: text
-            for key, text in self.rows.items()
+            for key, text in self.alerts.items()
             if key[0] != kind or subject not in (None, key[1])
         }
 
     def stop(self) -> None:
-        self.stopped = True
+        self.is_stopped = True
 
     async def deliver(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
         self.reports.append(report)
 
-    async def raft(self, *words: str, by: str = "eve", background: bool = False) -> ClusterReply:
-        name, *arguments = words
-        return await self.member.execute(ClusterCommand(name, tuple(arguments), by, background))
+    async def raft(self, *args: str, author: str = "eve", background: bool = False) -> ClusterReply:
+        name, *arguments = args
+        return await self.member.execute(ClusterCommand(name, tuple(arguments), author, background))
 
 
-class _LateSender(trio.abc.SendStream):
-    """Hands on ``late_s`` later what it is given."""
+class _DelayedSender(trio.abc.SendStream):
+    """Hands on ``delay_s`` later what it is given."""
 
-    def __init__(self, stream: trio.abc.SendStream, late_s: float) -> None:
+    def __init__(self, stream: trio.abc.SendStream, delay_s: float) -> None:
         self._stream = stream
-        self._late_s = late_s
-        self._given, self._due = trio.open_memory_channel[tuple[float, bytes]](1000)
+        self._delay_s = delay_s
+        self._send_channel, self._receive_channel = trio.open_memory_channel[tuple[float, bytes]](
+            1000
+        )
 
     async def run(self) -> None:
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
-            async for at, data in self._due:
-                await trio.sleep_until(at)
+            async for due_at, data in self._receive_channel:
+                await trio.sleep_until(due_at)
                 await self._stream.send_all(data)
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        await self._given.send((trio.current_time() + self._late_s, bytes(data)))
+        await self._send_channel.send((trio.current_time() + self._delay_s, bytes(data)))
 
     async def wait_send_all_might_not_block(self) -> None:
         await trio.lowlevel.checkpoint()
 
     async def aclose(self) -> None:
-        self._given.close()
+        self._send_channel.close()
         await self._stream.aclose()
 
 
@@ -168,23 +170,23 @@ class _LateSender(trio.abc.SendStream):
 class RaftCluster:
     """Members on an in-memory network.
 
-    Those in ``cut`` are isolated. Those in ``hidden`` can connect to others, but not the reverse.
-    ``apart`` is a pair that cannot reach each other. ``late_s`` is the one-way latency, and
-    ``first_members`` is as in `MemberOptions`.
+    Those in ``isolated_names`` are isolated. Those in ``undialable_names`` can connect to others, but not the reverse.
+    ``partitioned_pair`` is a pair that cannot reach each other. ``latency_s`` is the one-way latency, and
+    ``initial_members`` is as in `MemberOptions`.
     """
 
     directory: Path
     nursery: trio.Nursery
     daemons: dict[str, RaftDaemon] = field(default_factory=dict)
-    cut: set[str] = field(default_factory=set)
-    hidden: set[str] = field(default_factory=set)
-    first_members: Mapping[str, str] = field(default_factory=dict)
-    late_s: float = 0.0
-    apart: frozenset[str] = frozenset()
+    isolated_names: set[str] = field(default_factory=set)
+    undialable_names: set[str] = field(default_factory=set)
+    initial_members: Mapping[str, str] = field(default_factory=dict)
+    latency_s: float = 0.0
+    partitioned_pair: frozenset[str] = frozenset()
 
     async def open(self, name: str, *, bootstrap: bool = False, publish: bool = True) -> RaftDaemon:
         daemon = self.daemons.setdefault(name, RaftDaemon(name, self.directory / name))
-        daemon.scope, daemon.serving = trio.CancelScope(), []
+        daemon.scope, daemon.stream_scopes = trio.CancelScope(), []
         await self.nursery.start(self._run, daemon, bootstrap, publish)
         return daemon
 
@@ -195,15 +197,15 @@ class RaftCluster:
         publish: bool,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        place = MemberOptions(
+        options = MemberOptions(
             MemberInfo(daemon.name, daemon.address, daemon.version),
             "owner",
             daemon.directory,
             daemon.profile,
             bootstrap,
-            self.first_members,
+            self.initial_members,
         )
-        around = DaemonServices(
+        services = DaemonServices(
             daemon,
             daemon.perform,
             daemon.read,
@@ -211,11 +213,11 @@ class RaftCluster:
             daemon.note,
             daemon,
             daemon.voters.append,
-            lambda digest, _without_cname: daemon.agreed.append(digest),
+            lambda digest, _without_cname: daemon.agreed_digests.append(digest),
         )
         member = RaftElection(
-            place,
-            around,
+            options,
+            services,
             daemon.clock,
             random.Random(daemon.address),
             dial=self._dial(daemon),
@@ -235,7 +237,7 @@ class RaftCluster:
                     task_status.started()
         finally:
             daemon.member_ = None
-            for scope in daemon.serving:
+            for scope in daemon.stream_scopes:
                 scope.cancel()
             member.close()
 
@@ -243,59 +245,70 @@ class RaftCluster:
         async def dial(address: str) -> trio.abc.Stream:
             await trio.lowlevel.checkpoint()
             daemon = self.daemons.get(address.removesuffix(":1"))
-            cut = {caller.name, getattr(daemon, "name", "")} & self.cut
-            cut = (
-                cut or {caller.address.removesuffix(":1"), address.removesuffix(":1")} == self.apart
+            is_partitioned = {caller.name, getattr(daemon, "name", "")} & self.isolated_names
+            is_partitioned = (
+                is_partitioned
+                or {caller.address.removesuffix(":1"), address.removesuffix(":1")}
+                == self.partitioned_pair
             )
-            if daemon is None or daemon.member_ is None or cut or daemon.name in self.hidden:
+            if (
+                daemon is None
+                or daemon.member_ is None
+                or is_partitioned
+                or daemon.name in self.undialable_names
+            ):
                 raise ConnectionRefusedError(111, "Connection refused")
-            ours, theirs = map(self._delayed, trio.testing.memory_stream_pair())
-            self.nursery.start_soon(self._serve, daemon, theirs)
-            self.nursery.start_soon(self._serve_scope, caller, ours)
-            return ours
+            local_end, remote_end = map(self._with_latency, trio.testing.memory_stream_pair())
+            self.nursery.start_soon(self._serve, daemon, remote_end)
+            self.nursery.start_soon(self._serve_scope, caller, local_end)
+            return local_end
 
         return dial
 
-    def _delayed(self, stream: trio.StapledStream) -> trio.abc.Stream:
-        if not self.late_s:
+    def _with_latency(self, stream: trio.StapledStream) -> trio.abc.Stream:
+        if not self.latency_s:
             return stream
-        late = _LateSender(stream.send_stream, self.late_s)
-        self.nursery.start_soon(late.run)
-        return trio.StapledStream(late, stream.receive_stream)
+        sender = _DelayedSender(stream.send_stream, self.latency_s)
+        self.nursery.start_soon(sender.run)
+        return trio.StapledStream(sender, stream.receive_stream)
 
     async def _serve_scope(self, caller: RaftDaemon, stream: trio.abc.Stream) -> None:
         """Serve a stream, and close it when the process is killed."""
         with trio.CancelScope() as scope:
-            caller.serving.append(scope)
+            caller.stream_scopes.append(scope)
             await trio.sleep_forever()
         await stream.aclose()
 
     async def _serve(self, daemon: RaftDaemon, stream: trio.abc.Stream) -> None:
         with trio.CancelScope() as scope:
-            daemon.serving.append(scope)
+            daemon.stream_scopes.append(scope)
             await daemon.member.node.transport.accept(stream, b"")
 
-    async def shut(self, daemon: RaftDaemon) -> None:
+    async def kill(self, daemon: RaftDaemon) -> None:
         """Stop the member as kill -9 would, without sending anything more."""
         daemon.scope.cancel()
         await trio.sleep(0.01)
 
     def isolate(self, daemon: RaftDaemon) -> None:
         """Close the member's streams, and prevent new ones."""
-        self.cut.add(daemon.name)
-        for other in self.daemons.values():
-            if other.member_ is not None:
-                for peer in other.member.node.transport.peers:
-                    if daemon.name in (other.name, peer):
-                        other.member.node.transport.disconnect(peer)
+        self.isolated_names.add(daemon.name)
+        for peer_daemon in self.daemons.values():
+            if peer_daemon.member_ is not None:
+                for peer in peer_daemon.member.node.transport.peers:
+                    if daemon.name in (peer_daemon.name, peer):
+                        peer_daemon.member.node.transport.disconnect(peer)
 
-    async def wait_lease(self, *, but: str = "") -> RaftDaemon:
+    async def wait_lease(self, *, ignore: str = "") -> RaftDaemon:
         """The member that may write."""
         with trio.fail_after(30):
             while True:
                 for daemon in self.daemons.values():
                     lease = daemon.lease
-                    if daemon.member_ is None or lease is None or daemon.name in (but, *self.cut):
+                    if (
+                        daemon.member_ is None
+                        or lease is None
+                        or daemon.name in (ignore, *self.isolated_names)
+                    ):
                         continue
                     if lease.is_valid_at(daemon.clock.now().boot):
                         return daemon
@@ -304,15 +317,15 @@ class RaftCluster:
 
 @asynccontextmanager
 async def raft_cluster(
-    directory: Path, *others: str
+    directory: Path, *peer_ids: str
 ) -> AsyncIterator[tuple[RaftCluster, RaftDaemon]]:
     """Run a cluster that ``a`` bootstrapped and leads, with the others added as voters."""
     async with trio.open_nursery() as nursery:
-        made = RaftCluster(directory, nursery)
-        first = await made.open("a", bootstrap=True)
-        await made.wait_lease()
-        for name in others:
-            daemon = await made.open(name)
-            await first.raft("add_voter", name, daemon.address, "0")
-        yield made, first
+        cluster = RaftCluster(directory, nursery)
+        bootstrap_member = await cluster.open("a", bootstrap=True)
+        await cluster.wait_lease()
+        for name in peer_ids:
+            daemon = await cluster.open(name)
+            await bootstrap_member.raft("add_voter", name, daemon.address, "0")
+        yield cluster, bootstrap_member
         nursery.cancel_scope.cancel()

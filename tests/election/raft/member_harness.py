@@ -37,14 +37,14 @@ INCARNATION = "ab"
 
 
 class RecordingStateMachine:
-    """A state machine that records the applied commands, and fails on those in ``raises``."""
+    """A state machine that records the applied commands, and fails on those in ``failing_command``."""
 
     def __init__(self) -> None:
         self.lines: list[bytes] = []
-        self.raises: bytes | None = None
+        self.failing_command: bytes | None = None
 
     def apply(self, index: int, data: bytes) -> object:
-        if data == self.raises:
+        if data == self.failing_command:
             raise ValueError("choked")
         self.lines.append(data)
         return index
@@ -57,12 +57,12 @@ class RecordingStateMachine:
         self.lines = state.split(b"\n") if state else []
 
 
-def member(one: str, suffrage: str = "voter", incarnation: str = INCARNATION) -> RaftServer:
-    return RaftServer(one, f"{one}:1", suffrage, incarnation)  # type: ignore[arg-type]
+def member(member_id: str, suffrage: str = "voter", incarnation: str = INCARNATION) -> RaftServer:
+    return RaftServer(member_id, f"{member_id}:1", suffrage, incarnation)  # type: ignore[arg-type]
 
 
 def configuration(voters: str, nonvoters: str = "") -> RaftConfiguration:
-    entries = [member(one) for one in voters] + [member(one, "nonvoter") for one in nonvoters]
+    entries = [member(name) for name in voters] + [member(name, "nonvoter") for name in nonvoters]
     return RaftConfiguration("c1", 7, tuple(sorted(entries)))
 
 
@@ -86,8 +86,8 @@ class MemberHarness:
     ) -> None:
         self.settings = settings or RaftSettings(LAN)
         self.mono = 100.0
-        self.sent: list[tuple[str, Message]] = []
-        self.finished: list[ProposalResult] = []
+        self.sent_messages: list[tuple[str, Message]] = []
+        self.proposal_results: list[ProposalResult] = []
         self.store = store or MemoryStore(INCARNATION)
         if store is None and voters:
             log = RaftLog(self.store)
@@ -109,41 +109,45 @@ class MemberHarness:
     def now(self) -> Now:
         return Now(mono=self.mono, boot=self.mono + 1000, wall=self.mono)
 
-    def took(self, effects: Effects) -> list[tuple[str, Message]]:
-        self.sent += effects.messages
-        self.finished += effects.finished
+    def record_effects(self, effects: Effects) -> list[tuple[str, Message]]:
+        self.sent_messages += effects.messages
+        self.proposal_results += effects.proposal_results
         return list(effects.messages)
 
     def receive(self, peer: str, message: Message) -> list[tuple[str, Message]]:
-        return self.took(self.member.receive(peer, message, self.now))
+        return self.record_effects(self.member.receive(peer, message, self.now))
 
     def wait(self, seconds: float) -> list[tuple[str, Message]]:
         self.mono += seconds
-        return self.took(self.member.tick(self.now))
+        return self.record_effects(self.member.tick(self.now))
 
     def propose(self, data: bytes) -> int:
         [ticket], effects = self.member.propose_all([regular_command(data, 1)], self.now)
-        self.took(effects)
+        self.record_effects(effects)
         return ticket
 
-    def said(self, kind: type[Kind], peer: str | None = None) -> list[Kind]:
+    def sent_of_type(self, kind: type[Kind], peer: str | None = None) -> list[Kind]:
         """Return all messages of a kind that the member has sent, to one peer or to all."""
-        return [one for to, one in self.sent if isinstance(one, kind) and peer in (None, to)]
+        return [
+            message
+            for recipient, message in self.sent_messages
+            if isinstance(message, kind) and peer in (None, recipient)
+        ]
 
     # ---------------------------------------------------------------------- what others would do
 
     def connect(self, *peers: str) -> None:
         for peer in peers:
-            self.took(self.member.connected(peer, self.now))
+            self.record_effects(self.member.connected(peer, self.now))
 
-    def lead(self, *voters: str) -> int:
+    def become_leader(self, *voters: str) -> int:
         """Elect the member with the votes of ``voters``, and return the term."""
         self.connect(*voters)
         self.wait(10)
         term = self.member.term + 1
         for voter in voters:
             self.receive(voter, PreVoteReply(term, term - 1, granted=True))
-        assert self.said(RequestVote)[-1].term == term
+        assert self.sent_of_type(RequestVote)[-1].term == term
         for voter in voters:
             self.receive(voter, RequestVoteReply(term, 0.0))
         assert self.member.role == "leader"
@@ -153,27 +157,36 @@ class MemberHarness:
         self,
         leader: str,
         term: int,
-        prev: int,
+        prev_index: int,
         prev_term: int,
         *entries: RaftEntry,
         commit: int = 1,
-        number: int = 1,
+        round_number: int = 1,
         lease_s: float = 0.4,
     ) -> AppendEntriesReply | None:
         """Deliver a leader's message, and return the reply."""
-        message = AppendEntries(term, number, lease_s, 1, commit, prev, prev_term, entries)
-        answers = [
-            one for _, one in self.receive(leader, message) if isinstance(one, AppendEntriesReply)
+        message = AppendEntries(
+            term, round_number, lease_s, 1, commit, prev_index, prev_term, entries
+        )
+        replies = [
+            reply
+            for _, reply in self.receive(leader, message)
+            if isinstance(reply, AppendEntriesReply)
         ]
-        return answers[-1] if answers else None
+        return replies[-1] if replies else None
 
-    def answer(self, peer: str, *, upto: int | None = None, term: int | None = None) -> None:
+    def acknowledge(
+        self, peer: str, *, up_to_index: int | None = None, term: int | None = None
+    ) -> None:
         """Acknowledge the newest message to a peer, completely or up to an index."""
-        newest = self.said(AppendEntries, peer)[-1]
-        end = self.member.log.last if upto is None else upto
-        given = newest.term if term is None else term
+        last_append = self.sent_of_type(AppendEntries, peer)[-1]
+        last_index = self.member.log.last if up_to_index is None else up_to_index
+        reply_term = last_append.term if term is None else term
         self.receive(
-            peer, AppendEntriesReply(given, newest.round, newest.sequence, end + 1, matches=True)
+            peer,
+            AppendEntriesReply(
+                reply_term, last_append.round, last_append.sequence, last_index + 1, matches=True
+            ),
         )
 
     def role(self) -> str:
@@ -181,22 +194,22 @@ class MemberHarness:
 
     @property
     def log(self) -> list[tuple[int, int]]:
-        return [(one.position, one.term) for one in self.member.log.entries]
+        return [(log_entry.position, log_entry.term) for log_entry in self.member.log.entries]
 
 
-def filled(
-    local: MemberHarness, last: int, *, term: int = 1, leader: str = "b"
+def fill_log(
+    harness: MemberHarness, last_index: int, *, term: int = 1, leader: str = "b"
 ) -> AppendEntriesReply:
-    """A follower with entries up to ``last``, all acknowledged."""
-    local.connect(leader)
-    heard = local.call(leader, term, 2, 0, *(entry(i, term) for i in range(3, last + 1)))
-    assert heard is not None
-    assert heard.next_index == last + 1
-    return heard
+    """A follower with entries up to ``last_index``, all acknowledged."""
+    harness.connect(leader)
+    reply = harness.call(leader, term, 2, 0, *(entry(i, term) for i in range(3, last_index + 1)))
+    assert reply is not None
+    assert reply.next_index == last_index + 1
+    return reply
 
 
-def snapshot_pieces(state: bytes, index: int, term: int, *cuts: int) -> list[InstallSnapshot]:
-    edges = [0, *cuts, len(state)]
+def snapshot_chunks(state: bytes, index: int, term: int, *offsets: int) -> list[InstallSnapshot]:
+    boundaries = [0, *offsets, len(state)]
     return [
         InstallSnapshot(
             term,
@@ -212,5 +225,5 @@ def snapshot_pieces(state: bytes, index: int, term: int, *cuts: int) -> list[Ins
             begin,
             state[begin:end],
         )
-        for begin, end in pairwise(edges)
+        for begin, end in pairwise(boundaries)
     ]

@@ -32,41 +32,43 @@ SETTLED_S = 0.01
 class Driver:
     """Records the transport's callbacks."""
 
-    us: LocalIdentity
-    runs: list[str] = field(default_factory=lambda: ["01"])
-    accepted: dict[str, str] = field(default_factory=dict)
-    told: list[tuple[str, object]] = field(default_factory=list)
+    local_identity: LocalIdentity
+    run_ids: list[str] = field(default_factory=lambda: ["01"])
+    accepted_runs: dict[str, str] = field(default_factory=dict)
+    events: list[tuple[str, object]] = field(default_factory=list)
     rejections: list[ConnectionFailure] = field(default_factory=list)
 
     def identity(self) -> LocalIdentity:
-        return self.us
+        return self.local_identity
 
     def introduction(self, peer: str) -> RunIdMessage:
-        return RunIdMessage(self.runs[-1], self.accepted.get(peer, ""), f"{self.us.id}:1")
+        return RunIdMessage(
+            self.run_ids[-1], self.accepted_runs.get(peer, ""), f"{self.local_identity.id}:1"
+        )
 
     def has_run(self, run: str) -> bool:
-        return run in self.runs
+        return run in self.run_ids
 
     def connected(self, peer: str, hello: Hello, run: str) -> None:
-        self.accepted[peer] = run
-        self.told.append(("connected", peer))
+        self.accepted_runs[peer] = run
+        self.events.append(("connected", peer))
 
     def disconnected(self, peer: str) -> None:
-        self.told.append(("disconnected", peer))
+        self.events.append(("disconnected", peer))
 
     def receive(self, peer: str, message: Message) -> None:
-        self.told.append((peer, message))
+        self.events.append((peer, message))
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None:
-        self.told.append(("refused", str(failure)))
+        self.events.append(("refused", str(failure)))
         self.rejections.append(failure)
 
-    def sentences(self) -> list[str]:
-        return [str(what) for kind, what in self.told if kind == "refused"]
+    def refusal_messages(self) -> list[str]:
+        return [str(detail) for kind, detail in self.events if kind == "refused"]
 
 
-def identity(one: str) -> LocalIdentity:
-    return LocalIdentity(one, "ab", "c1", 1, configuration("abc"))
+def identity(member_id: str) -> LocalIdentity:
+    return LocalIdentity(member_id, "ab", "c1", 1, configuration("abc"))
 
 
 @dataclass
@@ -74,30 +76,30 @@ class Network:
     """Transports by their listening address. Each dial creates a pair of streams."""
 
     nursery: trio.Nursery
-    wires: dict[str, Transport] = field(default_factory=dict)
+    transports: dict[str, Transport] = field(default_factory=dict)
     drivers: dict[str, Driver] = field(default_factory=dict)
-    dialled: list[tuple[str, str]] = field(default_factory=list)
+    dial_attempts: list[tuple[str, str]] = field(default_factory=list)
     streams: list[trio.abc.Stream] = field(default_factory=list)
 
-    async def add(self, one: str, **verify_peer: transport.VerifyPeer) -> Transport:
-        driver = Driver(identity(one))
+    async def add(self, member_id: str, **verify_peer: transport.VerifyPeer) -> Transport:
+        driver = Driver(identity(member_id))
 
         async def dial(address: str) -> trio.abc.Stream:
-            self.dialled.append((one, address))
+            self.dial_attempts.append((member_id, address))
             await trio.lowlevel.checkpoint()
-            if address not in self.wires:
+            if address not in self.transports:
                 raise ConnectionRefusedError(111, "Connection refused")
-            ours, theirs = trio.testing.memory_stream_pair()
-            self.streams.append(ours)
-            self.nursery.start_soon(self.wires[address].accept, theirs)
-            return ours
+            local_end, remote_end = trio.testing.memory_stream_pair()
+            self.streams.append(local_end)
+            self.nursery.start_soon(self.transports[address].accept, remote_end)
+            return local_end
 
-        made = Transport(driver, dial=dial, rng=random.Random(1), **verify_peer)
-        await self.nursery.start(made.run)
+        new_transport = Transport(driver, dial=dial, rng=random.Random(1), **verify_peer)
+        await self.nursery.start(new_transport.run)
         # From now on it takes part without the word of those who are not here.
         await trio.sleep(ADMISSION_S + SETTLED_S)
-        self.wires[one], self.drivers[one] = made, driver
-        return made
+        self.transports[member_id], self.drivers[member_id] = new_transport, driver
+        return new_transport
 
 
 @asynccontextmanager
@@ -107,21 +109,26 @@ async def network() -> AsyncIterator[Network]:
         nursery.cancel_scope.cancel()
 
 
-async def raw(
-    made: Transport, nursery: trio.Nursery, one: str, *, to: str = "a", incarnation: str = "ab"
+async def open_raw_stream(
+    acceptor: Transport,
+    nursery: trio.Nursery,
+    member_id: str,
+    *,
+    recipient: str = "a",
+    incarnation: str = "ab",
 ) -> trio.abc.Stream:
     """Connect a scripted peer, and complete its handshake."""
-    ours, theirs = trio.testing.memory_stream_pair()
-    nursery.start_soon(made.accept, theirs)
-    hello = Hello(one, to, "c1", incarnation, 1)
-    await ours.send_all(MAGIC + greeting_frame(hello))
-    return ours
+    local_end, remote_end = trio.testing.memory_stream_pair()
+    nursery.start_soon(acceptor.accept, remote_end)
+    hello = Hello(member_id, recipient, "c1", incarnation, 1)
+    await local_end.send_all(MAGIC + greeting_frame(hello))
+    return local_end
 
 
 async def read_frame(stream: trio.abc.Stream) -> bytes:
     reader = FrameReader(MESSAGE_BYTES_MAX)
     while (data := reader.next_frame()) is None:
-        got = await stream.receive_some()
-        assert got, "the stream ended"
-        reader.feed(got)
+        chunk = await stream.receive_some()
+        assert chunk, "the stream ended"
+        reader.feed(chunk)
     return data

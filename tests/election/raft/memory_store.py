@@ -24,38 +24,38 @@ class MemoryStore:
     """An in-memory store, with an ``incarnation`` like a directory's.
 
     `lose_next` stops the machine before the next commit is durable (-1), or just after it but
-    before the caller learns of it (+1). `lazy` is the number of commits that are reported as synced
-    but lost in a power cut. `full` makes all writes fail.
+    before the caller learns of it (+1). `unsynced_max` is the number of commits that are reported as synced
+    but lost in a power cut. `is_full` makes all writes fail.
     """
 
     def __init__(self, incarnation: str = "ab") -> None:
-        self.durable = StoredMember(incarnation, HardState(), (), None)
-        self.cached: list[StoredMember] = []
+        self.durable_state = StoredMember(incarnation, HardState(), (), None)
+        self.unsynced_states: list[StoredMember] = []
         self.batches: list[WriteBatch] = []
         self.runs: set[str] = set()
         self.lose_next = 0
-        self.lazy = 0
-        self.full = False
-        self.broken = False
+        self.unsynced_max = 0
+        self.is_full = False
+        self.is_broken = False
 
     def load(self) -> StoredMember:
-        return self.newest
+        return self.latest_state
 
     @property
-    def newest(self) -> StoredMember:
-        return self.cached[-1] if self.cached else self.durable
+    def latest_state(self) -> StoredMember:
+        return self.unsynced_states[-1] if self.unsynced_states else self.durable_state
 
     def commit(self, batch: WriteBatch) -> None:
-        if self.full or self.broken:
-            self.broken = True
+        if self.is_full or self.is_broken:
+            self.is_broken = True
             raise StoreError("the disk of this double is full")
         if self.lose_next < 0:
             raise PowerLost
         self.batches.append(batch)
-        self.runs |= set(batch.runs)
-        self.cached.append(applied(self.newest, batch))
-        while len(self.cached) > self.lazy:
-            self.durable = self.cached.pop(0)
+        self.runs |= set(batch.run_ids)
+        self.unsynced_states.append(apply_batch(self.latest_state, batch))
+        while len(self.unsynced_states) > self.unsynced_max:
+            self.durable_state = self.unsynced_states.pop(0)
         if self.lose_next > 0:
             raise PowerLost
 
@@ -63,22 +63,28 @@ class MemoryStore:
         return run in self.runs
 
     def close(self) -> None:
-        self.broken = True
+        self.is_broken = True
 
     def reopened(self) -> MemoryStore:
         """Return the store as a restart finds it after a power cut."""
-        again = MemoryStore(self.durable.incarnation)
-        again.durable, again.lazy = self.durable, self.lazy
-        again.runs = set(self.runs)
-        return again
+        store = MemoryStore(self.durable_state.incarnation)
+        store.durable_state, store.unsynced_max = self.durable_state, self.unsynced_max
+        store.runs = set(self.runs)
+        return store
 
 
-def applied(stored: StoredMember, batch: WriteBatch) -> StoredMember:
-    kept: list[RaftEntry] = [
-        entry for entry in stored.entries if batch.first <= entry.position < batch.rewrite_from
+def apply_batch(stored_member: StoredMember, batch: WriteBatch) -> StoredMember:
+    kept_entries: list[RaftEntry] = [
+        entry
+        for entry in stored_member.entries
+        if batch.first <= entry.position < batch.rewrite_from
     ]
-    facts: HardState = stored.hard_state if batch.hard_state is None else batch.hard_state
-    snapshot: RaftSnapshot | None = batch.snapshot or stored.snapshot
-    incarnation = batch.incarnation or stored.incarnation
-    accepted = {**stored.accepted, **batch.accepted}
-    return StoredMember(incarnation, facts, (*kept, *batch.entries), snapshot, accepted)
+    hard_state: HardState = (
+        stored_member.hard_state if batch.hard_state is None else batch.hard_state
+    )
+    snapshot: RaftSnapshot | None = batch.snapshot or stored_member.snapshot
+    incarnation = batch.incarnation or stored_member.incarnation
+    accepted_runs = {**stored_member.accepted_runs, **batch.accepted_runs}
+    return StoredMember(
+        incarnation, hard_state, (*kept_entries, *batch.entries), snapshot, accepted_runs
+    )

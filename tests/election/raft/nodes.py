@@ -33,7 +33,7 @@ class RunningNode:
     machine: RecordingStateMachine = field(default_factory=RecordingStateMachine)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     refusals: list[str] = field(default_factory=list)
-    serving: list[trio.CancelScope] = field(default_factory=list)
+    stream_scopes: list[trio.CancelScope] = field(default_factory=list)
     lost_leases: int = 0
     error: BaseException | None = None
 
@@ -49,115 +49,123 @@ class RunningNode:
 @dataclass(eq=False)
 class NodeCluster:
     nursery: trio.Nursery
-    places: dict[str, RunningNode] = field(default_factory=dict)
+    nodes: dict[str, RunningNode] = field(default_factory=dict)
 
-    async def start(self, one: str, *, found: bool = False) -> RunningNode:
-        place = self.places.setdefault(
-            one, RunningNode(one, MemoryStore(f"{len(self.places):02x}"))
+    async def start(self, member_id: str, *, bootstrap: bool = False) -> RunningNode:
+        running_node = self.nodes.setdefault(
+            member_id, RunningNode(member_id, MemoryStore(f"{len(self.nodes):02x}"))
         )
-        log = RaftLog(place.store)
-        if found:
+        log = RaftLog(running_node.store)
+        if bootstrap:
             assert bootstrap_cluster(
-                log, member_id=one, address=f"{one}:1", cluster_id="c1", epoch=7
+                log, member_id=member_id, address=f"{member_id}:1", cluster_id="c1", epoch=7
             )
-        place.machine = RecordingStateMachine()
-        settings = RaftSettings(LAN, command_version=place.version)
-        rng = random.Random(one)
-        member = RaftMember(one, log, place.machine, settings, rng, place.clock.now())
+        running_node.machine = RecordingStateMachine()
+        settings = RaftSettings(LAN, command_version=running_node.version)
+        rng = random.Random(member_id)
+        member = RaftMember(
+            member_id, log, running_node.machine, settings, rng, running_node.clock.now()
+        )
 
-        held = False
+        has_lease = False
 
-        def changed() -> None:
-            nonlocal held
-            before, held = held, member.lease() is not None
-            place.lost_leases += before and not held
+        def on_change() -> None:
+            nonlocal has_lease
+            had_lease, has_lease = has_lease, member.lease() is not None
+            running_node.lost_leases += had_lease and not has_lease
 
-        place.node = RaftNode(
+        running_node.node = RaftNode(
             member,
-            place.clock,
-            on_change=changed,
-            on_refusal=lambda _, failure: place.refusals.append(str(failure)),
+            running_node.clock,
+            on_change=on_change,
+            on_refusal=lambda _, failure: running_node.refusals.append(str(failure)),
             rng=rng,
             dial=self._dial,
         )
-        place.scope = trio.CancelScope()
-        await self.nursery.start(self._run, place)
-        return place
+        running_node.scope = trio.CancelScope()
+        await self.nursery.start(self._run, running_node)
+        return running_node
 
     async def _run(
-        self, place: RunningNode, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self,
+        running_node: RunningNode,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        node = place.node
+        node = running_node.node
         assert node is not None
         try:
-            with place.scope:
+            with running_node.scope:
                 await node.run(task_status)
         except* StoreError as group:
-            place.error = group
+            running_node.error = group
         finally:
-            place.node = None
-            for scope in place.serving:
+            running_node.node = None
+            for scope in running_node.stream_scopes:
                 scope.cancel()
 
     async def _dial(self, address: str) -> trio.abc.Stream:
         await trio.lowlevel.checkpoint()
-        place = self.places.get(address.removesuffix(":1"))
-        if place is None or place.node is None:
+        running_node = self.nodes.get(address.removesuffix(":1"))
+        if running_node is None or running_node.node is None:
             raise ConnectionRefusedError(111, "Connection refused")
-        ours, theirs = trio.testing.memory_stream_pair()
-        self.nursery.start_soon(self._serve, place, theirs)
-        return ours
+        local_end, remote_end = trio.testing.memory_stream_pair()
+        self.nursery.start_soon(self._serve, running_node, remote_end)
+        return local_end
 
-    async def _serve(self, place: RunningNode, stream: trio.abc.Stream) -> None:
-        node = place.node
+    async def _serve(self, running_node: RunningNode, stream: trio.abc.Stream) -> None:
+        node = running_node.node
         if node is None:
             await stream.aclose()
             return
         with trio.CancelScope() as scope:
-            place.serving.append(scope)
+            running_node.stream_scopes.append(scope)
             await node.transport.accept(stream)
 
-    async def stop(self, one: str) -> None:
-        place = self.places[one]
-        place.scope.cancel()
+    async def stop(self, member_id: str) -> None:
+        running_node = self.nodes[member_id]
+        running_node.scope.cancel()
         await trio.sleep(0.05)
-        if isinstance(place.store, MemoryStore):
-            place.store = place.store.reopened()
+        if isinstance(running_node.store, MemoryStore):
+            running_node.store = running_node.store.reopened()
 
     def leader(self) -> RunningNode | None:
-        for place in self.places.values():
-            if place.node is not None and place.member.ready and place.member.lease():
-                return place
+        for running_node in self.nodes.values():
+            if (
+                running_node.node is not None
+                and running_node.member.is_ready
+                and running_node.member.lease()
+            ):
+                return running_node
         return None
 
-    async def wait_leader(self, *, but: str = "") -> RunningNode:
+    async def wait_leader(self, *, ignore: str = "") -> RunningNode:
         with trio.fail_after(20):
-            while (found := self.leader()) is None or found.id == but:  # noqa: ASYNC110 (mock)
+            while (leader := self.leader()) is None or leader.id == ignore:  # noqa: ASYNC110 (mock)
                 await trio.sleep(0.01)
-        return found
+        return leader
 
-    async def join(self, leader: RunningNode, one: str, *, voter: bool = True) -> RunningNode:
-        place = await self.start(one)
+    async def join(self, leader: RunningNode, member_id: str, *, voter: bool = True) -> RunningNode:
+        running_node = await self.start(member_id)
         assert leader.node is not None
-        hello = await leader.node.transport.probe(one, f"{one}:1")
+        hello = await leader.node.transport.probe(member_id, f"{member_id}:1")
         suffrages = ("nonvoter", "voter") if voter else ("nonvoter",)
         for suffrage in suffrages:
-            entry = RaftServer(one, f"{one}:1", suffrage, hello.incarnation)
-            finished = await leader.node.propose_configuration(
+            entry = RaftServer(member_id, f"{member_id}:1", suffrage, hello.incarnation)
+            result = await leader.node.propose_configuration(
                 leader.member.configuration.with_member(entry)
             )
-            assert finished.outcome == "applied"
-        return place
+            assert result.outcome == "applied"
+        return running_node
 
 
 @asynccontextmanager
-async def node_cluster(*others: str) -> AsyncIterator[tuple[NodeCluster, RunningNode]]:
+async def node_cluster(*peer_ids: str) -> AsyncIterator[tuple[NodeCluster, RunningNode]]:
     """Run a cluster that ``a`` bootstrapped and leads, and that the others joined."""
     async with trio.open_nursery() as nursery:
-        made = NodeCluster(nursery)
-        await made.start("a", found=True)
-        leader = await made.wait_leader()
-        for other in others:
-            await made.join(leader, other)
-        yield made, leader
+        cluster = NodeCluster(nursery)
+        await cluster.start("a", bootstrap=True)
+        leader = await cluster.wait_leader()
+        for peer in peer_ids:
+            await cluster.join(leader, peer)
+        yield cluster, leader
         nursery.cancel_scope.cancel()

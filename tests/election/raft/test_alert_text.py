@@ -17,54 +17,54 @@ Clock = trio.testing.MockClock
 COMMAND = re.compile(r"dnslbctl raft ([\w-]+) ([^;]+)")
 
 
-async def follow(daemon: RaftDaemon, step: str) -> None:
+async def follow_advice(daemon: RaftDaemon, step: str) -> None:
     """Run the commands in an alert's advice."""
-    for name, words in COMMAND.findall(step):
-        await daemon.raft(name.replace("-", "_"), *words.split()[:2], "0")
+    for name, arguments in COMMAND.findall(step):
+        await daemon.raft(name.replace("-", "_"), *arguments.split()[:2], "0")
 
 
 @pytest.mark.parametrize("suffrage", ["voter", "nonvoter"])
 async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
     autojump_clock: Clock, tmp_path: Path, suffrage: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        await made.open("c")
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        await cluster.open("c")
         await a.raft(f"add_{suffrage}", "c", "c:1", "0")
-        await made.shut(made.daemons["c"])
-        made.daemons["c"] = d = RaftDaemon("d", tmp_path / "d", place="c")
-        await made.open("c")
+        await cluster.kill(cluster.daemons["c"])
+        cluster.daemons["c"] = d = RaftDaemon("d", tmp_path / "d", place="c")
+        await cluster.open("c")
         await trio.sleep(3)
-        assert "expected member c, but reached member d" in a.rows["raft-refused", "c"]
+        assert "expected member c, but reached member d" in a.alerts["raft-refused", "c"]
         with pytest.raises(CommandRefused, match="remove-server c` first"):
             await a.raft("add_voter", "d", "c:1", "0")
-        await follow(a, a.steps["raft-refused", "c"])
+        await follow_advice(a, a.steps["raft-refused", "c"])
         await trio.sleep(3)
-        assert {one.id: one.suffrage for one in a.member.view().members}["d"] == suffrage
+        assert {member.id: member.suffrage for member in a.member.view().members}["d"] == suffrage
         assert d.member.view().leader == ("a", "a:1")
-        assert not a.rows
+        assert not a.alerts
 
 
 async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        c = made.daemons["c"]
-        await made.shut(c)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        c = cluster.daemons["c"]
+        await cluster.kill(c)
         c.directory.rename(tmp_path / "lost")
-        await made.open("c")
+        await cluster.open("c")
         await trio.sleep(10)
         assert a.steps["raft-no-reserve", "cluster"] == "resolve the raft-refused alert for c"
-        await follow(a, a.steps["raft-refused", "c"])
+        await follow_advice(a, a.steps["raft-refused", "c"])
         await trio.sleep(3)
         assert c.member.view().role == "follower"
-        assert not a.rows
+        assert not a.alerts
 
 
 def test_no_leader_advice_names_the_members_to_restart() -> None:
-    def step(reached: int, voters: int, *missing: str) -> str:
-        needed = voters // 2 + 1
+    def step(reached_count: int, voters: int, *missing_ids: str) -> str:
+        quorum = voters // 2 + 1
         return alert_text.no_leader_alert(
-            "a", reached, voters, needed, dict.fromkeys(missing, "")
+            "a", reached_count, voters, quorum, dict.fromkeys(missing_ids, "")
         ).step
 
     assert step(1, 3, "b", "c").startswith("start b or c")
@@ -75,103 +75,109 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
-    lost = alert_text.no_leader_alert("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
-    assert lost.startswith("start c,")
-    lost = alert_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
-    assert lost.startswith(
+    recovery_step = alert_text.no_leader_alert(
+        "a", 1, 3, 2, {"b": "", "c": ""}, replaced_ids=["b"]
+    ).step
+    assert recovery_step.startswith("start c,")
+    recovery_step = alert_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced_ids=["b"]).step
+    assert recovery_step.startswith(
         "start b with its original state directory; only if 1 voter is permanently"
     )
-    four = dict.fromkeys("bcde", "")
-    lost = alert_text.no_leader_alert("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
-    assert lost.startswith("start 2 of b, c, d, e with their original state directories")
+    missing_peers = dict.fromkeys("bcde", "")
+    recovery_step = alert_text.no_leader_alert(
+        "a", 1, 5, 3, missing_peers, replaced_ids=["b", "c", "d"]
+    ).step
+    assert recovery_step.startswith("start 2 of b, c, d, e with their original state directories")
 
 
 def test_advice_starts_with_the_problem_detected_at_the_peer_address() -> None:
     """A proxy whose member is down ends connections just as a member without TLS does."""
-    found = alert_text.enable_peer_tls_step("b", "b:1")
-    row = alert_text.unreachable_member_alert(
-        "b", "b:1", "x", "a", heard_by=(), copy_runs=False, known_step=found
+    tls_step = alert_text.enable_peer_tls_step("b", "b:1")
+    alert = alert_text.unreachable_member_alert(
+        "b", "b:1", "x", "a", reachable_from=(), is_clone_running=False, known_step=tls_step
     )
-    assert row.step.startswith(f"{found}; otherwise start b, or fix")
+    assert alert.step.startswith(f"{tls_step}; otherwise start b, or fix")
 
 
-@pytest.mark.parametrize("late_s", [0.15, 0.25])
+@pytest.mark.parametrize("latency_s", [0.15, 0.25])
 async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_lease(
-    autojump_clock: Clock, tmp_path: Path, late_s: float
+    autojump_clock: Clock, tmp_path: Path, latency_s: float
 ) -> None:
     def leader() -> RaftDaemon:
-        [one] = [d for d in made.daemons.values() if d.member.node.member.role == "leader"]
-        return one
+        [daemon] = [d for d in cluster.daemons.values() if d.member.node.member.role == "leader"]
+        return daemon
 
-    async with raft_cluster(tmp_path, "b", "c") as (made, _):
-        made.late_s = late_s
-        for daemon in made.daemons.values():
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
+        cluster.latency_s = latency_s
+        for daemon in cluster.daemons.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(20)
-        row = "raft-slow", leader().name
-        assert "keeps losing its lease" in leader().rows[row]
-        assert leader().severities[row] == "critical"
-        assert 'set raft-profile = "wan" on all members' in leader().steps[row]
-        for name, daemon in made.daemons.items():
-            await made.shut(daemon)
+        alert_key = "raft-slow", leader().name
+        assert "keeps losing its lease" in leader().alerts[alert_key]
+        assert leader().severities[alert_key] == "critical"
+        assert 'set raft-profile = "wan" on all members' in leader().steps[alert_key]
+        for name, daemon in cluster.daemons.items():
+            await cluster.kill(daemon)
             daemon.profile = "wan"
-            await made.open(name)
+            await cluster.open(name)
         await trio.sleep(20)
-        lost = leader().leases.count(None)
+        lease_losses = leader().leases.count(None)
         await trio.sleep(20)
-        assert leader().leases.count(None) == lost
-        assert not any(kind == "raft-slow" for kind, _ in leader().rows)
+        assert leader().leases.count(None) == lease_losses
+        assert not any(kind == "raft-slow" for kind, _ in leader().alerts)
 
 
 async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """There is a leader at most moments, but none that could write."""
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        made.late_s = 0.5
-        for daemon in made.daemons.values():
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        cluster.latency_s = 0.5
+        for daemon in cluster.daemons.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(20)
-        for daemon in made.daemons.values():
-            row = "raft-slow", daemon.name
-            assert "elections within 30 s" in daemon.rows[row]
-            assert 'set raft-profile = "wan" on all members' in daemon.steps[row]
-        made.late_s = 0.0
-        for daemon in made.daemons.values():
+        for daemon in cluster.daemons.values():
+            alert_key = "raft-slow", daemon.name
+            assert "elections within 30 s" in daemon.alerts[alert_key]
+            assert 'set raft-profile = "wan" on all members' in daemon.steps[alert_key]
+        cluster.latency_s = 0.0
+        for daemon in cluster.daemons.values():
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(40)
-        assert not a.rows
+        assert not a.alerts
 
 
 async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        b = made.daemons["b"]
-        made.apart = frozenset(("a", "b"))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        b = cluster.daemons["b"]
+        cluster.partitioned_pair = frozenset(("a", "b"))
         a.member.node.transport.disconnect("b")
         await trio.sleep(12)
-        row = "raft-silent", "b"
-        assert a.steps[row] == (
+        alert_key = "raft-silent", "b"
+        assert a.steps[alert_key] == (
             "fix the network between b and a; b is running and still connected to c"
         )
-        await made.shut(b)
+        await cluster.kill(b)
         await trio.sleep(5)
-        assert a.steps[row].startswith("start b, or fix the network between it and a; only if")
+        assert a.steps[alert_key].startswith(
+            "start b, or fix the network between it and a; only if"
+        )
 
 
 async def test_leader_without_a_quorum_does_not_claim_that_the_others_have_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        await made.shut(made.daemons["c"])
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        await cluster.kill(cluster.daemons["c"])
         await trio.sleep(12.5)
-        row = "raft-no-reserve", "cluster"
-        before = a.rows[row]
-        await made.shut(made.daemons["b"])
+        alert_key = "raft-no-reserve", "cluster"
+        text_before = a.alerts[alert_key]
+        await cluster.kill(cluster.daemons["b"])
         for _ in range(50):
             await trio.sleep(0.1)
-            assert a.rows.get(row, before) == before
+            assert a.alerts.get(alert_key, text_before) == text_before
 
 
 def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
@@ -182,27 +188,27 @@ def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
 async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         for name in ("b", "c"):
-            await made.shut(made.daemons[name])
-            made.daemons[name].directory.rename(tmp_path / f"{name}.old")
-        await made.open("b", bootstrap=True)
+            await cluster.kill(cluster.daemons[name])
+            cluster.daemons[name].directory.rename(tmp_path / f"{name}.old")
+        await cluster.open("b", bootstrap=True)
         await trio.sleep(10)
-        assert "belongs to cluster" in a.rows["raft-no-leader", "a"]
+        assert "belongs to cluster" in a.alerts["raft-no-leader", "a"]
         assert a.steps["raft-no-leader", "a"].startswith(
             "if b was recovered with dnslb raft recover, stop a, move its state directory away"
         )
-        assert a.steps["raft-refused", "b"] == alert_text.OTHER_CLUSTER
+        assert a.steps["raft-refused", "b"] == alert_text.OTHER_CLUSTER_STEP
 
 
 async def test_no_leader_alert_states_a_shared_cause_once(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         for name in ("b", "c"):
-            await made.shut(made.daemons[name])
+            await cluster.kill(cluster.daemons[name])
         await trio.sleep(10)
-        assert a.rows["raft-no-leader", "a"] == (
+        assert a.alerts["raft-no-leader", "a"] == (
             "a cannot find a leader, so it cannot update DNS. Only 1 of 3 voters is reachable "
             "(quorum 2); b at b:1 and c at c:1 cannot be reached (connection refused)"
         )
@@ -211,14 +217,14 @@ async def test_no_leader_alert_states_a_shared_cause_once(
 async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, _):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         await trio.sleep(15)
         # The order in which tasks resume varies, so stall several times.
         for _stall in range(8):
             autojump_clock.jump(15)
             for _tick in range(25):
                 await trio.sleep(0.5)
-                kinds = {kind for one in made.daemons.values() for kind, _ in one.rows}
+                kinds = {kind for daemon in cluster.daemons.values() for kind, _ in daemon.alerts}
                 assert not kinds & {"raft-silent", "raft-no-reserve"}
 
 

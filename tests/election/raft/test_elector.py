@@ -31,18 +31,18 @@ KEY = RRsetKey("www.example.org", "A")
 
 
 def decisions(*values: str, episodes: int = 1) -> RecordDecisions:
-    owned = OwnedRRset("example.org", 60, values)
-    return RecordDecisions({KEY: owned}, GuardMemory(episodes=episodes))
+    owned_rrset = OwnedRRset("example.org", 60, values)
+    return RecordDecisions({KEY: owned_rrset}, GuardMemory(episodes=episodes))
 
 
-def drained(endpoint: str) -> SetOverrides:
+def drain_change(endpoint: str) -> SetOverrides:
     return SetOverrides((Override("www.example.org", endpoint, "drain", "why", "eve", 1.0),))
 
 
-CHANGES = (decisions("192.0.2.1"), drained("tcp://192.0.2.1:80"))
+CHANGES = (decisions("192.0.2.1"), drain_change("tcp://192.0.2.1:80"))
 
 
-def published(daemon: RaftDaemon) -> StoredState:
+def published_state(daemon: RaftDaemon) -> StoredState:
     return daemon.states[-1][0]
 
 
@@ -53,14 +53,18 @@ async def test_bootstrap_member_acquires_and_renews_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
-        first = a.lease
-        assert first is not None
-        assert (first.holder, first.token.owner_id, first.token.term) == ("a", "owner", 1)
-        assert first.token.epoch == int(a.clock.now().wall)
+        first_lease = a.lease
+        assert first_lease is not None
+        assert (first_lease.holder, first_lease.token.owner_id, first_lease.token.term) == (
+            "a",
+            "owner",
+            1,
+        )
+        assert first_lease.token.epoch == int(a.clock.now().wall)
         await trio.sleep(1)
         assert a.lease is not None
-        assert a.lease.token == first.token
-        assert a.lease.good_until_boot > first.good_until_boot
+        assert a.lease.token == first_lease.token
+        assert a.lease.good_until_boot > first_lease.good_until_boot
         assert a.events[0][0] == "membership"
 
 
@@ -68,23 +72,23 @@ async def test_restarted_bootstrap_member_waits_for_any_earlier_lease_to_expire(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """A directory may have been lost: a first start counts as a promise, too."""
-    async with raft_cluster(tmp_path) as (made, a):
-        await made.shut(a)
-        began = trio.current_time()
+    async with raft_cluster(tmp_path) as (cluster, a):
+        await cluster.kill(a)
+        started_at = trio.current_time()
         a.leases.clear()
-        await made.open("a")
-        await made.wait_lease()
-        assert trio.current_time() - began >= promise_s(LAN.lease_s)
+        await cluster.open("a")
+        await cluster.wait_lease()
+        assert trio.current_time() - started_at >= promise_s(LAN.lease_s)
 
 
 async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (made, a):
-        before = a.member.view().cluster_id
-        await made.shut(a)
-        await made.open("a", bootstrap=True)
-        assert a.member.view().cluster_id == before
+    async with raft_cluster(tmp_path) as (cluster, a):
+        cluster_id = a.member.view().cluster_id
+        await cluster.kill(a)
+        await cluster.open("a", bootstrap=True)
+        assert a.member.view().cluster_id == cluster_id
         assert a.events[-1][0] == "notice"
         assert "-raft-bootstrap is ignored" in a.events[-1][1]
 
@@ -92,12 +96,12 @@ async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
 async def test_node_waiting_to_be_added_starts_no_election(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (made, _):
-        b = await made.open("b")
+    async with raft_cluster(tmp_path) as (cluster, _):
+        b = await cluster.open("b")
         await trio.sleep(60)
         view = b.member.view()
         assert (view.role, view.term, view.leader, view.cluster_id) == ("waiting", 0, None, None)
-        assert "is waiting to be added" in b.rows["raft-waiting", "b"]
+        assert "is waiting to be added" in b.alerts["raft-waiting", "b"]
         with pytest.raises(CommandRefused, match="is not part of a cluster yet"):
             await b.raft("leader")
 
@@ -105,36 +109,36 @@ async def test_node_waiting_to_be_added_starts_no_election(
 async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        old = a.lease
-        assert old is not None
-        made.isolate(a)
-        successor = await made.wait_lease(but="a")
+        old_lease = a.lease
+        assert old_lease is not None
+        cluster.isolate(a)
+        successor = await cluster.wait_lease(ignore="a")
         assert a.lease is None
         assert successor.lease is not None
-        assert successor.lease.token.term > old.token.term
-        assert successor.clock.now().boot >= old.good_until_boot
-        assert await a.member.elector.confirm_leadership(old.good_until_boot) is not None
+        assert successor.lease.token.term > old_lease.token.term
+        assert successor.clock.now().boot >= old_lease.good_until_boot
+        assert await a.member.elector.confirm_leadership(old_lease.good_until_boot) is not None
         await trio.sleep(6)
         # The successor writes meanwhile: this one may speak for itself only.
-        row = a.rows["raft-no-leader", "a"]
-        assert "a cannot find a leader" in row
-        assert "b at b:1" in row
+        alert_text = a.alerts["raft-no-leader", "a"]
+        assert "a cannot find a leader" in alert_text
+        assert "b at b:1" in alert_text
         assert a.steps["raft-no-leader", "a"].startswith("start b or c, or fix")
-        assert "(quorum 2)" in row
+        assert "(quorum 2)" in alert_text
 
 
 async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
         planned_boot = a.clock.now().boot
         await trio.sleep(0.001)
         await a.member.store.replicate((RecordMarkers(("example.org",)),))
         stored_boot = a.clock.now().boot
-        made.isolate(a)
+        cluster.isolate(a)
         assert await a.member.elector.confirm_leadership(planned_boot) is None
         assert a.clock.now().boot == stored_boot
         assert await a.member.elector.confirm_leadership(stored_boot) is not None
@@ -142,17 +146,17 @@ async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
 
 async def test_lease_expires_unless_it_is_renewed(autojump_clock: Clock, tmp_path: Path) -> None:
     """It does not wait until the leader notices the missing replies, which is later."""
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        made.isolate(a)
-        last = a.lease
-        assert last is not None
-        held = []
-        await trio.sleep(last.good_until_boot - a.clock.now().boot - 0.0005)
-        held.append(a.lease is not None)
+        cluster.isolate(a)
+        last_lease = a.lease
+        assert last_lease is not None
+        lease_samples = []
+        await trio.sleep(last_lease.good_until_boot - a.clock.now().boot - 0.0005)
+        lease_samples.append(a.lease is not None)
         await trio.sleep(0.001)  # sooner than the next heartbeat
-        held.append(a.lease is not None)
-        assert held == [True, False]
+        lease_samples.append(a.lease is not None)
+        assert lease_samples == [True, False]
         assert a.member.view().role == "leader"
 
 
@@ -168,26 +172,26 @@ async def test_state_is_published_before_the_lease(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
-        told: list[str] = []
-        monkeypatch.setattr(a.member.store, "after_event", lambda: told.append("state"))
-        monkeypatch.setattr(a.member.elector, "after_event", lambda: told.append("lease"))
+        publish_order: list[str] = []
+        monkeypatch.setattr(a.member.store, "after_event", lambda: publish_order.append("state"))
+        monkeypatch.setattr(a.member.elector, "after_event", lambda: publish_order.append("lease"))
         a.member._after_event()
-        assert told == ["state", "lease"]
+        assert publish_order == ["state", "lease"]
 
 
 async def test_new_leader_is_elected_after_the_leader_fails(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        old = a.lease
-        await made.shut(a)
-        began = trio.current_time()
-        successor = await made.wait_lease(but="a")
+        old_lease = a.lease
+        await cluster.kill(a)
+        started_at = trio.current_time()
+        successor = await cluster.wait_lease(ignore="a")
         assert successor.lease is not None
-        assert old is not None
-        assert successor.lease.token > old.token
-        assert trio.current_time() - began < 2 * LAN.election_s_max
+        assert old_lease is not None
+        assert successor.lease.token > old_lease.token
+        assert trio.current_time() - started_at < 2 * LAN.election_s_max
 
 
 # ------------------------------------------------------------------------------------ handing over
@@ -196,25 +200,25 @@ async def test_new_leader_is_elected_after_the_leader_fails(
 async def test_writers_are_stopped_before_leadership_is_transferred(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        a.works = 1.5
-        began = trio.current_time()
+        a.work_duration_s = 1.5
+        started_at = trio.current_time()
         successor, term = await a.member.elector.hand_over(None)
-        assert trio.current_time() - began >= 1.5
+        assert trio.current_time() - started_at >= 1.5
         assert a.quiesced_tokens == ["rest 1"]
         assert a.lease is None
-        assert made.daemons[successor].member.view().role == "leader"
+        assert cluster.daemons[successor].member.view().role == "leader"
         assert term == 2
         await trio.sleep(0.5)
-        assert (await made.wait_lease()).name == successor
+        assert (await cluster.wait_lease()).name == successor
 
 
 async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        made.isolate(made.daemons["c"])
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        cluster.isolate(cluster.daemons["c"])
         await trio.sleep(1)
         with pytest.raises(CommandRefused, match="c cannot take over"):
             await a.member.elector.hand_over("c")
@@ -227,35 +231,35 @@ async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
 async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
         await a.member.elector.leave()
         assert a.member.view().role == "follower"
-        successor = await made.wait_lease()
+        successor = await cluster.wait_lease()
         assert successor.name != "a"
         for name in {"b", "c"} - {successor.name}:
-            await made.shut(made.daemons[name])
-        await made.shut(a)
-        began = trio.current_time()
+            await cluster.kill(cluster.daemons[name])
+        await cluster.kill(a)
+        started_at = trio.current_time()
         await successor.member.elector.leave()
-        assert trio.current_time() - began < 0.1
+        assert trio.current_time() - started_at < 0.1
         assert successor.lease is None
 
 
 async def test_given_up_lease_is_not_reacquired_in_its_term_but_is_retried_later(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
         await a.member.elector.resign("another writer holds the fence")
         assert a.lease is None
         assert a.member.view().role == "leader"
         await trio.sleep(PAUSE_S_MIN)
         assert a.lease is None
-        assert all(daemon.lease is None for daemon in made.daemons.values())
-        again = await made.wait_lease()
-        assert again.lease is not None
-        assert again.lease.term > 1
+        assert all(daemon.lease is None for daemon in cluster.daemons.values())
+        new_leader = await cluster.wait_lease()
+        assert new_leader.lease is not None
+        assert new_leader.lease.term > 1
         assert trio.current_time() < 60
         assert "resigned" in dict(a.events)
 
@@ -265,10 +269,10 @@ async def test_a_wall_clock_that_is_set_drops_the_lease_for_a_moment(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (_, a):
         await trio.sleep(1)
-        seen = len(a.leases)
+        lease_count = len(a.leases)
         a.clock.jump_wall(3600)
         await trio.sleep(0.5)
-        assert None in a.leases[seen:]
+        assert None in a.leases[lease_count:]
         assert a.lease is not None
 
 
@@ -278,40 +282,40 @@ async def test_a_wall_clock_that_is_set_drops_the_lease_for_a_moment(
 async def test_followers_publish_the_state_that_the_leader_committed(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        seen = len(a.states)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        state_count = len(a.states)
         state = await a.member.store.propose(CHANGES)
         assert state.checkpoint.owned[KEY].values == ("192.0.2.1",)
         assert len(state.operator.overrides) == 1
         await trio.sleep(0.2)
         for name in "bc":
-            assert published(made.daemons[name]) == state
-        assert len(a.states) == seen, "the one who proposed was answered"
+            assert published_state(cluster.daemons[name]) == state
+        assert len(a.states) == state_count, "the one who proposed was answered"
 
 
 async def test_a_follower_proposes_nothing(autojump_clock: Clock, tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, _):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         with pytest.raises(StoreError, match="nothing was changed"):
-            await made.daemons["b"].member.store.propose((decisions("1"),))
+            await cluster.daemons["b"].member.store.propose((decisions("1"),))
 
 
 async def test_proposal_of_an_isolated_leader_has_an_uncertain_outcome(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        made.isolate(a)
+        cluster.isolate(a)
         with pytest.raises(StoreUncertain, match="may or may not"):
             await a.member.store.propose((decisions("1"),))
-        made.cut.clear()
+        cluster.isolated_names.clear()
         await trio.sleep(5)
-        seen = len(a.states)
-        leader = await made.wait_lease()
+        state_count = len(a.states)
+        leader = await cluster.wait_lease()
         await leader.member.store.propose((decisions("2"),))
         await trio.sleep(0.5)
         assert leader.name != "a"
-        assert len(a.states) > seen
-        assert published(a).checkpoint.owned[KEY].values == ("2",)
+        assert len(a.states) > state_count
+        assert published_state(a).checkpoint.owned[KEY].values == ("2",)
 
 
 async def test_uncertain_proposal_that_commits_later_is_published(
@@ -323,36 +327,36 @@ async def test_uncertain_proposal_that_commits_later_is_published(
         monkeypatch.setattr(a.member.node, "receive", lambda peer, message: None)
         with pytest.raises(StoreUncertain):
             await a.member.store.propose((decisions("1"),))
-        seen = len(a.states)
+        state_count = len(a.states)
         monkeypatch.undo()
         await trio.sleep(3)
-        assert len(a.states) > seen
-        assert published(a).checkpoint.owned[KEY].values == ("1",)
+        assert len(a.states) > state_count
+        assert published_state(a).checkpoint.owned[KEY].values == ("1",)
 
 
 async def test_new_leader_publishes_the_state_before_it_gets_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         state = await a.member.store.propose((decisions("1"),))
-        await made.shut(a)
-        successor = await made.wait_lease(but="a")
-        assert published(successor) == state
+        await cluster.kill(a)
+        successor = await cluster.wait_lease(ignore="a")
+        assert published_state(successor) == state
 
 
 async def test_down_member_does_not_block_new_command_versions_after_others_restart(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """It announced its version to processes that are gone."""
-    newest = ActivateConfig(ConfigDigests("d1"))
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        await a.member.store.propose((newest,))
-        for daemon in made.daemons.values():
-            await made.shut(daemon)
+    activation = ActivateConfig(ConfigDigests("d1"))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        await a.member.store.propose((activation,))
+        for daemon in cluster.daemons.values():
+            await cluster.kill(daemon)
             daemon.leases.clear()
         for name in "ab":
-            await made.open(name)
-        leader = await made.wait_lease()
+            await cluster.open(name)
+        leader = await cluster.wait_lease()
         state = await leader.member.store.propose(
             (ActivateConfig(ConfigDigests("d2")), decisions("1"))
         )
@@ -377,18 +381,18 @@ async def test_member_of_an_older_release_does_not_block_commits(
 async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        state = await a.member.store.propose((decisions("1"), drained("tcp://192.0.2.1:80")))
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        state = await a.member.store.propose((decisions("1"), drain_change("tcp://192.0.2.1:80")))
         await a.member.record_marker("example.org")
         await trio.sleep(0.5)
-        await made.daemons["b"].raft("snapshot")
-        for daemon in made.daemons.values():
-            await made.shut(daemon)
+        await cluster.daemons["b"].raft("snapshot")
+        for daemon in cluster.daemons.values():
+            await cluster.kill(daemon)
             daemon.leases.clear()
         for name in "abc":
-            await made.open(name)
-        leader = await made.wait_lease()
-        assert published(leader) == state
+            await cluster.open(name)
+        leader = await cluster.wait_lease()
+        assert published_state(leader) == state
         assert leader.member.knows_marker("example.org")
         assert not leader.member.knows_marker("example.net")
 
@@ -396,17 +400,17 @@ async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
 async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (made, a):
-        before = a.member.sole_voter_since()
-        assert before is not None
-        assert before < a.member.node.member.term
-        await made.shut(a)
+    async with raft_cluster(tmp_path) as (cluster, a):
+        since_before_restart = a.member.sole_voter_since()
+        assert since_before_restart is not None
+        assert since_before_restart < a.member.node.member.term
+        await cluster.kill(a)
         a.leases.clear()
-        await made.open("a")
-        await made.wait_lease()
-        after = a.member.sole_voter_since()
-        assert after is not None
-        assert before < after < a.member.node.member.term
+        await cluster.open("a")
+        await cluster.wait_lease()
+        since_after_restart = a.member.sole_voter_since()
+        assert since_after_restart is not None
+        assert since_before_restart < since_after_restart < a.member.node.member.term
     async with raft_cluster(tmp_path / "more", "b", "c") as (_, a):
         assert a.member.sole_voter_since() is None
 
@@ -414,42 +418,42 @@ async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
 async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downtime(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        b, c = made.daemons["b"], made.daemons["c"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        b, c = cluster.daemons["b"], cluster.daemons["c"]
         b.clock.jump_wall(5000)  # whatever its wall clock shows
         await trio.sleep(1)
         await a.member.store.propose((decisions("1"),))
         await trio.sleep(3)
-        await a.member.store.propose((drained("tcp://192.0.2.1:80"),))
+        await a.member.store.propose((drain_change("tcp://192.0.2.1:80"),))
         await trio.sleep(0.2)
         assert a.member.view().role == "leader"
         assert b.states[-1][1] == pytest.approx(3, abs=0.3)
         assert c.states[-1][1] == pytest.approx(3, abs=0.3)
-        await made.shut(c)
+        await cluster.kill(c)
         c.states.clear()
         await trio.sleep(20)
-        await made.open("c")
+        await cluster.open("c")
         await trio.sleep(3)
         assert c.states[-1][1] == pytest.approx(23.2, abs=1)
 
 
-@pytest.mark.parametrize("by_heir", [True, False])
+@pytest.mark.parametrize("via_successor", [True, False])
 async def test_a_command_waits_until_a_new_leader_may_write(
-    autojump_clock: Clock, tmp_path: Path, by_heir: bool
+    autojump_clock: Clock, tmp_path: Path, via_successor: bool
 ) -> None:
     """Its lease begins after what was promised to the one before: a fraction of a second."""
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        made.isolate(a)
-        others = made.daemons["b"], made.daemons["c"]
+        cluster.isolate(a)
+        followers = cluster.daemons["b"], cluster.daemons["c"]
         while not (  # noqa: ASYNC110  # it is the instant before its first event that counts
-            heirs := [one for one in others if one.member.node.member.ready]
+            successors := [daemon for daemon in followers if daemon.member.node.member.is_ready]
         ):
             await trio.sleep(0.01)
-        (successor,) = heirs
+        (successor,) = successors
         assert successor.lease is None
-        asked = successor if by_heir else others[successor is others[0]]
-        reply = await asked.member.router.perform(Command("sync", (), "eve"), 5)
+        recipient = successor if via_successor else followers[successor is followers[0]]
+        reply = await recipient.member.router.perform(Command("sync", (), "eve"), 5)
         assert reply.sentences == (f"done by {successor.name}",)
         assert successor.lease is not None
 
@@ -457,7 +461,7 @@ async def test_a_command_waits_until_a_new_leader_may_write(
 async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         term = a.member.view().term
         size = 0
         for n in range(30):
@@ -467,7 +471,7 @@ async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
             size += len(a.member.node.member.log.entries[-1].command)
         await trio.sleep(1)
         assert size > 4_000_000
-        for daemon in made.daemons.values():
+        for daemon in cluster.daemons.values():
             log = daemon.member.node.member.log
             assert sum(len(entry.command) for entry in log.entries) < 3_000_000
             assert daemon.member.machine.state.checkpoint.guard.episodes == 29

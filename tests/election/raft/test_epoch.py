@@ -22,48 +22,48 @@ async def test_raised_epoch_takes_effect_in_the_next_term(
 
     Tokens do not change within a term. The next leader uses the new epoch, and a restart keeps it.
     """
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        before = a.lease
-        assert before is not None
-        seen = before.token.epoch + 1000
-        await a.member.take_over_zone("example.org", seen)
-        tokens = {one.token for one in a.leases if one is not None}
-        assert tokens == {before.token}
+        old_lease = a.lease
+        assert old_lease is not None
+        marker_epoch = old_lease.token.epoch + 1000
+        await a.member.take_over_zone("example.org", marker_epoch)
+        tokens = {lease.token for lease in a.leases if lease is not None}
+        assert tokens == {old_lease.token}
         assert a.member.node.member.role == "follower"
-        successor = await made.wait_lease()
+        successor = await cluster.wait_lease()
         assert successor.lease is not None
-        assert successor.lease.token.epoch == seen + 1
-        assert successor.lease.term > before.term
+        assert successor.lease.token.epoch == marker_epoch + 1
+        assert successor.lease.term > old_lease.term
         assert successor.member.knows_marker("example.org")
-        assert f"raised the cluster's epoch to {seen + 1} to take over" in str(a.events)
+        assert f"raised the cluster's epoch to {marker_epoch + 1} to take over" in str(a.events)
         # Another zone's, seen before that and not as new.
-        await successor.member.take_over_zone("example.net", seen - 500)
-        successor = await made.wait_lease()
+        await successor.member.take_over_zone("example.net", marker_epoch - 500)
+        successor = await cluster.wait_lease()
         assert successor.lease is not None
-        assert successor.lease.token.epoch == seen + 1
+        assert successor.lease.token.epoch == marker_epoch + 1
         assert successor.member.knows_marker("example.net")
         # One that is behind the wall clock.
-        successor.clock.jump_wall(seen * 2.0)
-        successor = await made.wait_lease()
-        wall = int(successor.clock.now().wall)
-        await successor.member.take_over_zone("example.org", seen + 1)
-        next_one = await made.wait_lease()
-        assert next_one.lease is not None
-        assert next_one.lease.token.epoch >= wall
+        successor.clock.jump_wall(marker_epoch * 2.0)
+        successor = await cluster.wait_lease()
+        now_wall = int(successor.clock.now().wall)
+        await successor.member.take_over_zone("example.org", marker_epoch + 1)
+        next_leader = await cluster.wait_lease()
+        assert next_leader.lease is not None
+        assert next_leader.lease.token.epoch >= now_wall
 
 
 async def test_an_epoch_that_cannot_be_raised_changes_nothing(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        before = a.lease
-        assert before is not None
+        old_lease = a.lease
+        assert old_lease is not None
         with pytest.raises(StoreError, match="dnslb fence reset"):
             await a.member.take_over_zone("example.org", EPOCH_MAX)
-        b = made.daemons["b"]
+        b = cluster.daemons["b"]
         with pytest.raises(StoreError, match="b is not the leader"):
-            await b.member.take_over_zone("example.org", before.token.epoch)
-        assert a.member.node.member.configuration.epoch == before.token.epoch
+            await b.member.take_over_zone("example.org", old_lease.token.epoch)
+        assert a.member.node.member.configuration.epoch == old_lease.token.epoch
         assert not a.member.knows_marker("example.org")

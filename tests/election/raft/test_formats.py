@@ -76,7 +76,7 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import RecordAutoChecks
 
 MEMBERS = RaftConfiguration("c1", 7, (RaftServer("a", "a:1", "voter", "ab"),))
-RAFT: list[tuple[Message, bytes]] = [
+RAFT_SAMPLES: list[tuple[Message, bytes]] = [
     (
         AppendEntries(3, 4, 0.5, 5, 6, 7, 2, (RaftEntry(b"\x00\x01x", 8, 3),)),
         (
@@ -103,7 +103,7 @@ RAFT: list[tuple[Message, bytes]] = [
     (RunIdChallengeMessage(), b"\x91\xa5rival"),
     (RunIdRenewedMessage("ab"), b"\x92\xa7renewed\xa2ab"),
 ]
-GREETINGS: list[tuple[Greeting | RunCheck, bytes]] = [
+GREETING_SAMPLES: list[tuple[Greeting | RunCheck, bytes]] = [
     (
         Hello("b", "a", "c1", "ab", 3, "member"),
         b"\x00\x00\x00\x19\x97\xa5hello\xa1b\xa1a\xa2c1\xa2ab\x03\xa6member",
@@ -113,7 +113,7 @@ GREETINGS: list[tuple[Greeting | RunCheck, bytes]] = [
     (CloneCheckResult(True, "no", True), b"\x00\x00\x00\x0e\x94\xa7verdict\xc3\xa2no\xc3"),
     (HandshakeComplete(), b"\x00\x00\x00\x07\x91\xa5begin"),
 ]
-BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
+PEER_MESSAGE_SAMPLES: list[tuple[PeerMessage, bytes]] = [
     (PeerFacts("1.0", "d1"), b"\x93\xa5facts\xa31.0\xa2d1"),
     (MonitorIdsMessage(("m1",)), b"\x92\xa8monitors\x91\xa2m1"),
     (
@@ -168,7 +168,7 @@ BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
     ),
     (LeaderReply(2, None, None, None, "no", True), b"\x97\xa8answered\x02\xc0\xc0\xc0\xa2no\xc3"),
 ]
-STORED: dict[str, list[tuple[object, ...]]] = {
+STORED_ROWS: dict[str, list[tuple[object, ...]]] = {
     "log": [
         (1, 0, b"\x01", 961415784),
         (
@@ -208,11 +208,14 @@ STORED: dict[str, list[tuple[object, ...]]] = {
     "accepted": [("b", "cd", "34", 28130600)],
 }
 
-LOST = ("www", "192.0.2.1")
+LOST_MEMBER = ("www", "192.0.2.1")
 CHANGES = (
     RecordMarkers(("z",)),
     DecisionStep(
-        *(5.0, 1.5, 2, 0.5, True, 3), lost={LOST: 4.0}, places={"z": "p"}, kept_out={LOST: True}
+        *(5.0, 1.5, 2, 0.5, True, 3),
+        lost={LOST_MEMBER: 4.0},
+        places={"z": "p"},
+        kept_out={LOST_MEMBER: True},
     ),
     CommandPart(1, 2, b"x"),
     RecordAutoChecks(
@@ -230,18 +233,18 @@ COMMAND = (
 )
 
 
-@pytest.mark.parametrize(("message", "data"), RAFT)
+@pytest.mark.parametrize(("message", "data"), RAFT_SAMPLES)
 def test_raft_message_encoding_is_stable(message: Message, data: bytes) -> None:
     assert messages.to_bytes(message) == data
     assert messages.from_bytes(data) == message
 
 
-@pytest.mark.parametrize(("greeting", "data"), GREETINGS)
+@pytest.mark.parametrize(("greeting", "data"), GREETING_SAMPLES)
 def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, data: bytes) -> None:
     assert greeting_frame(greeting) == data
 
 
-@pytest.mark.parametrize(("message", "data"), BESIDE_RAFT)
+@pytest.mark.parametrize(("message", "data"), PEER_MESSAGE_SAMPLES)
 def test_non_raft_peer_message_encoding_is_stable(message: PeerMessage, data: bytes) -> None:
     assert peer_messages.to_bytes(message) == data
     assert peer_messages.from_bytes(data) == message
@@ -260,15 +263,15 @@ def test_a_command_of_an_older_member_is_understood() -> None:
 
 def test_every_message_type_has_an_encoding_sample() -> None:
     for kinds, samples in (
-        (Message, RAFT),
-        (Greeting | RunCheck, GREETINGS),
-        (PeerMessage, BESIDE_RAFT),
+        (Message, RAFT_SAMPLES),
+        (Greeting | RunCheck, GREETING_SAMPLES),
+        (PeerMessage, PEER_MESSAGE_SAMPLES),
     ):
         assert set(get_args(kinds)) == {type(sample) for sample, _ in samples}
 
 
 def test_state_machine_command_encoding_is_stable() -> None:
-    assert state_machine.to_bytes(CHANGES, by="n1", wall=7.0) == COMMAND
+    assert state_machine.to_bytes(CHANGES, proposer="n1", wall=7.0) == COMMAND
     assert state_machine.from_bytes(COMMAND) == ("n1", 7.0, CHANGES)
 
 
@@ -286,15 +289,15 @@ def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
             hard_state=HardState(4, "b", 2, 0.5, "c1"),
             snapshot=RaftSnapshot(2, 0, MEMBERS, 2, b"state"),
             incarnation="ab",
-            runs=("12",),
-            accepted={"b": AcceptedRun("cd", "34")},
+            run_ids=("12",),
+            accepted_runs={"b": AcceptedRun("cd", "34")},
         )
     )
     store.close()
     with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
-        found = {
+        rows_by_table = {
             table: database.execute(f"select * from {table}").fetchall()
             for table in ("log", "facts", "snapshot", "runs", "accepted")
         }
     database.close()
-    assert found == STORED
+    assert rows_by_table == STORED_ROWS

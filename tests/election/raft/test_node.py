@@ -22,39 +22,42 @@ Clock = trio.testing.MockClock
 
 
 async def test_members_join_replicate_and_survive_a_leader_failure(autojump_clock: Clock) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert leader.id == "a"
         assert leader.node is not None
-        finished = await leader.node.propose(b"one")
-        assert (finished.outcome, finished.result) == ("applied", finished.index)
-        await made.stop("a")
-        successor = await made.wait_leader()
+        proposal = await leader.node.propose(b"one")
+        assert (proposal.outcome, proposal.result) == ("applied", proposal.index)
+        await cluster.stop("a")
+        successor = await cluster.wait_leader()
         assert successor.id in "bc"
         assert successor.node is not None
         await successor.node.propose(b"two")
-        back = await made.start("a")
+        restarted_node = await cluster.start("a")
         await trio.sleep(1)
-        assert back.machine.lines == [b"one", b"two"]
-        assert (back.member.role, back.member.leader) == ("follower", successor.id)
+        assert restarted_node.machine.lines == [b"one", b"two"]
+        assert (restarted_node.member.role, restarted_node.member.leader) == (
+            "follower",
+            successor.id,
+        )
 
 
 async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clock) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         node = leader.node
         assert node is not None
         await trio.sleep(1)
-        stores = [place.store for place in made.places.values()]
-        before = [len(one.batches) for one in stores if isinstance(one, MemoryStore)]
+        stores = [running_node.store for running_node in cluster.nodes.values()]
+        batches_before = [len(store.batches) for store in stores if isinstance(store, MemoryStore)]
         indexes = set[int]()
 
-        async def propose(number: int) -> None:
-            indexes.add((await node.propose(b"%d" % number)).index)
+        async def propose(i: int) -> None:
+            indexes.add((await node.propose(b"%d" % i)).index)
 
         async with trio.open_nursery() as nursery:
-            for number in range(100):
-                nursery.start_soon(propose, number)
-        after = [len(one.batches) for one in stores if isinstance(one, MemoryStore)]
-        assert after == [count + 1 for count in before]
+            for i in range(100):
+                nursery.start_soon(propose, i)
+        batches_after = [len(store.batches) for store in stores if isinstance(store, MemoryStore)]
+        assert batches_after == [count + 1 for count in batches_before]
         assert len(indexes) == 100
         assert sorted(map(int, leader.machine.lines)) == list(range(100))
 
@@ -63,63 +66,63 @@ async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clo
     async with node_cluster("b", "c") as (_, leader):
         node = leader.node
         assert node is not None
-        refused = dict[bytes, str]()
+        refusals = dict[bytes, str]()
 
         async def propose(data: bytes) -> None:
             try:
                 await node.propose(data)
             except CommandRefused as error:
-                refused[data] = str(error)
+                refusals[data] = str(error)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(propose, b"good")
             nursery.start_soon(propose, bytes(COMMAND_BYTES_MAX))
-        assert list(refused) == [bytes(COMMAND_BYTES_MAX)]
+        assert list(refusals) == [bytes(COMMAND_BYTES_MAX)]
         leader.member.transfer.freeze_reason = "Not now."
         async with trio.open_nursery() as nursery:
             for data in (b"x", b"y"):
                 nursery.start_soon(propose, data)
-        assert (refused[b"x"], refused[b"y"]) == ("Not now.", "Not now.")
+        assert (refusals[b"x"], refusals[b"y"]) == ("Not now.", "Not now.")
         leader.member.transfer.freeze_reason = None
         # Enough wait for everybody's patience: the next one is told at once.
         async with trio.open_nursery() as nursery:
-            for number in range(PENDING_MAX + 1):
-                nursery.start_soon(propose, b"%d" % number)
-        [sentence] = (text for data, text in refused.items() if data.isdigit())
+            for i in range(PENDING_MAX + 1):
+                nursery.start_soon(propose, b"%d" % i)
+        [sentence] = (text for data, text in refusals.items() if data.isdigit())
         assert sentence == "1024 commands are already pending; try again later."
 
 
 async def test_a_leader_that_stops_is_succeeded_within_an_election_and_a_lease(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c") as (made, _):
+    async with node_cluster("b", "c") as (cluster, _):
         began_at = trio.current_time()
-        made.places["a"].scope.cancel()
-        await made.wait_leader(but="a")
+        cluster.nodes["a"].scope.cancel()
+        await cluster.wait_leader(ignore="a")
         assert trio.current_time() - began_at < LAN.election_s_max + LAN.lease_s * 1.1 + 0.1
 
 
 async def test_membership_and_state_survive_a_full_cluster_restart(autojump_clock: Clock) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert leader.node is not None
         await leader.node.propose(b"kept")
-        for one in "abc":
-            await made.stop(one)
-        for one in "abc":
-            await made.start(one)
-        again = await made.wait_leader()
-        assert again.member.configuration.voters == {"a", "b", "c"}
-        assert again.machine.lines == [b"kept"]
+        for member_id in "abc":
+            await cluster.stop(member_id)
+        for member_id in "abc":
+            await cluster.start(member_id)
+        new_leader = await cluster.wait_leader()
+        assert new_leader.member.configuration.voters == {"a", "b", "c"}
+        assert new_leader.machine.lines == [b"kept"]
 
 
 async def test_leader_without_quorum_steps_down_and_fails_verification(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert leader.node is not None
         assert await leader.node.verify_leader(1.0)
-        await made.stop("b")
-        await made.stop("c")
+        await cluster.stop("b")
+        await cluster.stop("c")
         assert not await leader.node.verify_leader(0.2)
         await trio.sleep(2)
         assert leader.member.role == "follower"
@@ -128,28 +131,28 @@ async def test_leader_without_quorum_steps_down_and_fails_verification(
 
 
 async def test_a_transfer_moves_the_lease_at_once(autojump_clock: Clock) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert leader.node is not None
         await trio.sleep(1)
         began_at = trio.current_time()
         successor = leader.node.transfer_leadership("c")
         assert successor == "c"
         assert leader.member.lease() is None
-        found = await made.wait_leader(but="a")
-        assert found.id == "c"
+        new_leader = await cluster.wait_leader(ignore="a")
+        assert new_leader.id == "c"
         assert trio.current_time() - began_at < 0.05
 
 
 async def test_full_disk_stops_the_node_and_the_others_elect_a_new_leader(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert isinstance(leader.store, MemoryStore)
         assert leader.node is not None
-        leader.store.full = True
+        leader.store.is_full = True
         with pytest.raises(StoreError):
             await leader.node.propose(b"x")
-        successor = await made.wait_leader(but="a")
+        successor = await cluster.wait_leader(ignore="a")
         assert successor.machine.lines == []
         assert isinstance(leader.error, BaseExceptionGroup)
 
@@ -160,76 +163,77 @@ async def test_a_wall_clock_that_is_set_drops_the_lease(autojump_clock: Clock) -
         lease = leader.member.lease()
         assert lease is not None
         leader.clock.jump_wall(3600)
-        lost = leader.lost_leases
+        losses_before = leader.lost_leases
         await trio.sleep(LAN.heartbeat_s + 0.01)
-        assert leader.lost_leases == lost + 1
+        assert leader.lost_leases == losses_before + 1
         assert leader.member.lease() is not None
         leader.clock.jump_wall(0.5)
         await trio.sleep(1)
-        assert leader.lost_leases == lost + 1
+        assert leader.lost_leases == losses_before + 1
 
 
 async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert leader.node is not None
         # After a start it is c that dials, and c never learns that it was removed.
         await trio.sleep(1)
-        await made.stop("c")
+        await cluster.stop("c")
         await trio.sleep(5)
-        await made.start("c")
+        await cluster.start("c")
         await trio.sleep(0.1)
         assert leader.node.transport.peers == {"b", "c"}
         await leader.node.propose_configuration(leader.member.configuration.without("c"))
         await trio.sleep(10)
         assert leader.node.transport.peers == {"b"}
-        gone = made.places["c"]
-        assert any("c is no longer a member" in one for one in gone.refusals)
-        assert gone.member.term == leader.member.term
+        removed_node = cluster.nodes["c"]
+        assert any("c is no longer a member" in refusal for refusal in removed_node.refusals)
+        assert removed_node.member.term == leader.member.term
 
 
 async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c") as (made, leader):
-        await made.stop("c")
-        made.places["c"] = RunningNode("c", MemoryStore("ee"))
-        await made.start("c")
+    async with node_cluster("b", "c") as (cluster, leader):
+        await cluster.stop("c")
+        cluster.nodes["c"] = RunningNode("c", MemoryStore("ee"))
+        await cluster.start("c")
         await trio.sleep(2)
         assert any(
-            "remove-server c; then dnslbctl raft add-voter c" in one for one in leader.refusals
+            "remove-server c; then dnslbctl raft add-voter c" in refusal
+            for refusal in leader.refusals
         )
-        assert made.places["c"].role() == "waiting"
+        assert cluster.nodes["c"].role() == "waiting"
         assert leader.node is not None
         await leader.node.propose_configuration(leader.member.configuration.without("c"))
         entry = RaftServer("c", "c:1", "voter", "ee")
         await leader.node.propose_configuration(leader.member.configuration.with_member(entry))
         await trio.sleep(2)
-        assert made.places["c"].role() == "follower"
+        assert cluster.nodes["c"].role() == "follower"
 
 
 async def test_newer_command_version_is_refused_until_all_members_support_it(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b") as (made, leader):
+    async with node_cluster("b") as (cluster, leader):
         assert leader.node is not None
         with pytest.raises(CommandRefused, match=r"b may be running .* version 2\):"):
             await leader.node.propose(b"new", version=2)
-        for one in "ab":
-            await made.stop(one)
-            made.places[one].version = 2
-        for one in "ab":
-            await made.start(one)
-        again = await made.wait_leader()
-        assert again.node is not None
-        assert (await again.node.propose(b"new", version=2)).outcome == "applied"
+        for member_id in "ab":
+            await cluster.stop(member_id)
+            cluster.nodes[member_id].version = 2
+        for member_id in "ab":
+            await cluster.start(member_id)
+        new_leader = await cluster.wait_leader()
+        assert new_leader.node is not None
+        assert (await new_leader.node.propose(b"new", version=2)).outcome == "applied"
 
 
 async def test_node_waiting_to_be_added_starts_no_election(autojump_clock: Clock) -> None:
     async with trio.open_nursery() as nursery:
-        made = NodeCluster(nursery)
-        place = await made.start("b")
+        cluster = NodeCluster(nursery)
+        waiting_node = await cluster.start("b")
         await trio.sleep(40)
-        assert (place.member.role, place.member.term) == ("waiting", 0)
+        assert (waiting_node.member.role, waiting_node.member.term) == ("waiting", 0)
         nursery.cancel_scope.cancel()
 
 
@@ -239,33 +243,33 @@ def test_only_an_unused_state_directory_can_bootstrap_a_cluster() -> None:
     values = {"member_id": "a", "address": "a:1", "cluster_id": "c1"}
     assert bootstrap_cluster(log, epoch=7, **values)
     assert not bootstrap_cluster(log, epoch=8, **values)
-    again = RaftLog(store)
-    assert again.hard_state.cluster_id == "c1"
-    assert again.configuration.epoch == 7
-    assert not bootstrap_cluster(again, epoch=8, **values)
-    voted = RaftLog(MemoryStore("bb"))
-    voted.set_term(3, "x")
-    assert not bootstrap_cluster(voted, epoch=8, **values)
+    reloaded_log = RaftLog(store)
+    assert reloaded_log.hard_state.cluster_id == "c1"
+    assert reloaded_log.configuration.epoch == 7
+    assert not bootstrap_cluster(reloaded_log, epoch=8, **values)
+    log_with_vote = RaftLog(MemoryStore("bb"))
+    log_with_vote.set_term(3, "x")
+    assert not bootstrap_cluster(log_with_vote, epoch=8, **values)
 
 
 async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
     tmp_path: Path, autojump_clock: Clock
 ) -> None:
     async with trio.open_nursery() as nursery:
-        made = NodeCluster(nursery)
-        made.places["a"] = RunningNode("a", SqliteStore(tmp_path))
-        await made.start("a", found=True)
-        leader = await made.wait_leader()
+        cluster = NodeCluster(nursery)
+        cluster.nodes["a"] = RunningNode("a", SqliteStore(tmp_path))
+        await cluster.start("a", bootstrap=True)
+        leader = await cluster.wait_leader()
         assert leader.node is not None
         for line in (b"one", b"two"):
             await leader.node.propose(line)
         leader.node.snapshot()
         await leader.node.propose(b"three")
-        await made.stop("a")
+        await cluster.stop("a")
         leader.store.close()
-        made.places["a"] = replace(leader, store=SqliteStore(tmp_path))
-        again = await made.start("a")
-        await made.wait_leader()
-        assert again.machine.lines == [b"one", b"two", b"three"]
+        cluster.nodes["a"] = replace(leader, store=SqliteStore(tmp_path))
+        restarted_node = await cluster.start("a")
+        await cluster.wait_leader()
+        assert restarted_node.machine.lines == [b"one", b"two", b"three"]
         nursery.cancel_scope.cancel()
-        again.store.close()
+        restarted_node.store.close()

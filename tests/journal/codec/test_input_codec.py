@@ -35,7 +35,7 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import balancer, settings
-from tests.reasons import decoded
+from tests.reasons import decode_reasons
 
 NOW = Now(1.5, 2.5, 3.25)
 NAME, ZONE = "www.example.org", "example.org"
@@ -45,13 +45,13 @@ PLAN = Plan(ZONE, (Change(KEY, None, RRSET, "why", "health"),), 3)
 TOKEN = FencingToken("us", 1, 2, "nonce")
 FAILURE = Failure("temporary", "no answer", 2.5)
 SETTINGS = settings(balancer(NAME, "192.0.2.1", "192.0.2.2"))
-FOUND = {"srv://_http._tcp.example.org": (Target("192.0.2.7", 80),)}
+DISCOVERED_TARGETS = {"srv://_http._tcp.example.org": (Target("192.0.2.7", 80),)}
 EVENTS = (
     events_and_actions.SettingsChanged(SETTINGS),
-    events_and_actions.EndpointsDiscovered(FOUND),
+    events_and_actions.EndpointsDiscovered(DISCOVERED_TARGETS),
     events_and_actions.MemberConfigsCompared("digest"),
     events_and_actions.ReportArrived(
-        Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decoded({1: "no"}))
+        Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decode_reasons({1: "no"}))
     ),
     events_and_actions.ReportArrived(
         Report(
@@ -158,8 +158,8 @@ def test_event_survives_encoding_round_trip(event) -> None:
     assert is_dataclass(event)
     reader = EventReader(lambda zone, id_: PLAN)
     lines = [from_bytes(to_bytes(line)) for line in EventWriter().lines(event, NOW)]
-    *_, last = (reader.decode(line) for line in lines)
-    assert last == event
+    *_, last_event = (reader.decode(line) for line in lines)
+    assert last_event == event
     assert lines[-1].at == NOW
 
 
@@ -168,7 +168,7 @@ def test_examples_cover_every_event_type() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "known"),
+    ("kind", "field_names"),
     [
         (
             Report,
@@ -194,21 +194,21 @@ def test_examples_cover_every_event_type() -> None:
         ),
     ],
 )
-def test_codec_covers_every_field_of_manually_encoded_classes(kind, known) -> None:
+def test_codec_covers_every_field_of_manually_encoded_classes(kind, field_names) -> None:
     """`journal/codec/input_codec.py` writes these field by field."""
-    assert [field.name for field in fields(kind)] == known.split()
+    assert [field.name for field in fields(kind)] == field_names.split()
 
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
     writer, reader = EventWriter(), EventReader(lambda zone, id_: PLAN)
-    owned = {
+    owned_rrsets = {
         RRsetKey(f"w{i}.example.org", "A"): OwnedRRset(ZONE, 60, ("192.0.2.1",)) for i in range(50)
     }
     lengths = []
-    for turn in range(3):
-        owned = {k: o for k, o in owned.items() if k.name != f"w{turn}.example.org"}
-        owned[KEY] = OwnedRRset(ZONE, 60 + turn, ("192.0.2.2",))
-        state = StoredState().apply(RecordDecisions(owned, GuardMemory()))
+    for i in range(3):
+        owned_rrsets = {k: o for k, o in owned_rrsets.items() if k.name != f"w{i}.example.org"}
+        owned_rrsets[KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
+        state = StoredState().apply(RecordDecisions(owned_rrsets, GuardMemory()))
         (line,) = writer.lines(events_and_actions.StateLoaded(state, 0.0), NOW)
         lengths.append(len(to_bytes(line)))
         assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(

@@ -19,51 +19,53 @@ from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.model.views.status import ChangeView
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import Pair, record
+from tests.journal.recorded import MemberPair, record
 
 NAMES = [f"w{i}.example.org" for i in range(1, 5)]
 HOSTS = {name: [f"192.0.2.{name[1]}{i}" for i in (1, 2, 3)] for name in NAMES}
 KEY = RRsetKey(NAMES[0], "A")
 
 
-def compared(directory, settings) -> list[ChangeComparison]:
-    past = JournalArchive(directory)
-    begins_wall = past.earliest_complete_time()
-    told = simulate_what_if(past, settings, begins_wall)
-    real = [one for one in past.changes(begins_wall) if one.applied_wall]
-    return compare([one for one in real if not told.was_inactive_during(one)], told.made)
+def compare_replay(directory, settings) -> list[ChangeComparison]:
+    archive = JournalArchive(directory)
+    begins_wall = archive.earliest_complete_time()
+    result = simulate_what_if(archive, settings, begins_wall)
+    real_changes = [view for view in archive.changes(begins_wall) if view.applied_wall]
+    return compare(
+        [view for view in real_changes if not result.was_inactive_during(view)], result.made
+    )
 
 
 def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
-    chance = random.Random(6)
-    pair = Pair(
+    rng = random.Random(6)
+    pair = MemberPair(
         tmp_path, settings(*(balancer(name, *HOSTS[name]) for name in NAMES), digest="all alike")
     )
-    said = {host: "up" for name in NAMES for host in HOSTS[name]}
-    pair.vote_all(said)
+    votes = {host: "up" for name in NAMES for host in HOSTS[name]}
+    pair.vote_all(votes)
     pair.wait(10)
     for _ in range(20):
-        said |= dict.fromkeys(chance.sample([*said], 2), chance.choice(["up", "down"]))
-        if chance.random() < 0.3:
+        votes |= dict.fromkeys(rng.sample([*votes], 2), rng.choice(["up", "down"]))
+        if rng.random() < 0.3:
             pair.leader.lose_answers(landed=True)
-        pair.vote_all(said)
-        pair.wait(chance.randrange(20))
-        if chance.random() < 0.3:
+        pair.vote_all(votes)
+        pair.wait(rng.randrange(20))
+        if rng.random() < 0.3:
             pair.change_leader()
     pair.wait(10)
     for member in ("a", "b"):
-        rows = compared(tmp_path / member, pair.leader.settings)
+        rows = compare_replay(tmp_path / member, pair.leader.settings)
         assert len(rows) > 10
-        assert [row for row in rows if row.later_s is None] == []
+        assert [row for row in rows if row.delay_s is None] == []
 
 
 def with_header(name):
     return {"http": HttpOptions(headers=(("X-Key", SourcedValue(f"env:{name}", "secret")),))}
 
 
-@pytest.mark.parametrize("broken", NAMES[:2])
+@pytest.mark.parametrize("failing_name", NAMES[:2])
 @pytest.mark.parametrize(
-    ("own", "changed"),
+    ("options_for", "changed_options"),
     [
         (lambda name: {"host_header": name}, {}),
         (lambda name: {"host_header": name}, {"interval_s": 5.0}),
@@ -74,29 +76,34 @@ def with_header(name):
     ],
     ids=["host", "host, interval", "new host", "expect", "secret", "secret, interval"],
 )
-def test_checks_that_share_a_url_keep_their_own_votes(tmp_path, broken, own, changed) -> None:
-    """One name fails on one server; ``changed`` is what the replay changes in that name's check."""
+def test_checks_that_share_a_url_keep_their_own_votes(
+    tmp_path, failing_name, options_for, changed_options
+) -> None:
+    """One name fails on one server; ``changed_options`` is what the replay changes in that name's check."""
     hosts = ("192.0.2.1", "192.0.2.2")
 
-    def configured(changes):
+    def settings_with(changes):
         def checks(name):
-            options = own(name) | (changes if name == broken else {})
+            options = options_for(name) | (changes if name == failing_name else {})
             return (Endpoint(Monitor("http", host, 80, "/", **options), host) for host in hosts)
 
         return settings(*(balancer(name, *checks(name)) for name in NAMES[:2]))
 
-    sim = ControllerSim(configured({}))
+    sim = ControllerSim(settings_with({}))
     record(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
-    monitors, failed = sim.status.monitors, sim.settings.by_name[broken].endpoints[0].monitor
-    votes = bytes(DOWN if one == failed else UP for one in monitors.monitors)
+    monitors, failed_monitor = (
+        sim.status.monitors,
+        sim.settings.by_name[failing_name].endpoints[0].monitor,
+    )
+    votes = bytes(DOWN if monitor == failed_monitor else UP for monitor in monitors.monitors)
     for agent in sim.settings.agents:
         sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
     sim.wait(5, keep_fresh=False)
-    rows = compared(tmp_path, configured(changed))
-    assert [(row.key.name, row.after) for row in rows if row.before] == [(broken, hosts[1:])]
-    assert [row for row in rows if row.later_s is None] == []
+    rows = compare_replay(tmp_path, settings_with(changed_options))
+    assert [(row.key.name, row.after) for row in rows if row.before] == [(failing_name, hosts[1:])]
+    assert [row for row in rows if row.delay_s is None] == []
 
 
 def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
@@ -108,12 +115,12 @@ def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
     sim.wait(1)
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(20)
-    sim.controller.begin(sim.now.wall)
+    sim.controller.rotate(sim.now.wall)
     sim.wait(30)
     sim.vote_all("up")
     sim.wait(30)
-    first, back = compared(tmp_path, sim.settings)
-    assert first.later_s == back.later_s == 0
+    first_change, failback = compare_replay(tmp_path, sim.settings)
+    assert first_change.delay_s == failback.delay_s == 0
     with pytest.raises(HistoryUnavailable, match="could not be written from"):
         JournalArchive(tmp_path).status_at(sim.now.wall - 70)
 
@@ -133,10 +140,10 @@ def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift) -> None:
         sim.publish(name, *values, ttl=ttl)
         sim.wait(400)
         assert set(sim.dns(name)) == set(hosts)
-    tried = settings(balancer(name, *hosts), drift=drift)
-    _, *restored = compared(tmp_path, tried)
-    assert len(restored) == len(edits)
-    assert [row.later_s is None for row in restored] == [drift == "report"] * len(edits)
+    drift_settings = settings(balancer(name, *hosts), drift=drift)
+    _, *restorations = compare_replay(tmp_path, drift_settings)
+    assert len(restorations) == len(edits)
+    assert [row.delay_s is None for row in restorations] == [drift == "report"] * len(edits)
 
 
 def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) -> None:
@@ -147,14 +154,16 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
     sim.wait(30)
     sim.serial_fell = True
     sim.wait(400)
-    (real,) = sim.applied[-1].changes
-    assert real.renews
-    past = JournalArchive(tmp_path)
-    _, replayed = simulate_what_if(past, sim.settings, past.earliest_complete_time()).made
-    assert replayed.change == real
+    (real_change,) = sim.applied[-1].changes
+    assert real_change.renews
+    archive = JournalArchive(tmp_path)
+    _, replayed_change = simulate_what_if(
+        archive, sim.settings, archive.earliest_complete_time()
+    ).made
+    assert replayed_change.change == real_change
 
 
-def change(wall: float, before: str, after: str) -> ChangeView:
+def change(at_wall: float, before: str, after: str) -> ChangeView:
     """Build a change with addresses as letters."""
     return ChangeView(
         "id",
@@ -166,18 +175,18 @@ def change(wall: float, before: str, after: str) -> ChangeView:
         "why",
         "health",
         "applied",
-        wall,
-        applied_wall=wall,
+        at_wall,
+        applied_wall=at_wall,
     )
 
 
-def made(wall: float, before: str, after: str) -> SimulatedChange:
+def simulated_change(at_wall: float, before: str, after: str) -> SimulatedChange:
     rrsets = (RRset(KEY, 60, (*addresses,)) for addresses in (before, after))
-    return SimulatedChange(wall, Change(KEY, *rrsets, "why", "health"))
+    return SimulatedChange(at_wall, Change(KEY, *rrsets, "why", "health"))
 
 
 @pytest.mark.parametrize(
-    ("real", "retold", "differences"),
+    ("real_changes", "replayed_changes", "differences"),
     [
         ([(9, "abc", "ab")], [(8, "cab", "ba")], [-1]),
         ([(9, "abc", "ab")], [(9, "ab", "a")], [None, None]),
@@ -189,6 +198,11 @@ def made(wall: float, before: str, after: str) -> SimulatedChange:
         ([(7, "a", "ab"), (8, "ab", "abc")], [(9, "a", "abc")], [2, 1]),
     ],
 )
-def test_identical_changes_are_paired_by_nearest_time(real, retold, differences) -> None:
-    rows = compare([change(*one) for one in real], [made(*one) for one in retold])
-    assert [row.later_s for row in rows] == differences
+def test_identical_changes_are_paired_by_nearest_time(
+    real_changes, replayed_changes, differences
+) -> None:
+    rows = compare(
+        [change(*args) for args in real_changes],
+        [simulated_change(*args) for args in replayed_changes],
+    )
+    assert [row.delay_s for row in rows] == differences

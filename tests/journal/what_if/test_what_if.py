@@ -15,7 +15,7 @@ from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.what_if import outage as outage_module, simulated_controller as simulation_module
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.journal.recorded import have_trouble, record
+from tests.journal.recorded import record, run_random_faults
 
 NAMES = [f"w{i}.example.org" for i in range(1, 5)]
 
@@ -27,13 +27,13 @@ def addresses(name: str) -> list[str]:
 @pytest.fixture
 def sim(tmp_path) -> ControllerSim:
     """Four names of three endpoints each, which are in DNS since now."""
-    made = ControllerSim(settings(*(balancer(name, *addresses(name)) for name in NAMES)))
+    new_sim = ControllerSim(settings(*(balancer(name, *addresses(name)) for name in NAMES)))
     directory = tmp_path / "state" / DIRECTORY
     directory.parent.mkdir()
-    record(made, directory).start()
-    made.vote_all("up")
-    made.wait(60)
-    return made
+    record(new_sim, directory).start()
+    new_sim.vote_all("up")
+    new_sim.wait(60)
+    return new_sim
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def run(tmp_path, sim, monkeypatch, capsys):
     """Runs a command on a configuration with these options in each load balancer, as if it were
     called now in that simulation; returns its exit code and what it printed."""
 
-    def run(command, *words: str, options: str = "") -> tuple[int, str]:
+    def run(command, *args: str, options: str = "") -> tuple[int, str]:
         lbs = [
             f'[lb."{name}"]\nendpoints = {[f"tcp://{a}:80" for a in addresses(name)]}\n{options}\n'
             for name in NAMES
@@ -53,7 +53,7 @@ def run(tmp_path, sim, monkeypatch, capsys):
             f'etcd = ["http://127.0.0.1:1"]\nstate-dir = "{tmp_path / "state"}"\n' + "".join(lbs)
         )
         monkeypatch.setattr("time.time", lambda: sim.now.wall)
-        code = command.run(["-cfg", str(path), *words])
+        code = command.run(["-cfg", str(path), *args])
         return code, capsys.readouterr().out
 
     logger = logging.getLogger("dnslb")
@@ -66,13 +66,13 @@ def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run) 
     """This holds despite restarts, lease changes and DNS server errors."""
     began_wall = sim.now.wall
     directory = tmp_path / "state" / DIRECTORY
-    last = have_trouble(sim, directory, 35, 6)
+    last_sim = run_random_faults(sim, directory, 35, 6)
     assert (
         sum("was lost" in change.reason for change in JournalArchive(directory).changes(began_wall))
         > 3
     )
-    sim.now = last.now
-    code, text = run(replay, "--since", f"{last.now.wall - began_wall:.0f}s", "--json")
+    sim.now = last_sim.now
+    code, text = run(replay, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json")
     rows = json.loads(text)
     assert len(rows) > 15
     assert [row for row in rows if row["real_at"] is None or row["replayed_at"] is None] == []
@@ -86,16 +86,18 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run) -> None:
     sim.wait(60)
     code, text = run(replay, "--since=2m", "--json", options="down-after = 10")
     assert code == 2
-    gone = next(row for row in json.loads(text) if row["after"] == ["192.0.2.12", "192.0.2.13"])
-    assert gone["real_at"]
-    assert gone["replayed_at"] is None
+    withdrawal = next(
+        row for row in json.loads(text) if row["after"] == ["192.0.2.12", "192.0.2.13"]
+    )
+    assert withdrawal["real_at"]
+    assert withdrawal["replayed_at"] is None
 
 
 def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
-    elsewhere = f"--state-dir={tmp_path / 'unused'}"
+    state_dir_option = f"--state-dir={tmp_path / 'unused'}"
     for command, *argv in ((simulate, "--down", "site:fra"), (replay,)):
         with pytest.raises(DnslbError, match=r"no journal in .*unused/journal; start the daemon"):
-            run(command, elsewhere, *argv)
+            run(command, state_dir_option, *argv)
 
 
 def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
@@ -103,13 +105,13 @@ def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
     assert code == 2
     assert "after 0.05 to 2.05 s  192.0.2.11 would be withdrawn from w1.example.org A; 2" in text
     assert "held" not in text
-    many = [word for name in NAMES for a in addresses(name)[:2] for word in ("--down", a)]
-    code, text = run(simulate, *many)
+    down_args = [arg for name in NAMES for a in addresses(name)[:2] for arg in ("--down", a)]
+    code, text = run(simulate, *down_args)
     assert text.count("would be withdrawn") == 3
     assert text.count("\nheld for approval  ") == 1
 
 
-class Impatient(Controller):
+class RapidWakeController(Controller):
     """Requests wake-ups at intervals below the wall clock's resolution."""
 
     def deadline(self):
@@ -118,7 +120,7 @@ class Impatient(Controller):
 
 
 def test_simulated_time_advances_even_if_deadline_is_always_due(sim, run, monkeypatch) -> None:
-    monkeypatch.setattr(simulation_module, "Controller", Impatient)
+    monkeypatch.setattr(simulation_module, "Controller", RapidWakeController)
     monkeypatch.setattr(outage_module, "OBSERVE_S", 0.5)
     monkeypatch.setattr(outage_module, "SETTLE_S", 0.5)
     code, _ = run(simulate, "--down", "agent:a1")
@@ -133,7 +135,7 @@ def test_simulated_agent_outage_does_not_change_dns(run) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "sentence"),
+    ("args", "sentence"),
     [
         ([], "--down is required"),
         (["--down"], "down needs a value"),
@@ -142,9 +144,9 @@ def test_simulated_agent_outage_does_not_change_dns(run) -> None:
         (["--down", "site:x"], "unknown site x; none is configured"),
     ],
 )
-def test_invalid_simulate_arguments_give_one_error(run, words, sentence) -> None:
+def test_invalid_simulate_arguments_give_one_error(run, args, sentence) -> None:
     with pytest.raises(DnslbError, match=sentence):
-        run(simulate, *words)
+        run(simulate, *args)
 
 
 def test_replay_start_is_clamped_to_journal_start(sim, run) -> None:

@@ -28,43 +28,43 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 
 NAME = "www.example.org"
-ELSEWHERE = (
+EXTERNAL_REDIRECT = (
     "status code is `302`: it leads to https://login.example.com, which is not this endpoint"
 )
 REFUSED = "connection refused"
-NO_SITE = "it shows the first page of a new web server"
-UNMATCHED = "the answer does not match the expression"
+DEFAULT_PAGE = "it shows the first page of a new web server"
+BODY_MISMATCH = "the answer does not match the expression"
 """The message that agents of 0.2.0 send."""
 SELF_SIGNED = "certificate: it is self-signed, not issued by our CA"
 
 
-def seen(**answers: tuple[str, str]) -> list[DetectionResult]:
+def results_of(**responses: tuple[str, str]) -> list[DetectionResult]:
     """Build the agents' results from ``a=(https, http)``. A bare number is a status code."""
-    servers = [template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(answers, 1)]
-    told = [message for pair in answers.values() for message in pair]
-    told = [f"status code is `{one}`" if one.isdigit() else one for one in told]
-    failures = [decode_reason(one) if one else None for one in told]
+    servers = [template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(responses, 1)]
+    messages = [message for pair in responses.values() for message in pair]
+    messages = [f"status code is `{text}`" if text.isdigit() else text for text in messages]
+    failures = [decode_reason(text) if text else None for text in messages]
     return [
         detection_result(*pair) for pair in zip(detection_checks(servers), failures, strict=True)
     ]
 
 
-def checks(server: Endpoint, way: AutoCheck) -> list[str]:
-    return [one.monitor.url for one in endpoints_of(server, way)]
+def checks(server: Endpoint, auto_check: AutoCheck) -> list[str]:
+    return [endpoint.monitor.url for endpoint in endpoints_of(server, auto_check)]
 
 
 def test_detection_requests_use_https_and_http_with_host_header() -> None:
-    https, http = detection_checks([template_endpoint(NAME, "192.0.2.1")])
-    assert (https.monitor.url, http.monitor.url) == (
+    https_check, http_check = detection_checks([template_endpoint(NAME, "192.0.2.1")])
+    assert (https_check.monitor.url, http_check.monitor.url) == (
         "https://192.0.2.1:443/",
         "http://192.0.2.1:80/",
     )
-    assert https.monitor.host_header == http.monitor.host_header == NAME
+    assert https_check.monitor.host_header == http_check.monitor.host_header == NAME
     assert template_endpoint("*.example.org", "192.0.2.1").monitor.host_header == "www.example.org"
 
 
 @pytest.mark.parametrize(
-    ("answers", "way"),
+    ("responses", "expected"),
     [
         ([("200", "200")], AutoCheck("https", 443)),
         (
@@ -84,7 +84,10 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
             AutoCheck("https", 443),
         ),
         ([("200", "200"), ("404", "404"), ("404", "404")], AutoCheck("https", 443, 404)),
-        ([(ELSEWHERE, ELSEWHERE)], AutoCheck("https", 443, leads_to="https://login.example.com")),
+        (
+            [(EXTERNAL_REDIRECT, EXTERNAL_REDIRECT)],
+            AutoCheck("https", 443, leads_to="https://login.example.com"),
+        ),
         # these servers do not know the name, are broken, or lead nowhere
         ([("421", "400")], None),
         ([("502", "503")], None),
@@ -96,14 +99,16 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
         ([(SELF_SIGNED, "200")], AutoCheck("http", 80)),
         ([("", REFUSED)], AutoCheck("https", 443)),
         # the first page of a new web server is no site, but perhaps all that is to be there
-        ([(REFUSED, NO_SITE), (REFUSED, "")], AutoCheck("http", 80)),
-        ([(REFUSED, NO_SITE), (REFUSED, UNMATCHED)], AutoCheck("http", 80, 404)),
+        ([(REFUSED, DEFAULT_PAGE), (REFUSED, "")], AutoCheck("http", 80)),
+        ([(REFUSED, DEFAULT_PAGE), (REFUSED, BODY_MISMATCH)], AutoCheck("http", 80, 404)),
     ],
 )
 def test_detected_check_is_the_one_most_servers_pass(
-    answers: list[tuple[str, str]], way: AutoCheck | None
+    responses: list[tuple[str, str]], expected: AutoCheck | None
 ) -> None:
-    assert detect_check(seen(**{f"s{i}": pair for i, pair in enumerate(answers)})) == way
+    assert (
+        detect_check(results_of(**{f"s{i}": pair for i, pair in enumerate(responses)})) == expected
+    )
 
 
 def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
@@ -113,23 +118,27 @@ def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
     assert (port.monitor.url, port.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
     api, _ = endpoints_of(server, AutoCheck("https", 443, 404))
     assert api.monitor.expect == LIVING
-    login, _ = endpoints_of(server, AutoCheck("http", 80, leads_to="https://login.example.com"))
-    assert login.monitor.expect == (300, 399, *PAGE)
-    assert login.monitor.http is not None
-    assert login.monitor.http.expression == HAS_SITE
-    private, _ = endpoints_of(server, AutoCheck("http", 80, 403))
-    assert private.monitor.expect == LIVING
-    assert private.monitor.http.expression == HAS_SITE
-    new, _ = endpoints_of(server, AutoCheck("http", 80, 404))
-    assert new.monitor.http is None
+    login_check, _ = endpoints_of(
+        server, AutoCheck("http", 80, leads_to="https://login.example.com")
+    )
+    assert login_check.monitor.expect == (300, 399, *PAGE)
+    assert login_check.monitor.http is not None
+    assert login_check.monitor.http.expression == HAS_SITE
+    forbidden_check, _ = endpoints_of(server, AutoCheck("http", 80, 403))
+    assert forbidden_check.monitor.expect == LIVING
+    assert forbidden_check.monitor.http.expression == HAS_SITE
+    not_found_check, _ = endpoints_of(server, AutoCheck("http", 80, 404))
+    assert not_found_check.monitor.http is None
 
 
 def test_names_on_one_server_share_the_check_of_its_port() -> None:
-    _, first = endpoints_of(template_endpoint(NAME, "192.0.2.1"), AutoCheck("https", 443))
-    _, second = endpoints_of(
+    _, first_port_check = endpoints_of(
+        template_endpoint(NAME, "192.0.2.1"), AutoCheck("https", 443)
+    )
+    _, second_port_check = endpoints_of(
         template_endpoint("api.example.org", "192.0.2.1"), AutoCheck("https", 443, 404)
     )
-    assert first == second
+    assert first_port_check == second_port_check
 
 
 def test_configured_settings_override_detected_ones() -> None:
@@ -146,7 +155,7 @@ def test_detected_tcp_check_probes_only_the_port() -> None:
 
 
 @pytest.mark.parametrize(
-    ("new", "old", "weaker"),
+    ("new", "old", "expected"),
     [
         (AutoCheck("http", 80), AutoCheck("https", 443), True),
         (AutoCheck("https", 443, 404), AutoCheck("https", 443), True),
@@ -158,20 +167,22 @@ def test_detected_tcp_check_probes_only_the_port() -> None:
     ],
 )
 def test_check_that_accepts_a_former_failure_is_weaker(
-    new: AutoCheck, old: AutoCheck, weaker: bool
+    new: AutoCheck, old: AutoCheck, expected: bool
 ) -> None:
-    assert is_weaker(new, old) is weaker
+    assert is_weaker(new, old) is expected
 
 
 def test_check_is_common_if_most_servers_pass_it() -> None:
-    https = AutoCheck("https", 443)
-    assert works_for_majority(https, seen(a=("200", "200"), b=("200", "200"), c=(REFUSED, "200")))
-    assert not works_for_majority(https, seen(a=("200", "200"), b=(REFUSED, "200")))
+    https_check = AutoCheck("https", 443)
+    assert works_for_majority(
+        https_check, results_of(a=("200", "200"), b=("200", "200"), c=(REFUSED, "200"))
+    )
+    assert not works_for_majority(https_check, results_of(a=("200", "200"), b=(REFUSED, "200")))
 
 
 def test_detection_failure_lists_each_response_and_next_step() -> None:
-    refused = seen(a=(REFUSED, REFUSED), b=("421", REFUSED))
-    assert describe_detection_failure(NAME, refused) == (
+    failed_results = results_of(a=(REFUSED, REFUSED), b=("421", REFUSED))
+    assert describe_detection_failure(NAME, failed_results) == (
         "cannot auto-detect a health check for www.example.org, "
         "because no server returns a usable HTTP response "
         "(192.0.2.1: https connection refused, "
@@ -179,11 +190,11 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
         "(the server may not be configured for this host name), "
         "http connection refused)"
     )
-    assert "host-header" in detection_failure_advice(refused)
+    assert "host-header" in detection_failure_advice(failed_results)
 
 
 @pytest.mark.parametrize(
-    ("answer", "helps"),
+    ("response", "advice"),
     [
         (REFUSED, "smtp://192.0.2.1"),
         ("timed out after 10 s", "firewall"),
@@ -194,20 +205,20 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
         ("the answer is not HTTP", "sufficient"),
     ],
 )
-def test_each_problem_has_a_next_step(answer: str, helps: str) -> None:
-    assert helps in detection_failure_advice(seen(a=(answer, REFUSED)))
+def test_each_problem_has_a_next_step(response: str, advice: str) -> None:
+    assert advice in detection_failure_advice(results_of(a=(response, REFUSED)))
 
 
 def test_credentials_are_sent_only_over_https() -> None:
     header = ("Authorization", SourcedValue("token", "Bearer 1234"))
     server = template_endpoint(NAME, "192.0.2.1", http=HttpOptions(headers=(header,)))
-    (asked,) = detection_checks([server])
-    assert asked.monitor.protocol == "https"
-    lb = LoadBalancer(NAME, (asked,), visits=checks_before_detection([server]))
-    (unknown,) = with_auto_checks(
+    (detection_check,) = detection_checks([server])
+    assert detection_check.monitor.protocol == "https"
+    lb = LoadBalancer(NAME, (detection_check,), visits=checks_before_detection([server]))
+    (undetected_lb,) = with_auto_checks(
         (lb,), {NAME: StoredAutoCheck(AutoCheck("http", 80), ("192.0.2.1",))}, {}
     )
-    assert unknown.endpoints == (asked,)
-    assert detect_check([detection_result(asked, Reason("status", status=200))]) == AutoCheck(
-        "https", 443
-    )
+    assert undetected_lb.endpoints == (detection_check,)
+    assert detect_check(
+        [detection_result(detection_check, Reason("status", status=200))]
+    ) == AutoCheck("https", 443)

@@ -7,7 +7,7 @@ from hypothesis import given, strategies as st
 
 from dnslb.model.checks.response_origin import is_stale, origin_of, passed_through_cache
 
-MODIFIED = "Tue, 14 Nov 2023 22:13:20 GMT"  # 1,700,000,000
+LAST_MODIFIED = "Tue, 14 Nov 2023 22:13:20 GMT"  # 1,700,000,000
 
 
 @pytest.mark.parametrize(
@@ -62,13 +62,13 @@ def test_application_headers_are_no_sign_of_a_cache(headers: dict[str, str]) -> 
     ],
 )
 def test_file_is_recognized_by_an_etag_that_encodes_its_time(etag: str, origin: str | None) -> None:
-    assert origin_of(200, {"etag": etag, "last-modified": MODIFIED}, b"") == origin
+    assert origin_of(200, {"etag": etag, "last-modified": LAST_MODIFIED}, b"") == origin
 
 
 def test_empty_default_response_of_caddy_comes_from_the_proxy() -> None:
-    empty = {"server": "Caddy", "content-length": "0"}
-    assert origin_of(200, empty, b"") == "proxy"
-    assert origin_of(200, {**empty, "content-type": "text/plain"}, b"") is None
+    caddy_headers = {"server": "Caddy", "content-length": "0"}
+    assert origin_of(200, caddy_headers, b"") == "proxy"
+    assert origin_of(200, {**caddy_headers, "content-type": "text/plain"}, b"") is None
 
 
 def test_error_page_of_an_application_has_no_known_origin() -> None:
@@ -78,7 +78,8 @@ def test_error_page_of_an_application_has_no_known_origin() -> None:
 @given(
     st.dictionaries(
         st.sampled_from(["age", "etag", "last-modified", "x-cache", "x-varnish"]),
-        st.text() | st.sampled_from([MODIFIED, '"-"', '"--gzip"', "1 Jan 99999999999 0:0 +9999"]),
+        st.text()
+        | st.sampled_from([LAST_MODIFIED, '"-"', '"--gzip"', "1 Jan 99999999999 0:0 +9999"]),
     )
 )
 def test_malformed_headers_are_tolerated(headers: dict[str, str]) -> None:

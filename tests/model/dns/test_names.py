@@ -38,7 +38,7 @@ def test_non_ascii_names_are_encoded_with_idna_2008(text: str, name: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "reason"),
     [
         ("a\u200db.example", "Joiner U+200D not allowed"),
         ("👩\u200d💻.example", "not allowed"),
@@ -50,18 +50,18 @@ def test_non_ascii_names_are_encoded_with_idna_2008(text: str, name: str) -> Non
         ("。", "got an empty string"),
     ],
 )
-def test_name_without_unambiguous_dns_form_is_rejected(text: str, why: str) -> None:
-    with pytest.raises(InvalidValue) as refused:
+def test_name_without_unambiguous_dns_form_is_rejected(text: str, reason: str) -> None:
+    with pytest.raises(InvalidValue) as exc_info:
         to_name(text)
-    assert why in str(refused.value)
-    assert len(str(refused.value).splitlines()) == 1
+    assert reason in str(exc_info.value)
+    assert len(str(exc_info.value).splitlines()) == 1
 
 
 def test_idna_is_imported_only_for_non_ascii_names() -> None:
     """They take 13 MB, and more than all the rest of this module to import."""
     script = "import sys; from dnslb.model.names import to_name; to_name('a.example'); "
     script += "print('idna' in sys.modules); to_name('ß.example'); print('idna' in sys.modules)"
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
-    assert done.stdout.split() == ["False", "True"]
+    assert result.stdout.split() == ["False", "True"]

@@ -9,28 +9,35 @@ import pytest
 
 from dnslb.model.dns.rate_limit import CallLimits, Cost, RateLimit, RoutineBudget
 
-CLOUDFLARE = CallLimits((RateLimit(1200, 300.0),))
+CLOUDFLARE_LIMITS = CallLimits((RateLimit(1200, 300.0),))
 
 
-def greedy(budget: RoutineBudget, rng: random.Random, largest: int) -> list[tuple[float, int]]:
+def spend_greedily(
+    budget: RoutineBudget, rng: random.Random, cost_max: int
+) -> list[tuple[float, int]]:
     """Return when a caller with occasional breaks spends how much, as soon as it may."""
-    spent, mono = [], 0.0
+    spending, mono = [], 0.0
     while mono < 1500:
-        cost = Cost(rng.choice((1, 2, 5, largest)))
+        cost = Cost(rng.choice((1, 2, 5, cost_max)))
         mono = max(mono + (400 if rng.random() < 0.02 else 0), budget.ready_mono(cost))
         budget.spend(cost, mono)
-        spent.append((mono, cost.calls))
-    return spent
+        spending.append((mono, cost.calls))
+    return spending
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_leader_and_probes_together_use_at_most_half_of_any_window(seed: int) -> None:
     rng = random.Random(seed)
-    spent = greedy(RoutineBudget(CLOUDFLARE), rng, largest=rng.choice((5, 90, 300)))
+    spending = spend_greedily(
+        RoutineBudget(CLOUDFLARE_LIMITS), rng, cost_max=rng.choice((5, 90, 300))
+    )
     for _ in range(2):
-        spent += greedy(RoutineBudget.for_probes(CLOUDFLARE, 2), rng, largest=20)
-    busiest = max(sum(n for at, n in spent if start <= at < start + 300) for start, _ in spent)
-    assert 200 < busiest <= 600
+        spending += spend_greedily(RoutineBudget.for_probes(CLOUDFLARE_LIMITS, 2), rng, cost_max=20)
+    peak_calls = max(
+        sum(n for spent_at, n in spending if start <= spent_at < start + 300)
+        for start, _ in spending
+    )
+    assert 200 < peak_calls <= 600
 
 
 def test_limit_on_writes_does_not_delay_reads() -> None:
@@ -41,7 +48,7 @@ def test_limit_on_writes_does_not_delay_reads() -> None:
 
 
 def test_refund_makes_room_again() -> None:
-    budget = RoutineBudget(CLOUDFLARE)
+    budget = RoutineBudget(CLOUDFLARE_LIMITS)
     budget.spend(Cost(96), 0.0)
     assert budget.ready_mono(Cost(10)) > 0
     budget.spend(Cost(-20), 0.0)

@@ -17,15 +17,15 @@ RECORDS = [
     (f"*.dev.{ZONE}", "CNAME"),
     (f"host.*.hollow.{ZONE}", "A"),
 ]
-TOP = Wildcard(f"*.{ZONE}", ("A", "MX"))
+APEX_WILDCARD = Wildcard(f"*.{ZONE}", ("A", "MX"))
 
 
 @pytest.mark.parametrize(
     ("label", "wildcard"),
     [
-        ("shop.", TOP),
-        ("a.b.shop.", TOP),
-        ("*.shop.", TOP),
+        ("shop.", APEX_WILDCARD),
+        ("a.b.shop.", APEX_WILDCARD),
+        ("*.shop.", APEX_WILDCARD),
         ("a.dev.", Wildcard(f"*.dev.{ZONE}", ("CNAME",))),
         ("", None),
         ("*.", None),
@@ -45,5 +45,5 @@ def test_wildcard_applies_only_directly_below_the_closest_name_that_exists(
 
 
 def test_new_name_also_brings_its_missing_ancestors_into_existence() -> None:
-    assert TOP.branch(f"shop.{ZONE}") == f"shop.{ZONE}"
-    assert TOP.branch(f"a.b.shop.{ZONE}") == f"shop.{ZONE}"
+    assert APEX_WILDCARD.branch(f"shop.{ZONE}") == f"shop.{ZONE}"
+    assert APEX_WILDCARD.branch(f"a.b.shop.{ZONE}") == f"shop.{ZONE}"

@@ -15,8 +15,8 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-HERE = Path(__file__).resolve().parent
-RAFT = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
+DIGESTS_DIR = Path(__file__).resolve().parent
+RAFT_ARGS = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
 PROVIDERS = {
     "file": 'file-dir = "/"',
     "bind": 'bind-server = "[2001:db8::53]:5353"\nbind-key-file = "tsig.key"',
@@ -29,7 +29,7 @@ PROVIDERS = {
 }
 
 
-RENAMED = {
+NEW_NAMES = {
     "prints_of": "load_balancer_digests",
     "parts_of": "digest_parts",
     "held_id": "held_change_id",
@@ -37,23 +37,23 @@ RENAMED = {
 """Today's names of functions that the releases know by another name."""
 
 
-def find(name: str, *modules: str) -> Any:
+def find_symbol(name: str, *modules: str) -> Any:
     """Return a function or class from the first module that has it; releases moved them."""
     for module in modules:
-        for candidate in (RENAMED.get(name, name), name):
+        for candidate in (NEW_NAMES.get(name, name), name):
             with contextlib.suppress(ModuleNotFoundError, AttributeError):
                 return getattr(importlib.import_module(f"dnslb.{module}"), candidate)
     raise LookupError(name)
 
 
 def load(path: Path, *flags: str) -> Any:
-    load_config = find("load_config", "config.load", "daemon.load")
+    load_config = find_symbol("load_config", "config.load", "daemon.load")
     return load_config(["-cfg", str(path), "-instance-id", "m1", *flags], {"SECRET": "s3cret"})
 
 
 def cluster_digests(path: Path, release: str) -> dict[str, object]:
-    config = load(path, *RAFT)
-    prints_of = find(
+    config = load(path, *RAFT_ARGS)
+    lb_digests = find_symbol(
         "prints_of",
         "decide.changes.active_config",
         "decide.state.active_config",
@@ -64,11 +64,11 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
     lbs = config.loadbalancers
     digests = {
         "digest": config.digest,
-        "stored": {lb.name: prints_of(lb).hex() for lb in lbs},
-        "monitor ids": {lb.name: [one.monitor.id for one in lb.endpoints] for lb in lbs},
+        "stored": {lb.name: lb_digests(lb).hex() for lb in lbs},
+        "monitor ids": {lb.name: [endpoint.monitor.id for endpoint in lb.endpoints] for lb in lbs},
     }
     if release >= "0.3.0":
-        digests["parts"] = find("parts_of", "config.digests", "config.parts")(config)
+        digests["parts"] = find_symbol("parts_of", "config.digests", "config.parts")(config)
     return digests
 
 
@@ -86,16 +86,16 @@ def provider_digests(release: str) -> dict[str, str]:
 
 def change_ids(release: str) -> dict[str, str]:
     rrset, rrset_key, change, plan = (
-        find(name, "model.dns.records", "model.records", "model.rrset", "model.plan")
+        find_symbol(name, "model.dns.records", "model.records", "model.rrset", "model.plan")
         for name in ("RRset", "RRsetKey", "Change", "Plan")
     )
     zone, key = "example.org", rrset_key("www.example.org", "A")
-    one, two = ("192.0.2.1",), ("192.0.2.1", "192.0.2.2")
+    one_address, two_addresses = ("192.0.2.1",), ("192.0.2.1", "192.0.2.2")
     changes = (
-        change(key, rrset(key, 60, two), rrset(key, 30, one), "", "health"),
-        change(key, None, rrset(key, 30, two), "", "health"),
+        change(key, rrset(key, 60, two_addresses), rrset(key, 30, one_address), "", "health"),
+        change(key, None, rrset(key, 30, two_addresses), "", "health"),
     )
-    change_id = find(
+    change_id = find_symbol(
         "change_id",
         "decide.status.change_history",
         "decide.change_status_tracker",
@@ -108,21 +108,23 @@ def change_ids(release: str) -> dict[str, str]:
     ids = {
         "plan": plan(zone, changes, 1).id,
         "change": change_id(zone, changes[0]),
-        "held change": find("held_id", *guard_modules)("guard", zone, key, two, 3),
+        "held change": find_symbol("held_id", *guard_modules)("guard", zone, key, two_addresses, 3),
     }
     if release >= "0.2.0":
-        net_change = find("NetChange", *apply_modules)(zone, *key, two, one, 30)
-        ids["apply"] = find("plan_id", *apply_modules)([net_change])
+        net_change = find_symbol("NetChange", *apply_modules)(
+            zone, *key, two_addresses, one_address, 30
+        )
+        ids["apply"] = find_symbol("plan_id", *apply_modules)([net_change])
     return ids
 
 
 def compute(release: str) -> dict[str, object]:
     """Return the digests of everything that this release supports."""
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
-        Path("ca.pem").write_text((HERE / "ca.pem").read_text())
+        Path("ca.pem").write_text((DIGESTS_DIR / "ca.pem").read_text())
         Path("tsig.key").touch(0o600)
         Path("tsig.key").write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
-        paths = [path for path in sorted(HERE.glob("*.toml")) if path.stem <= release]
+        paths = [path for path in sorted(DIGESTS_DIR.glob("*.toml")) if path.stem <= release]
         return {
             **{path.name: cluster_digests(path, release) for path in paths},
             "providers": provider_digests(release),

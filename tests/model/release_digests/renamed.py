@@ -12,7 +12,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType
 
-HERE = Path(__file__).resolve().parent
+DIGESTS_DIR = Path(__file__).resolve().parent
 CLASSES = {"Monitor", "Endpoint", "EndpointSource", "Policy", "LoadBalancer", "GuardSettings"}
 CLASSES |= {"HttpOptions", "Sourced", "Address", "Secret"}
 FIELDS = {"rise", "dead_codes", "priority", "patterns", "down_after_s", "policy"}
@@ -37,6 +37,6 @@ def get_renamed_code(loader: SourceFileLoader, fullname: str) -> CodeType | None
 
 if __name__ == "__main__":
     SourceFileLoader.get_code = get_renamed_code
-    runpy.run_path(str(HERE / "compute.py"), run_name="__main__")
+    runpy.run_path(str(DIGESTS_DIR / "compute.py"), run_name="__main__")
     guard = sys.modules["dnslb.model.state.decision_settings"].GuardSettings_renamed()
     assert repr(guard).startswith("GuardSettings_renamed(max_withdraw_total_renamed=")

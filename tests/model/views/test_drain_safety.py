@@ -8,7 +8,7 @@ from dnslb.model.views.drain_safety import classify_remainder
 
 
 @pytest.mark.parametrize(
-    ("living", "leaving", "desired", "least", "rest"),
+    ("healthy_addresses", "drained_addresses", "desired", "min_published", "expected"),
     [
         ("ab", "a", "ab", 1, "enough"),
         ("ab", "a", "ab", 2, "few"),
@@ -22,6 +22,9 @@ from dnslb.model.views.drain_safety import classify_remainder
     ],
 )
 def test_addresses_remaining_after_drain_are_checked_against_minimum(
-    living: str, leaving: str, desired: str, least: int, rest: str
+    healthy_addresses: str, drained_addresses: str, desired: str, min_published: int, expected: str
 ) -> None:
-    assert classify_remainder({*living}, {*leaving}, desired, least) == rest
+    assert (
+        classify_remainder({*healthy_addresses}, {*drained_addresses}, desired, min_published)
+        == expected
+    )

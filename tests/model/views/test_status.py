@@ -10,15 +10,18 @@ from dnslb.model.views.status import changed_views
 from tests.doubles.operations import ep, lb
 
 ENDPOINT = ep("tcp://192.0.2.1:80")
-OLD = {name: lb(name, ENDPOINT) for name in ("a", "b", "c")}
-NEW = {name: lb(name, ENDPOINT) for name in ("a", "b", "c", "d")}
+OLD_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c")}
+NEW_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c", "d")}
 
 
 @pytest.mark.parametrize("count", range(5))
 def test_changed_views_are_detected_by_identity_in_any_order(count: int) -> None:
-    for names in permutations(NEW, count):
-        for changed in ({"d"}, {"a", "d"}, {"b", "c", "d"}, NEW.keys()):
-            views = {name: NEW[name] if name in changed else OLD[name] for name in names}
-            assert [view.name for view in changed_views(views, OLD)] == [
-                n for n in names if n in changed
+    for names in permutations(NEW_VIEWS, count):
+        for changed_names in ({"d"}, {"a", "d"}, {"b", "c", "d"}, NEW_VIEWS.keys()):
+            views = {
+                name: NEW_VIEWS[name] if name in changed_names else OLD_VIEWS[name]
+                for name in names
+            }
+            assert [view.name for view in changed_views(views, OLD_VIEWS)] == [
+                n for n in names if n in changed_names
             ]

@@ -10,38 +10,40 @@ from trio.testing import MockClock
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RECORDS_MAX, LookupFailed, LookupResult, RecordTracker
 
-ALL = tuple(f"192.0.2.{i}" for i in range(1, 101))
-A, B, C = ALL[:3]
+ALL_ADDRESSES = tuple(f"192.0.2.{i}" for i in range(1, 101))
+A, B, C = ALL_ADDRESSES[:3]
 
 
 class Name:
-    """A watched name, which is resolved at once for each result in `after`."""
+    """A watched name, which is resolved at once for each result in `after_response`."""
 
-    def __init__(self, clock: MockClock, *known: str) -> None:
+    def __init__(self, clock: MockClock, *known_records: str) -> None:
         self._clock = clock
-        self._answer: LookupResult[str] | LookupFailed = LookupResult(())
-        self.dead: set[str] = set()
-        self.lookup = RecordTracker(self._ask, known, Clock(), self.dead.__contains__)
+        self._result: LookupResult[str] | LookupFailed = LookupResult(())
+        self.down_addresses: set[str] = set()
+        self.tracker = RecordTracker(
+            self._lookup, known_records, Clock(), self.down_addresses.__contains__
+        )
 
-    async def _ask(self) -> LookupResult[str]:
-        if isinstance(self._answer, LookupFailed):
-            raise self._answer
-        return self._answer
+    async def _lookup(self) -> LookupResult[str]:
+        if isinstance(self._result, LookupFailed):
+            raise self._result
+        return self._result
 
-    async def after(self, *records: str, failed: str = "", times: int = 1) -> set[str]:
+    async def after_response(self, *records: str, error: str = "", times: int = 1) -> set[str]:
         for _ in range(times):
-            self._answer = LookupResult(records, 60.0, failed)
-            await self.look()
-        return set(self.lookup.known)
+            self._result = LookupResult(records, 60.0, error)
+            await self.refresh()
+        return set(self.tracker.known)
 
-    async def look(self) -> None:
+    async def refresh(self) -> None:
         self._clock.jump(300)
-        await self.lookup.records()
+        await self.tracker.records()
 
-    async def fail(self, *listed: str) -> set[str]:
-        self._answer = LookupFailed("cannot be looked up", listed)
-        await self.look()
-        return set(self.lookup.known)
+    async def fail(self, *listed_records: str) -> set[str]:
+        self._result = LookupFailed("cannot be looked up", listed_records)
+        await self.refresh()
+        return set(self.tracker.known)
 
 
 @pytest.mark.parametrize(("size", "count"), [(3, 10), (1, 2), (8, 9), (8, 20), (8, 100)])
@@ -51,24 +53,26 @@ async def test_records_are_retained_while_responses_return_random_subsets(
 ) -> None:
     """Consul gives 3 of 10 by UDP, and Route 53 at most 8."""
     rng = random.Random(7)
-    name = Name(mock_clock, *([] if is_new else ALL[:count]))
-    seen: set[str] = set()
+    name = Name(mock_clock, *([] if is_new else ALL_ADDRESSES[:count]))
+    seen_records: set[str] = set()
     for _ in range(1000):
-        seen.update(answer := rng.sample(ALL[:count], size))
-        found = await name.after(*answer)
-        assert found >= seen
-    assert found == set(ALL[:count])
-    assert await name.after(A, times=1000) == {A}, "the others have left for good"
+        seen_records.update(response := rng.sample(ALL_ADDRESSES[:count], size))
+        records = await name.after_response(*response)
+        assert records >= seen_records
+    assert records == set(ALL_ADDRESSES[:count])
+    assert await name.after_response(A, times=1000) == {A}, "the others have left for good"
 
 
-@pytest.mark.parametrize(("before", "answers"), [(1, 13), (10, 6), (100, 3), (5000, 3)])
+@pytest.mark.parametrize(
+    ("stable_responses", "responses_to_drop"), [(1, 13), (10, 6), (100, 3), (5000, 3)]
+)
 async def test_previously_stable_record_is_dropped_soon_after_it_disappears(
-    mock_clock: MockClock, before: int, answers: int
+    mock_clock: MockClock, stable_responses: int, responses_to_drop: int
 ) -> None:
     name = Name(mock_clock)
-    await name.after(A, B, C, times=before)
-    assert await name.after(A, B, times=answers - 1) == {A, B, C}
-    assert await name.after(A, B) == {A, B}
+    await name.after_response(A, B, C, times=stable_responses)
+    assert await name.after_response(A, B, times=responses_to_drop - 1) == {A, B, C}
+    assert await name.after_response(A, B) == {A, B}
 
 
 async def test_long_absence_of_one_record_does_not_delay_dropping_others(
@@ -76,29 +80,29 @@ async def test_long_absence_of_one_record_does_not_delay_dropping_others(
 ) -> None:
     """One server after the other is taken out of a registry for maintenance."""
     name = Name(mock_clock)
-    await name.after(A, B, C, times=200)
-    assert await name.after(B, C, times=100) == {B, C}
-    assert await name.after(A, B, C) == {A, B, C}
-    assert await name.after(A, C, times=10) == {A, C}
+    await name.after_response(A, B, C, times=200)
+    assert await name.after_response(B, C, times=100) == {B, C}
+    assert await name.after_response(A, B, C) == {A, B, C}
+    assert await name.after_response(A, C, times=10) == {A, C}
 
 
 async def test_unhealthy_record_is_dropped_after_three_responses_without_it(
     mock_clock: MockClock,
 ) -> None:
     name = Name(mock_clock, A, B)
-    name.dead.update((A, B))
-    assert await name.after(B, times=2) == {A, B}
-    assert await name.after(B) == {B}
+    name.down_addresses.update((A, B))
+    assert await name.after_response(B, times=2) == {A, B}
+    assert await name.after_response(B) == {B}
 
 
 async def test_empty_or_failed_lookups_do_not_drop_records(mock_clock: MockClock) -> None:
     name = Name(mock_clock, A, "2001:db8::1")
-    await name.after(times=100)
-    assert name.lookup.problem == "has no records"
+    await name.after_response(times=100)
+    assert name.tracker.problem == "has no records"
     await name.fail()
-    assert name.lookup.problem == "cannot be looked up"
-    assert await name.after(A, failed="AAAA", times=100) == {A, "2001:db8::1"}
-    assert not name.lookup.problem
+    assert name.tracker.problem == "cannot be looked up"
+    assert await name.after_response(A, error="AAAA", times=100) == {A, "2001:db8::1"}
+    assert not name.tracker.problem
 
 
 async def test_hosts_file_entries_are_used_only_until_dns_responds(
@@ -107,16 +111,18 @@ async def test_hosts_file_entries_are_used_only_until_dns_responds(
     name = Name(mock_clock)
     assert await name.fail(A) == {A}
     assert await name.fail(A) == {A}
-    assert not name.lookup.problem
-    assert await name.after(B) == {A, B}
+    assert not name.tracker.problem
+    assert await name.after_response(B) == {A, B}
     assert await name.fail(C) == {A, B}
-    assert name.lookup.problem
+    assert name.tracker.problem
 
 
 async def test_retained_records_are_capped_at_per_name_limit(mock_clock: MockClock) -> None:
     rng, name = random.Random(7), Name(mock_clock)
-    many = [f"198.51.100.{i}" for i in range(3 * RECORDS_MAX)]
+    address_pool = [f"198.51.100.{i}" for i in range(3 * RECORDS_MAX)]
     for _ in range(500):
-        found = await name.after(*rng.sample(many, 8))
-    assert len(found) == RECORDS_MAX
-    assert await name.after(*many) == set(many), "all that an answer has count"
+        records = await name.after_response(*rng.sample(address_pool, 8))
+    assert len(records) == RECORDS_MAX
+    assert await name.after_response(*address_pool) == set(address_pool), (
+        "all that an answer has count"
+    )

@@ -12,7 +12,7 @@ POD = """search shop.svc.cluster.local svc.cluster.local cluster.local
 nameserver 10.96.0.10
 options ndots:5
 """
-MANY = """; a comment
+FULL_RESOLV_CONF = """; a comment
 # another one
 nameserver 192.0.2.53 # which is no comment, and hurts nobody
 nameserver\tfe80::1%eth0
@@ -40,7 +40,7 @@ options use-vc unknown:7
             ),
         ),
         (
-            MANY,
+            FULL_RESOLV_CONF,
             ResolvConf(
                 ("192.0.2.53", "fe80::1%eth0"), ("lan", ""), 15, 3.0, 5, rotate=True, uses_tcp=True
             ),

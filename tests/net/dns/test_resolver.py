@@ -16,7 +16,7 @@ from dnslb.net.dns import resolver as resolver_module
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.servers.named import NamedZone, StartNamed, named
 from tests.verify.scripted_server import ScriptedServer
 
@@ -37,7 +37,7 @@ C4 = "192.0.2.9"
 
 async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: StartNamed) -> None:
     server = named(NamedZone("example.org", RECORDS))
-    conf = ResolvConf((server.address[0],), timeout_s=PATIENCE_S)
+    conf = ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S)
     resolver = SystemResolver(conf, server.port)
     assert await resolver.find_addresses("lb.example.org") == LookupResult((A, B, C), 60)
     assert await resolver.find_addresses("alias.example.org") == LookupResult(
@@ -48,11 +48,11 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
         (SrvRecord("alias.example.org", 8082, 2), SrvRecord("lb.example.org", 8081, 1)), 60
     )
     assert await resolver.find_services("_ftp._tcp.example.org") == LookupResult((), 60)
-    for name, why in (
+    for name, reason in (
         ("blocked.example.org", "unroutable address 0.0.0.0"),
         ("other.example", "REFUSED"),
     ):
-        with pytest.raises(LookupFailed, match=why):
+        with pytest.raises(LookupFailed, match=reason):
             await resolver.find_addresses(name)
     server.change("example.org", lambda update: update.replace("lb", 60, "A", "192.0.2.3"))
     assert await resolver.find_addresses("lb.example.org") == LookupResult(("192.0.2.3", C), 60)
@@ -61,28 +61,28 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
 async def test_zone_lookup_does_not_follow_cname(named: StartNamed) -> None:
     zones = (NamedZone("example.org", "www CNAME example.net.\n"), NamedZone("example.net"))
     server = named(*zones)
-    conf = ResolvConf((server.address[0],), timeout_s=PATIENCE_S)
+    conf = ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S)
     resolver = SystemResolver(conf, server.port)
-    found = ("example.org", ("ns1.example.org",))
-    assert await resolver.find_zone("www.example.org") == found
-    assert await resolver.find_zone("a.b.example.org") == found
+    expected_zone = ("example.org", ("ns1.example.org",))
+    assert await resolver.find_zone("www.example.org") == expected_zone
+    assert await resolver.find_zone("a.b.example.org") == expected_zone
 
 
-class Scripted:
-    """A server that has only A records, by name. ``fails``: names that get SERVFAIL."""
+class FakeDnsServer:
+    """A server that has only A records, by name. ``servfail_names``: names that get SERVFAIL."""
 
     def __init__(self, **records: str) -> None:
         self.records = {name.replace("_", "."): value for name, value in records.items()}
-        self.fails: set[str] = set()
-        self.asked: list[str] = []
+        self.servfail_names: set[str] = set()
+        self.queried_names: list[str] = []
 
     def reply(self, wire: bytes) -> list[bytes]:
         query = dns.message.from_wire(wire)
         name = query.question[0].name.to_text(omit_final_dot=True)
         if query.question[0].rdtype == dns.rdatatype.A:
-            self.asked.append(name)
+            self.queried_names.append(name)
         reply = dns.message.make_response(query)
-        if name in self.fails:
+        if name in self.servfail_names:
             reply.set_rcode(dns.rcode.SERVFAIL)
         elif name not in self.records:
             reply.set_rcode(dns.rcode.NXDOMAIN)
@@ -94,57 +94,57 @@ class Scripted:
 
     async def resolver(self, nursery: trio.Nursery, *search: str, ndots: int = 1) -> SystemResolver:
         server = await ScriptedServer(self.reply).start(nursery)
-        conf = ResolvConf((server.address,), search, ndots, timeout_s=PATIENCE_S)
+        conf = ResolvConf((server.address,), search, ndots, timeout_s=WAIT_TIMEOUT_S)
         return SystemResolver(conf, server.port)
 
 
 async def test_search_domains_are_tried_in_libc_order(nursery: trio.Nursery) -> None:
-    server = Scripted(web_shop=C4, web_shop_svc_local=A, db_shop=B)
+    server = FakeDnsServer(web_shop=C4, web_shop_svc_local=A, db_shop=B)
     pod = await server.resolver(nursery, "other.svc.local", "svc.local", ndots=5)
     assert (await pod.find_addresses("web.shop")).records == (A,)
-    assert server.asked == ["web.shop.other.svc.local", "web.shop.svc.local"]
+    assert server.queried_names == ["web.shop.other.svc.local", "web.shop.svc.local"]
     assert (await pod.find_addresses("web.shop.")).records == (C4,), "the name itself"
     assert (await pod.find_addresses("db.shop")).records == (B,)
-    desktop = await server.resolver(nursery, "svc.local")
-    assert (await desktop.find_addresses("web.shop")).records == (C4,)
-    server.fails.add("db.shop.other.svc.local")
+    desktop_resolver = await server.resolver(nursery, "svc.local")
+    assert (await desktop_resolver.find_addresses("web.shop")).records == (C4,)
+    server.servfail_names.add("db.shop.other.svc.local")
     assert (await pod.find_addresses("db.shop")).records == (B,), "that domain does not work"
 
 
 async def test_servfail_does_not_fall_through_to_another_search_candidate(
     nursery: trio.Nursery,
 ) -> None:
-    server = Scripted(web_shop=C4, web_shop_svc_local=A)
+    server = FakeDnsServer(web_shop=C4, web_shop_svc_local=A)
     resolver = await server.resolver(nursery, "svc.local", ndots=5)
     assert (await resolver.find_addresses("web.shop")).records == (A,)
-    server.fails.add("web.shop.svc.local")
+    server.servfail_names.add("web.shop.svc.local")
     with pytest.raises(LookupFailed, match="SERVFAIL"):
         await resolver.find_addresses("web.shop")
 
 
 async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) -> None:
     """Consul supports EDNS, and other servers refuse it (RFC 6891, 7)."""
-    some = Scripted(web=f"{A} {B} {C4}")
-    refuses = False
+    fake_dns = FakeDnsServer(web=f"{A} {B} {C4}")
+    refuses_edns = False
 
     def reply(wire: bytes) -> list[bytes]:
         has_edns = dns.message.from_wire(wire).edns >= 0
-        if has_edns and refuses:
+        if has_edns and refuses_edns:
             response = dns.message.make_response(dns.message.from_wire(wire))
             response.use_edns(False)
             response.set_rcode(dns.rcode.FORMERR)
             return [response.to_wire()]
-        some.records["web"] = f"{A} {B} {C4}" if has_edns else B
-        return some.reply(wire)
+        fake_dns.records["web"] = f"{A} {B} {C4}" if has_edns else B
+        return fake_dns.reply(wire)
 
     server = await ScriptedServer(reply).start(nursery)
-    resolver = SystemResolver(ResolvConf((server.address,), timeout_s=PATIENCE_S), server.port)
+    resolver = SystemResolver(ResolvConf((server.address,), timeout_s=WAIT_TIMEOUT_S), server.port)
     assert (await resolver.find_addresses("web")).records == (A, B, C4)
-    refuses = True
+    refuses_edns = True
     assert (await resolver.find_addresses("web")).records == (B,)
 
 
-def answer(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
+def make_response(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
     """Build a response with ``records`` for the queried name."""
     reply = dns.message.make_response(dns.message.from_wire(wire))
     reply.set_rcode(dns.rcode.Rcode(rcode))
@@ -155,45 +155,49 @@ def answer(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
     return reply.to_wire()
 
 
-USELESS = {
-    "error": (lambda wire: answer(wire, rcode=2), "returned SERVFAIL"),
-    "circle": (lambda wire: answer(wire, "CNAME web."), "returned a CNAME loop"),
+UNUSABLE_RESPONSES = {
+    "error": (lambda wire: make_response(wire, rcode=2), "returned SERVFAIL"),
+    "circle": (lambda wire: make_response(wire, "CNAME web."), "returned a CNAME loop"),
     "truncated": (
-        lambda wire: answer(wire, flags=dns.flags.TC),
+        lambda wire: make_response(wire, flags=dns.flags.TC),
         "no valid response from .*it closed",
     ),
     "other id": (
-        lambda wire: answer(bytes([wire[0] ^ 1]) + wire[1:], f"A {A}"),
+        lambda wire: make_response(bytes([wire[0] ^ 1]) + wire[1:], f"A {A}"),
         "timeout waiting for",
     ),
-    "damaged": (lambda wire: answer(wire, f"A {A}")[:-1], "timeout waiting for"),
+    "damaged": (lambda wire: make_response(wire, f"A {A}")[:-1], "timeout waiting for"),
 }
 
 
-@pytest.mark.parametrize(("reply", "why"), USELESS.values(), ids=USELESS)
+@pytest.mark.parametrize(("reply", "reason"), UNUSABLE_RESPONSES.values(), ids=UNUSABLE_RESPONSES)
 async def test_unusable_response_is_not_treated_as_no_records(
-    nursery: trio.Nursery, reply: Callable[[bytes], bytes], why: str
+    nursery: trio.Nursery, reply: Callable[[bytes], bytes], reason: str
 ) -> None:
     server = await ScriptedServer(lambda wire: [reply(wire)], lambda wire: []).start(nursery)
     resolver = SystemResolver(ResolvConf((server.address,), timeout_s=0.2), server.port)
-    with pytest.raises(LookupFailed, match=why):
+    with pytest.raises(LookupFailed, match=reason):
         await resolver.find_addresses("web.")
 
 
 async def test_resolver_tries_next_server_and_retries_truncated_response_over_tcp(
     nursery: trio.Nursery,
 ) -> None:
-    asked: list[int] = []
+    queries: list[int] = []
 
     def reply(wire: bytes) -> list[bytes]:
-        asked.append(len(asked))
-        is_first = len(asked) % 2 == 1
-        return [answer(wire, rcode=5) if is_first else answer(wire, flags=dns.flags.TC)]
+        queries.append(len(queries))
+        is_first = len(queries) % 2 == 1
+        return [
+            make_response(wire, rcode=5) if is_first else make_response(wire, flags=dns.flags.TC)
+        ]
 
-    server = await ScriptedServer(reply, lambda wire: [answer(wire, "NS ns1.")]).start(nursery)
-    two = ResolvConf((server.address, server.address), timeout_s=PATIENCE_S)
-    assert await SystemResolver(two, server.port).find_zone("web") == ("web", ("ns1",))
-    assert len(asked) == 2
+    server = await ScriptedServer(reply, lambda wire: [make_response(wire, "NS ns1.")]).start(
+        nursery
+    )
+    two_server_conf = ResolvConf((server.address, server.address), timeout_s=WAIT_TIMEOUT_S)
+    assert await SystemResolver(two_server_conf, server.port).find_zone("web") == ("web", ("ns1",))
+    assert len(queries) == 2
 
 
 async def test_name_missing_from_dns_falls_back_to_etc_hosts(
@@ -201,12 +205,12 @@ async def test_name_missing_from_dns_falls_back_to_etc_hosts(
 ) -> None:
     hosts = {"web": (A, "127.0.1.1"), "both": (A,), "here": ("127.0.0.1",)}
     monkeypatch.setattr(resolver_module, "read_hosts", lambda name: hosts.get(name, ()))
-    server = Scripted(both=B)
+    server = FakeDnsServer(both=B)
     resolver = await server.resolver(nursery)
     assert (await resolver.find_addresses("web")).records == (A,)
     assert (await resolver.find_addresses("both")).records == (B,)
     assert not (await resolver.find_addresses("here")).records
-    server.fails.add("web")
-    with pytest.raises(LookupFailed) as raised:
+    server.servfail_names.add("web")
+    with pytest.raises(LookupFailed) as exc_info:
         await resolver.find_addresses("web")
-    assert raised.value.listed == (A,)
+    assert exc_info.value.listed == (A,)

@@ -34,7 +34,7 @@ from dnslb.net.dns.wire import (
 )
 from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.providers.bind.update_messages import DynamicUpdate, Prerequisite
-from tests.system.servers.named import ADMIN, KEY, Named, NamedZone, StartNamed, dns_key, named
+from tests.system.servers.named import ADMIN_KEY, KEY, Named, NamedZone, StartNamed, dns_key, named
 
 __all__ = ["named"]
 ZONE, WWW = "example.org", "www.example.org"
@@ -43,7 +43,7 @@ RECORDS = (
     '_dnslb 60 TXT "some text"\nalias CNAME WWW.other\nsub NS ns.sub\n'
     "ns.sub A 192.0.2.3\nmixed TXT a b\n*.wild A 192.0.2.4\n@ MX 5 www\nrenamed DNAME www\n"
 )
-ASKED = [
+QUESTIONS = [
     (WWW, "A"),
     ("WWW.Example.ORG", "AAAA"),
     (WWW, "TXT"),
@@ -63,7 +63,7 @@ ASKED = [
 ]
 
 
-async def ask(server: Named, request: DnsRequest) -> bytes:
+async def send_query(server: Named, request: DnsRequest) -> bytes:
     async with await trio.open_tcp_stream(*server.address) as stream:
         await stream.send_all(len(request.wire).to_bytes(2, "big") + request.wire)
         data = b""
@@ -72,7 +72,9 @@ async def ask(server: Named, request: DnsRequest) -> bytes:
         return data[2:]
 
 
-def by_dnspython(wire: bytes, request: DnsRequest, key: TsigKey | None = None) -> DnsResponse:
+def parse_with_dnspython(
+    wire: bytes, request: DnsRequest, key: TsigKey | None = None
+) -> DnsResponse:
     """Parse a message with dnspython, and let its errors propagate."""
     keyring = {dns_key(key).name: dns_key(key)} if key else {}
     message = dns.message.from_wire(wire, keyring=keyring, request_mac=request.mac)
@@ -92,54 +94,56 @@ def by_dnspython(wire: bytes, request: DnsRequest, key: TsigKey | None = None) -
     return DnsResponse(int(message.flags), message.rcode(), *sections, signed_at)
 
 
-@pytest.mark.parametrize("key", [None, KEY, ADMIN], ids=["plain", "sha256", "sha512"])
+@pytest.mark.parametrize("key", [None, KEY, ADMIN_KEY], ids=["plain", "sha256", "sha512"])
 async def test_bind_responses_parse_the_same_as_with_dnspython(
     named: StartNamed, key: TsigKey | None
 ) -> None:
     server = named(NamedZone(ZONE, RECORDS))
     update = DynamicUpdate(ZONE)
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
-    writes: list[Callable[[int], bytes]] = [partial(query, *asked) for asked in ASKED]
-    writes += [update.to_dry_run_wire, update.to_wire]
-    writes.append(lambda id_: query(WWW, "A", id_, edns=True, dnssec=True))
-    for write in writes:
+    request_builders: list[Callable[[int], bytes]] = [
+        partial(query, *question) for question in QUESTIONS
+    ]
+    request_builders += [update.to_dry_run_wire, update.to_wire]
+    request_builders.append(lambda id_: query(WWW, "A", id_, edns=True, dnssec=True))
+    for write in request_builders:
         request = sign(write(7), key.signer if key else None, time.time())
-        wire = await ask(server, request)
-        assert parse_response(wire, request) == by_dnspython(wire, request, key)
+        wire = await send_query(server, request)
+        assert parse_response(wire, request) == parse_with_dnspython(wire, request, key)
 
 
 def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None = None) -> bytes:
     keyring = {dns_key(key).name: dns_key(key)} if key else {}
-    asked = dns.message.from_wire(request.wire, keyring=keyring)
-    made = dns.message.make_response(asked)
-    made.answer = list(rrsets)
-    wire = made.to_wire()
+    query_message = dns.message.from_wire(request.wire, keyring=keyring)
+    message = dns.message.make_response(query_message)
+    message.answer = list(rrsets)
+    wire = message.to_wire()
     assert wire is not None
     return wire
 
 
 ADDRESSES = dns.rrset.from_text(f"{WWW}.", 60, "IN", "A", "192.0.2.1", "192.0.2.2")
 TEXT = dns.rrset.from_text(f"{WWW}.", 60, "IN", "TXT", '"some words" "more"')
-ALIAS = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
-PLAIN = DnsRequest(query(WWW, "A", 7))
+CNAME_RRSET = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
+UNSIGNED_REQUEST = DnsRequest(query(WWW, "A", 7))
 
 
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
     request = sign(query(WWW, "A", 7), KEY.signer, now)
     wire = response(request, ADDRESSES, TEXT, key=KEY)
-    right = parse_response(wire, request)
-    assert right.signed_at is not None
-    for at in range(len(wire)):
+    valid_response = parse_response(wire, request)
+    assert valid_response.signed_at is not None
+    for offset in range(len(wire)):
         for bit in range(8):
-            changed = bytearray(wire)
-            changed[at] ^= 1 << bit
+            tampered_wire = bytearray(wire)
+            tampered_wire[offset] ^= 1 << bit
             try:
-                assert parse_response(bytes(changed), request) == right
+                assert parse_response(bytes(tampered_wire), request) == valid_response
             except BadMessage:
                 continue
             # Names are signed in lower case, so that the case of a letter is nothing.
-            assert bytes(changed).lower() == wire.lower()
+            assert bytes(tampered_wire).lower() == wire.lower()
     for end in range(len(wire)):
         with pytest.raises(BadMessage):
             parse_response(wire[:end], request)
@@ -153,7 +157,7 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     other_key = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
     other_name = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
     assert parse_response(wire, request)
-    for asked in (
+    for wrong_request in (
         other_request,
         replace(request, signer=other_key),
         replace(request, signer=other_name),
@@ -161,9 +165,9 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
         replace(request, wall=now + 400),
     ):
         with pytest.raises(BadMessage):
-            parse_response(wire, asked)
+            parse_response(wire, wrong_request)
     with pytest.raises(NotSigned):
-        parse_response(response(PLAIN, ADDRESSES), request)
+        parse_response(response(UNSIGNED_REQUEST, ADDRESSES), request)
 
 
 def test_response_that_echoes_the_update_is_accepted() -> None:
@@ -175,38 +179,38 @@ def test_response_that_echoes_the_update_is_accepted() -> None:
     assert parse_response(reply, request) == DnsResponse(0xA805, dns.rcode.REFUSED)
 
 
-def changed(at: int, data: bytes) -> Callable[[bytes], bytes]:
-    return lambda wire: wire[:at] + data + wire[at + len(data) :]
+def overwrite_at(offset: int, data: bytes) -> Callable[[bytes], bytes]:
+    return lambda wire: wire[:offset] + data + wire[offset + len(data) :]
 
 
 QUESTION_END = 12 + len(encode_name(WWW)) + 4
 FIRST_TYPE = QUESTION_END + 2
-LONG = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
+OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
 
 
 @pytest.mark.parametrize(
-    "damage",
+    "corrupt",
     [
         lambda wire: b"",
         lambda wire: wire[:11],
         lambda wire: wire[:-1],
         lambda wire: wire + b"\0",
-        changed(0, b"\xff"),
-        changed(2, b"\x04"),
-        changed(2, b"\xac"),
-        changed(4, b"\0\0"),
-        changed(4, b"\0\2"),
-        changed(6, b"\xff\xff"),
-        changed(13, b"x"),
-        changed(QUESTION_END - 3, b"\x1c"),
-        changed(QUESTION_END - 1, b"\3"),
-        changed(QUESTION_END, b"\xc0\xff"),
-        changed(QUESTION_END, bytes([0xC0, QUESTION_END])),
-        changed(QUESTION_END, b"\x7f"),
-        lambda wire: wire[:QUESTION_END] + LONG + wire[FIRST_TYPE:],
-        changed(FIRST_TYPE + 3, b"\3"),
-        changed(FIRST_TYPE + 8, b"\0\3"),
-        changed(FIRST_TYPE + 8, b"\xff\xff"),
+        overwrite_at(0, b"\xff"),
+        overwrite_at(2, b"\x04"),
+        overwrite_at(2, b"\xac"),
+        overwrite_at(4, b"\0\0"),
+        overwrite_at(4, b"\0\2"),
+        overwrite_at(6, b"\xff\xff"),
+        overwrite_at(13, b"x"),
+        overwrite_at(QUESTION_END - 3, b"\x1c"),
+        overwrite_at(QUESTION_END - 1, b"\3"),
+        overwrite_at(QUESTION_END, b"\xc0\xff"),
+        overwrite_at(QUESTION_END, bytes([0xC0, QUESTION_END])),
+        overwrite_at(QUESTION_END, b"\x7f"),
+        lambda wire: wire[:QUESTION_END] + OVERLONG_NAME + wire[FIRST_TYPE:],
+        overwrite_at(FIRST_TYPE + 3, b"\3"),
+        overwrite_at(FIRST_TYPE + 8, b"\0\3"),
+        overwrite_at(FIRST_TYPE + 8, b"\xff\xff"),
     ],
     ids=[
         *("empty", "no header", "cut", "more behind it", "other id", "no response", "an update"),
@@ -216,43 +220,49 @@ LONG = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
     ],
 )
 def test_corrupt_or_mismatched_response_is_rejected(
-    damage: Callable[[bytes], bytes],
+    corrupt: Callable[[bytes], bytes],
 ) -> None:
-    wire = response(PLAIN, ADDRESSES)
-    assert parse_response(wire, PLAIN).answer
+    wire = response(UNSIGNED_REQUEST, ADDRESSES)
+    assert parse_response(wire, UNSIGNED_REQUEST).answer
     with pytest.raises(BadMessage):
-        parse_response(damage(wire), PLAIN)
+        parse_response(corrupt(wire), UNSIGNED_REQUEST)
 
 
 def test_long_compression_pointer_chain_is_rejected() -> None:
     """Each name is a pointer to the one before it."""
-    pointers = b"".join((0xC000 | at).to_bytes(2, "big") for at in range(20, 1020, 2))
-    head = PLAIN.wire[:2] + b"\x84\0\0\0\0\2\0\0\0\0"
+    pointers = b"".join((0xC000 | offset).to_bytes(2, "big") for offset in range(20, 1020, 2))
+    header = UNSIGNED_REQUEST.wire[:2] + b"\x84\0\0\0\0\2\0\0\0\0"
     text = b"\0" + b"\0\x10\0\1\0\0\0\0" + (len(pointers) + 1).to_bytes(2, "big")
-    wire = head + text + bytes([255]) + pointers
+    wire = header + text + bytes([255]) + pointers
     with pytest.raises(BadMessage):
-        parse_response(wire + (0xC000 | len(wire) - 2).to_bytes(2, "big") + bytes(10), PLAIN)
+        parse_response(
+            wire + (0xC000 | len(wire) - 2).to_bytes(2, "big") + bytes(10), UNSIGNED_REQUEST
+        )
 
 
-KNOWN = {1, 2, 5, 6, 15, 16, 28, 33, 39}
+PARSED_TYPES = {1, 2, 5, 6, 15, 16, 28, 33, 39}
 """Types whose data is looked at. dnspython also judges that of the others."""
 
 
 def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> None:
     rng = random.Random(1)
-    wire, alike = response(PLAIN, ADDRESSES, TEXT, ALIAS), 0
+    wire, match_count = response(UNSIGNED_REQUEST, ADDRESSES, TEXT, CNAME_RRSET), 0
     for _ in range(5_000):
-        damaged = bytearray(wire)
+        corrupt_wire = bytearray(wire)
         for _ in range(rng.choice([1, 1, 2, 5])):
-            damaged[rng.randrange(len(wire))] = rng.choice([0, 1, 4, 12, 0xC0, rng.getrandbits(8)])
+            corrupt_wire[rng.randrange(len(wire))] = rng.choice(
+                [0, 1, 4, 12, 0xC0, rng.getrandbits(8)]
+            )
         try:
-            found = parse_response(bytes(damaged), PLAIN)
+            parsed_response = parse_response(bytes(corrupt_wire), UNSIGNED_REQUEST)
         except BadMessage:
             continue
-        if {rrs.rtype for rrs in found.answer + found.authority} <= KNOWN:
-            alike += 1
-            assert found == by_dnspython(bytes(damaged), PLAIN)
-    assert alike > 250
+        if {
+            rrs.rtype for rrs in parsed_response.answer + parsed_response.authority
+        } <= PARSED_TYPES:
+            match_count += 1
+            assert parsed_response == parse_with_dnspython(bytes(corrupt_wire), UNSIGNED_REQUEST)
+    assert match_count > 250
 
 
 @given(st.lists(st.binary(min_size=1, max_size=20), max_size=5))
@@ -267,8 +277,8 @@ def test_every_name_is_written_as_dnspython_writes_it(labels: list[bytes]) -> No
 @pytest.mark.parametrize("rclass", [IN, CHAOS])
 def test_a_question_is_written_as_dnspython_writes_it(rclass: int) -> None:
     for dnssec in (False, True):
-        made = dns.message.make_query(
+        message = dns.message.make_query(
             WWW, "AAAA", rclass, want_dnssec=dnssec, payload=1232, flags=0, id=7
         )
-        made.use_edns(0, dns.flags.DO if dnssec else 0, payload=1232)
-        assert query(WWW, "AAAA", 7, rclass, edns=True, dnssec=dnssec) == made.to_wire()
+        message.use_edns(0, dns.flags.DO if dnssec else 0, payload=1232)
+        assert query(WWW, "AAAA", 7, rclass, edns=True, dnssec=dnssec) == message.to_wire()

@@ -26,7 +26,7 @@ from dnslb.net.tls import TlsFiles
 from dnslb.providers.autodns.http import AutoDnsHttp, AutoDnsRequest
 from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter, RequestPriority
 from dnslb.sources.etcd.client import EtcdHttp
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 async def call_etcd(url: str) -> None:
@@ -45,7 +45,7 @@ async def call_upstream(url: str) -> None:
 
 
 async def call_webhook(url: str) -> None:
-    await WebhookClient(url).ask("POST", 0.0)
+    await WebhookClient(url).send("POST", 0.0)
 
 
 @pytest.mark.parametrize("call", [call_etcd, call_autodns, call_upstream, call_webhook])
@@ -60,7 +60,7 @@ async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
             await call(f"https://127.0.0.1:{bound_port(listener)}")
 
     nursery.start_soon(run)
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with listener, await listener.accept() as server:
             assert await server.receive_some()  # where the handshake begins
             client.cancel()
@@ -68,12 +68,12 @@ async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
 
 
 @pytest.mark.parametrize("call", [call_autodns, call_webhook])
-@pytest.mark.parametrize("answer", [b"", b"HTTP/1.1 200 OK\r\n\r\n"])
+@pytest.mark.parametrize("response", [b"", b"HTTP/1.1 200 OK\r\n\r\n"])
 async def test_stalled_proxy_connection_is_closed_on_cancellation(
     nursery: trio.Nursery,
     monkeypatch: pytest.MonkeyPatch,
     call: Callable[[str], Awaitable[None]],
-    answer: bytes,
+    response: bytes,
 ) -> None:
     (listener,) = await open_tcp(0)
     monkeypatch.setenv("HTTPS_PROXY", f"http://127.0.0.1:{bound_port(listener)}")
@@ -84,11 +84,11 @@ async def test_stalled_proxy_connection_is_closed_on_cancellation(
             await call("https://hooks.example.org")
 
     nursery.start_soon(run)
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with listener, await listener.accept() as proxy:
             assert (await proxy.receive_some()).startswith(b"CONNECT hooks.example.org:443 ")
-            if answer:
-                await proxy.send_all(answer)
+            if response:
+                await proxy.send_all(response)
                 assert await proxy.receive_some()  # where the handshake begins
             client.cancel()
             assert await proxy.receive_some() == b""
@@ -110,16 +110,16 @@ async def test_unencodable_host_name_raises_source_or_provider_error(
         await call(f"https://{'a' * 64}.example.org")
 
 
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 
 
 class Server:
-    """Responds to each request with the next of ``answers``, and closes when none is left."""
+    """Responds to each request with the next of ``responses``, and closes when none is left."""
 
-    def __init__(self, *answers: bytes) -> None:
-        self.answers = list(answers)
+    def __init__(self, *responses: bytes) -> None:
+        self.answers = list(responses)
         self.requests: list[bytes] = []
-        self.connections = 0
+        self.connection_count = 0
 
     async def start(self, nursery: trio.Nursery) -> str:
         (listener,) = await open_tcp(0)
@@ -127,23 +127,23 @@ class Server:
         return f"http://127.0.0.1:{bound_port(listener)}/"
 
     async def _serve(self, stream: trio.SocketStream) -> None:
-        self.connections += 1
+        self.connection_count += 1
         async with stream:
             while request := await stream.receive_some(10_000):
                 self.requests.append(request)
                 if not self.answers:
                     return
-                if not (answer := self.answers.pop(0)):
+                if not (response := self.answers.pop(0)):
                     return
-                await stream.send_all(answer)
+                await stream.send_all(response)
 
 
-async def ask(
+async def send_request(
     client: HttpClient,
     url: str,
     *,
     method: str = "GET",
-    s_max: float = PATIENCE_S,
+    s_max: float = WAIT_TIMEOUT_S,
     bytes_max: int = 100,
     may_connect: bool = True,
     may_repeat: bool = False,
@@ -157,28 +157,28 @@ async def ask(
 async def test_client_reuses_connection_without_redirects_or_compression(
     nursery: trio.Nursery,
 ) -> None:
-    moved = b"HTTP/1.1 302 Found\r\nLocation: /b\r\nContent-Length: 0\r\n\r\n"
-    server = Server(OK, moved)
+    redirect = b"HTTP/1.1 302 Found\r\nLocation: /b\r\nContent-Length: 0\r\n\r\n"
+    server = Server(OK_RESPONSE, redirect)
     url, client = await server.start(nursery), HttpClient()
-    assert await ask(client, url) == ClientResponse(200, {"content-length": "2"}, b"hi")
-    assert (await ask(client, url, may_connect=False)).status == 302
-    assert server.connections == 1
-    assert all(b"accept-encoding: identity" in one.lower() for one in server.requests)
+    assert await send_request(client, url) == ClientResponse(200, {"content-length": "2"}, b"hi")
+    assert (await send_request(client, url, may_connect=False)).status == 302
+    assert server.connection_count == 1
+    assert all(b"accept-encoding: identity" in request.lower() for request in server.requests)
     await client.aclose()
     assert len(server.requests) == 2
 
 
 async def test_response_is_freed_without_garbage_collection(nursery: trio.Nursery) -> None:
     """The daemon runs the garbage collector rarely, and responses can have megabytes."""
-    url, client = await Server(OK).start(nursery), HttpClient()
+    url, client = await Server(OK_RESPONSE).start(nursery), HttpClient()
     gc.disable()
     try:
         request = client.build_request("GET", url)
-        async with client.open(request, head_s_max=PATIENCE_S, bytes_max=100) as exchange:
+        async with client.open(request, head_s_max=WAIT_TIMEOUT_S, bytes_max=100) as exchange:
             await exchange.read_all()
-        left = weakref.ref(exchange)
+        exchange_ref = weakref.ref(exchange)
         del exchange
-        assert left() is None
+        assert exchange_ref() is None
     finally:
         gc.enable()
     await client.aclose()
@@ -187,13 +187,13 @@ async def test_response_is_freed_without_garbage_collection(nursery: trio.Nurser
 async def test_closed_connection_is_reopened_only_if_allowed(
     nursery: trio.Nursery,
 ) -> None:
-    url, client = await Server(OK, OK).start(nursery), HttpClient()
-    await ask(client, url)
+    url, client = await Server(OK_RESPONSE, OK_RESPONSE).start(nursery), HttpClient()
+    await send_request(client, url)
     await client.aclose()
-    with pytest.raises(HttpFailure, match="closed the connection before") as failed:
-        await ask(client, url, may_connect=False)
-    assert not failed.value.sent
-    await ask(client, url)
+    with pytest.raises(HttpFailure, match="closed the connection before") as exc_info:
+        await send_request(client, url, may_connect=False)
+    assert not exc_info.value.was_sent
+    await send_request(client, url)
     await client.aclose()
 
 
@@ -201,15 +201,15 @@ async def test_closed_connection_is_reopened_only_if_allowed(
 async def test_request_on_closing_connection_is_retried_only_if_allowed(
     nursery: trio.Nursery, may_repeat: bool
 ) -> None:
-    server, client = Server(OK, b"", OK), HttpClient()
+    server, client = Server(OK_RESPONSE, b"", OK_RESPONSE), HttpClient()
     url = await server.start(nursery)
-    await ask(client, url)
+    await send_request(client, url)
     if may_repeat:
-        assert (await ask(client, url, may_repeat=True)).body == b"hi"
+        assert (await send_request(client, url, may_repeat=True)).body == b"hi"
     else:
-        with pytest.raises(HttpFailure, match="closed the connection") as failed:
-            await ask(client, url)
-        assert failed.value.sent
+        with pytest.raises(HttpFailure, match="closed the connection") as exc_info:
+            await send_request(client, url)
+        assert exc_info.value.was_sent
     assert len(server.requests) == 2 + may_repeat
     await client.aclose()
 
@@ -220,37 +220,39 @@ async def test_failure_reports_whether_request_was_sent_and_partial_response(
     head = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
     url = await Server(head + b"half", head + b"half", b"SSH-2.0-x\r\n\r\n").start(nursery)
     client = HttpClient()
-    partial = ClientResponse(200, {"content-length": "9"}, b"half")
-    with pytest.raises(ResponseTimeout, match=r"no complete response within 0\.2 s") as slow:
-        await ask(client, url, s_max=0.2)
-    assert (slow.value.sent, slow.value.partial) == (True, partial)
-    with pytest.raises(ResponseTooLarge, match="the response exceeds 3 bytes") as large:
-        await ask(client, url, bytes_max=3)
-    assert (large.value.sent, large.value.partial) == (True, partial)
-    with pytest.raises(HttpFailure, match="illegal status line") as nonsense:
-        await ask(client, url)
-    assert (nonsense.value.sent, nonsense.value.partial) == (True, None)
+    partial_response = ClientResponse(200, {"content-length": "9"}, b"half")
+    with pytest.raises(
+        ResponseTimeout, match=r"no complete response within 0\.2 s"
+    ) as timeout_error:
+        await send_request(client, url, s_max=0.2)
+    assert (timeout_error.value.was_sent, timeout_error.value.partial) == (True, partial_response)
+    with pytest.raises(ResponseTooLarge, match="the response exceeds 3 bytes") as size_error:
+        await send_request(client, url, bytes_max=3)
+    assert (size_error.value.was_sent, size_error.value.partial) == (True, partial_response)
+    with pytest.raises(HttpFailure, match="illegal status line") as syntax_error:
+        await send_request(client, url)
+    assert (syntax_error.value.was_sent, syntax_error.value.partial) == (True, None)
     await client.aclose()
 
 
 async def test_proxy_refusal_marks_request_as_not_sent(nursery: trio.Nursery) -> None:
     refusal = b"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n"
     client = HttpClient(proxy=await Server(refusal).start(nursery))
-    with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as failed:
-        await ask(client, "https://api.example.org")
-    assert (failed.value.sent, failed.value.by_proxy) == (False, True)
+    with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as exc_info:
+        await send_request(client, "https://api.example.org")
+    assert (exc_info.value.was_sent, exc_info.value.by_proxy) == (False, True)
     await client.aclose()
 
 
 async def test_connect_timeout_is_not_reported_as_disconnect() -> None:
-    with socket.socket() as full:
-        full.bind(("127.0.0.1", 0))
-        full.listen(0)
-        place = full.getsockname()
+    with socket.socket() as full_listener:
+        full_listener.bind(("127.0.0.1", 0))
+        full_listener.listen(0)
+        address = full_listener.getsockname()
         # Linux accepts one connection more than the backlog, and then drops new ones.
-        with socket.create_connection(place):
+        with socket.create_connection(address):
             client = HttpClient(connect_s_max=0.2)
-            with pytest.raises(HttpFailure, match=r"no connection within 0\.2 s") as failed:
-                await ask(client, f"https://127.0.0.1:{place[1]}")
+            with pytest.raises(HttpFailure, match=r"no connection within 0\.2 s") as exc_info:
+                await send_request(client, f"https://127.0.0.1:{address[1]}")
             await client.aclose()
-    assert not failed.value.sent
+    assert not exc_info.value.was_sent

@@ -13,50 +13,52 @@ from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp, open_unix
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
 from tests.net.certificates import Authority
-from tests.net.raw_clients import HOST, PATIENT
-from tests.patience import PATIENCE_S
+from tests.net.raw_clients import HOST, LONG_TIMEOUT_LIMITS
+from tests.patience import WAIT_TIMEOUT_S
 
 
 @pytest.mark.parametrize("client", ["open", "half-closed", "closed"])
 @pytest.mark.parametrize("transport", ["unix", "tcp", "tls"])
 async def test_only_a_closed_client_has_left(tmp_path: Path, transport: str, client: str) -> None:
-    entered, acted, judged = trio.Event(), trio.Event(), trio.Event()
-    left: list[bool] = []
+    handler_entered, client_acted, presence_checked = trio.Event(), trio.Event(), trio.Event()
+    has_left_results: list[bool] = []
 
     async def handle(request: ServerRequest) -> Response:
-        entered.set()
-        await acted.wait()
-        left.extend([await request.has_left(), await request.has_left()])
-        judged.set()
+        handler_entered.set()
+        await client_acted.wait()
+        has_left_results.extend([await request.has_left(), await request.has_left()])
+        presence_checked.set()
         return Response.text(200, "done")
 
-    server = HttpServer(handle, limits=PATIENT, on_error=lambda error: pytest.fail(repr(error)))
+    server = HttpServer(
+        handle, limits=LONG_TIMEOUT_LIMITS, on_error=lambda error: pytest.fail(repr(error))
+    )
     if transport == "unix":
         listener = await open_unix(tmp_path / "s")
-        plain = stream = await trio.open_unix_socket(tmp_path / "s")
+        raw_stream = stream = await trio.open_unix_socket(tmp_path / "s")
     else:
         (listener,) = await open_tcp(0)
-        plain = stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
+        raw_stream = stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
     if transport == "tls":
         authority = Authority.make(tmp_path)
-        served = ReloadingContext(authority.issue("s", HOST), server_context, on_problem=print)
-        listener = TlsListener(listener, served.context)
+        tls_context = ReloadingContext(authority.issue("s", HOST), server_context, on_problem=print)
+        listener = TlsListener(listener, tls_context.context)
         context = client_context(authority.issue("c", "c.example.org"))
-        stream = trio.SSLStream(plain, context, server_hostname=HOST, https_compatible=True)
-    with trio.fail_after(PATIENCE_S):
-        async with trio.open_nursery() as nursery, plain:
+        stream = trio.SSLStream(raw_stream, context, server_hostname=HOST, https_compatible=True)
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        async with trio.open_nursery() as nursery, raw_stream:
             await nursery.start(server.serve, [listener])
             await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
-            await entered.wait()
+            await handler_entered.wait()
             if client == "closed":
-                await plain.aclose()
+                await raw_stream.aclose()
             elif client == "half-closed":
-                plain.socket.shutdown(socket.SHUT_WR)
-            acted.set()
-            await judged.wait()
-            assert left == [client == "closed"] * 2
+                raw_stream.socket.shutdown(socket.SHUT_WR)
+            client_acted.set()
+            await presence_checked.wait()
+            assert has_left_results == [client == "closed"] * 2
             if client != "closed":
-                response = b"".join([bytes(part) async for part in stream])
+                response = b"".join([bytes(chunk) async for chunk in stream])
                 assert response.startswith(b"HTTP/1.1 200 OK\r\n")
                 assert response.endswith(b"\r\n\r\ndone\n")
             server.shutdown()

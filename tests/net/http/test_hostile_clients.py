@@ -14,15 +14,15 @@ from trio.testing import MockClock
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import PeerIdentity
 from tests.net.raw_clients import (
-    SMALL,
+    SMALL_LIMITS,
     GoodClient,
     HttpServerHarness,
-    assert_prompt,
+    assert_responds_promptly,
     connect,
     read_all,
 )
 
-POST = b"POST /echo HTTP/1.1\r\nHost: x\r\n"
+POST_HEAD = b"POST /echo HTTP/1.1\r\nHost: x\r\n"
 CLOSE = b"Connection: close\r\n\r\n"
 
 
@@ -32,221 +32,231 @@ class Attack:
 
     name: str
     pieces: Callable[[], Iterator[bytes]]
-    answer: bytes  # how it begins; empty: the connection just ends
+    response_prefix: bytes  # how it begins; empty: the connection just ends
     kind: RejectionReason | None
     pause_s: float = 0.0
-    over_at: float = 0.0  # when the server has closed the connection
+    closed_at: float = 0.0  # when the server has closed the connection
 
 
-def once(*pieces: bytes) -> Callable[[], Iterator[bytes]]:
-    return lambda: iter(pieces)
+def send_once(*chunks: bytes) -> Callable[[], Iterator[bytes]]:
+    return lambda: iter(chunks)
 
 
-def drip(first: bytes, piece: bytes) -> Callable[[], Iterator[bytes]]:
-    return lambda: chain([first], repeat(piece))
+def trickle(first_chunk: bytes, chunk: bytes) -> Callable[[], Iterator[bytes]]:
+    return lambda: chain([first_chunk], repeat(chunk))
 
 
 # A client that goes on sending keeps us listening for `linger_s` after the refusal, no longer.
 ATTACKS = [
-    Attack("silent", once(), b"", RejectionReason.HEADER_TIMEOUT, over_at=10),
+    Attack("silent", send_once(), b"", RejectionReason.HEADER_TIMEOUT, closed_at=10),
     Attack(
         "header drip",
-        drip(b"GET /fine HTTP/1.1\r\n", b"X-a: b\r\n"),
+        trickle(b"GET /fine HTTP/1.1\r\n", b"X-a: b\r\n"),
         b"HTTP/1.1 408 ",
         RejectionReason.HEADER_TIMEOUT,
         pause_s=1,
-        over_at=10 + 2,
+        closed_at=10 + 2,
     ),
     Attack(
         "header drip, byte by byte",
-        drip(b"G", b"E"),
+        trickle(b"G", b"E"),
         b"HTTP/1.1 408 ",
         RejectionReason.HEADER_TIMEOUT,
         pause_s=1,
-        over_at=10 + 2,
+        closed_at=10 + 2,
     ),
     Attack(
         "body drip",
-        drip(POST + b"Content-Length: 1000\r\n\r\n", b"x"),
+        trickle(POST_HEAD + b"Content-Length: 1000\r\n\r\n", b"x"),
         b"HTTP/1.1 408 ",
         RejectionReason.BODY_TIMEOUT,
         pause_s=1,
-        over_at=30 + 2,
+        closed_at=30 + 2,
     ),
     Attack(
         "chunked body drip",
-        drip(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n"),
+        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n"),
         b"HTTP/1.1 408 ",
         RejectionReason.BODY_TIMEOUT,
         pause_s=1,
-        over_at=30 + 2,
+        closed_at=30 + 2,
     ),
     Attack(
         "body that never comes",
-        once(POST + b"Content-Length: 1000\r\n\r\n"),
+        send_once(POST_HEAD + b"Content-Length: 1000\r\n\r\n"),
         b"HTTP/1.1 408 ",
         RejectionReason.BODY_TIMEOUT,
-        over_at=30 + 2,
+        closed_at=30 + 2,
     ),
     Attack(
         "oversized length",
-        once(POST + b"Content-Length: 100000000\r\n\r\n"),
+        send_once(POST_HEAD + b"Content-Length: 100000000\r\n\r\n"),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "absurd length",
-        once(POST + b"Content-Length: " + b"9" * 19 + b"\r\n\r\n"),
+        send_once(POST_HEAD + b"Content-Length: " + b"9" * 19 + b"\r\n\r\n"),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless chunked body",
-        drip(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1000\r\n" + b"z" * 4096 + b"\r\n"),
+        trickle(
+            POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1000\r\n" + b"z" * 4096 + b"\r\n"
+        ),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless tiny chunks",
-        drip(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nz\r\n" * 1000),
+        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nz\r\n" * 1000),
         b"HTTP/1.1 413 ",
         RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless chunk extension",
-        drip(POST + b"Transfer-Encoding: chunked\r\n\r\n1;", b"x" * 1000),
+        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n1;", b"x" * 1000),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "endless trailers",
-        drip(POST + b"Transfer-Encoding: chunked\r\n\r\n0\r\n", b"a: b\r\n" * 100),
+        trickle(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n0\r\n", b"a: b\r\n" * 100),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge header",
-        drip(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: ", b"a" * 4096),
+        trickle(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: ", b"a" * 4096),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge header in one piece",
-        once(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: " + b"a" * 4096 + b"\r\n\r\n"),
+        send_once(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: " + b"a" * 4096 + b"\r\n\r\n"),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge target in one piece",
-        once(b"GET /" + b"a" * 4096 + b" HTTP/1.1\r\nHost: x\r\n\r\n"),
+        send_once(b"GET /" + b"a" * 4096 + b" HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 431 ",
         RejectionReason.HEADER_SIZE,
     ),
     Attack(
-        "garbage", once(b"\x00\x01\x02 hello\r\n\r\n"), b"HTTP/1.1 400 ", RejectionReason.MALFORMED
+        "garbage",
+        send_once(b"\x00\x01\x02 hello\r\n\r\n"),
+        b"HTTP/1.1 400 ",
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "TLS to a plain port",
-        once(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
+        send_once(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "length and chunked",
-        once(POST + b"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET /x"),
+        send_once(
+            POST_HEAD + b"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET /x"
+        ),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "chunked in HTTP/1.0",
-        once(b"POST /echo HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+        send_once(b"POST /echo HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "unknown coding",
-        once(POST + b"Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n"),
+        send_once(POST_HEAD + b"Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n"),
         b"HTTP/1.1 501 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "two lengths",
-        once(POST + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello!"),
+        send_once(POST_HEAD + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello!"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "negative length",
-        once(POST + b"Content-Length: -1\r\n\r\n"),
+        send_once(POST_HEAD + b"Content-Length: -1\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "signed length",
-        once(POST + b"Content-Length: +5\r\n\r\nhello"),
+        send_once(POST_HEAD + b"Content-Length: +5\r\n\r\nhello"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "bad chunk length",
-        once(POST + b"Transfer-Encoding: chunked\r\n\r\n0x5\r\nhello\r\n0\r\n\r\n"),
+        send_once(POST_HEAD + b"Transfer-Encoding: chunked\r\n\r\n0x5\r\nhello\r\n0\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "space before the colon",
-        once(POST + b"Content-Length : 5\r\n\r\nhello"),
+        send_once(POST_HEAD + b"Content-Length : 5\r\n\r\nhello"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
-        "no host", once(b"GET /fine HTTP/1.1\r\n\r\n"), b"HTTP/1.1 400 ", RejectionReason.MALFORMED
+        "no host",
+        send_once(b"GET /fine HTTP/1.1\r\n\r\n"),
+        b"HTTP/1.1 400 ",
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "two hosts",
-        once(b"GET /fine HTTP/1.1\r\nHost: x\r\nHost: y\r\n\r\n"),
+        send_once(b"GET /fine HTTP/1.1\r\nHost: x\r\nHost: y\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "non-ascii target",
-        once(b"GET /\xff\xfe HTTP/1.1\r\nHost: x\r\n\r\n"),
+        send_once(b"GET /\xff\xfe HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "target that is not UTF-8",
-        once(b"GET /%ff%fe HTTP/1.1\r\nHost: x\r\n\r\n"),
+        send_once(b"GET /%ff%fe HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "target that is no path",
-        once(b"GET fine HTTP/1.1\r\nHost: x\r\n\r\n"),
+        send_once(b"GET fine HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
         RejectionReason.MALFORMED,
     ),
     Attack(
         "unknown expectation",
-        once(POST + b"Expect: a miracle\r\nContent-Length: 1\r\n\r\n"),
+        send_once(POST_HEAD + b"Expect: a miracle\r\nContent-Length: 1\r\n\r\n"),
         b"HTTP/1.1 417 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "proxying",
-        once(b"CONNECT x:443 HTTP/1.1\r\nHost: x:443\r\n\r\n"),
+        send_once(b"CONNECT x:443 HTTP/1.1\r\nHost: x:443\r\n\r\n"),
         b"HTTP/1.1 501 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "HTTP/2 by prior knowledge",
-        once(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
+        send_once(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
         b"HTTP/1.1 505 ",
         RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "websocket upgrade",
-        once(
+        send_once(
             b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: upgrade, close\r\nUpgrade: websocket\r\n"
             b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         ),
@@ -255,7 +265,7 @@ ATTACKS = [
     ),
     Attack(
         "h2c upgrade",
-        once(
+        send_once(
             b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings, close\r\n"
             b"Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\n\r\n"
         ),
@@ -270,47 +280,47 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
     attack: Attack, autojump_clock: MockClock
 ) -> None:
     httpd = HttpServerHarness()
-    answer = bytearray()
-    sent = 0
+    response = bytearray()
+    sent_bytes = 0
     async with trio.open_nursery() as nursery:
-        other = GoodClient(connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1))))
-        hostile = connect(httpd, nursery, PeerIdentity(address=("192.0.2.66", 1)))
+        good_client = GoodClient(connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1))))
+        attacker = connect(httpd, nursery, PeerIdentity(address=("192.0.2.66", 1)))
 
         async def read(*, task_status: trio.TaskStatus[None]) -> None:
             task_status.started()
-            answer.extend(await read_all(hostile))
+            response.extend(await read_all(attacker))
 
         await nursery.start(read)
-        for piece in attack.pieces():
+        for chunk in attack.pieces():
             try:
-                await hostile.send_all(piece)
+                await attacker.send_all(chunk)
             except trio.BrokenResourceError:
                 break
-            sent += len(piece)
+            sent_bytes += len(chunk)
             await trio.testing.wait_all_tasks_blocked()
-            await assert_prompt(other)
+            await assert_responds_promptly(good_client)
             await trio.sleep(attack.pause_s)
         else:
-            if attack.over_at:
-                await trio.sleep_until(attack.over_at - 0.5)
-                await assert_prompt(other)
+            if attack.closed_at:
+                await trio.sleep_until(attack.closed_at - 0.5)
+                await assert_responds_promptly(good_client)
             elif attack.kind is not None:
-                await hostile.send_eof()  # a client that disconnects on request
+                await attacker.send_eof()  # a client that disconnects on request
         await trio.testing.wait_all_tasks_blocked()
-        await assert_prompt(other)
-        await other.stream.aclose()
-        if attack.over_at:
-            await trio.sleep_until(attack.over_at + attack.pause_s)
+        await assert_responds_promptly(good_client)
+        await good_client.stream.aclose()
+        if attack.closed_at:
+            await trio.sleep_until(attack.closed_at + attack.pause_s)
         await trio.testing.wait_all_tasks_blocked()
         assert httpd.server.stats.open == 0
-    assert trio.current_time() <= attack.over_at + attack.pause_s
-    assert bytes(answer).startswith(attack.answer)
-    assert bool(answer) == bool(attack.answer)
+    assert trio.current_time() <= attack.closed_at + attack.pause_s
+    assert bytes(response).startswith(attack.response_prefix)
+    assert bool(response) == bool(attack.response_prefix)
     assert httpd.kinds == ([] if attack.kind is None else [attack.kind])
     assert httpd.errors == []
     assert httpd.server.stats.bodies_bytes == 0
     assert all(request.path == "/fine" for request in httpd.requests)
-    assert sent <= SMALL.linger_bytes_max + SMALL.body_bytes_max + 200_000
+    assert sent_bytes <= SMALL_LIMITS.linger_bytes_max + SMALL_LIMITS.body_bytes_max + 200_000
 
 
 @pytest.mark.parametrize("path", ["/flood", "/events"])
@@ -319,19 +329,19 @@ async def test_stalled_reader_is_disconnected_after_send_timeout(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        other = GoodClient(connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1))))
-        await assert_prompt(other)
+        good_client = GoodClient(connect(httpd, nursery, PeerIdentity(address=("192.0.2.7", 1))))
+        await assert_responds_promptly(good_client)
         # Nothing is sent on this pair that is not being read at the same moment.
-        ours, theirs = trio.testing.lockstep_stream_pair()
-        nursery.start_soon(httpd.server.serve_stream, theirs)
-        await ours.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path.encode())
-        await trio.sleep(SMALL.send_s - 1)
-        await assert_prompt(other)
+        client_end, server_end = trio.testing.lockstep_stream_pair()
+        nursery.start_soon(httpd.server.serve_stream, server_end)
+        await client_end.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path.encode())
+        await trio.sleep(SMALL_LIMITS.send_s - 1)
+        await assert_responds_promptly(good_client)
         assert httpd.server.stats.open == 2
         await trio.sleep(2)
         assert httpd.server.stats.open == 1
         assert httpd.kinds == [RejectionReason.SEND_TIMEOUT]
-        await other.stream.aclose()
+        await good_client.stream.aclose()
 
 
 @pytest.mark.parametrize("path", ["/flood", "/events"])
@@ -340,14 +350,14 @@ async def test_a_stalled_reader_does_not_hold_up_the_shutdown(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        ours, theirs = trio.testing.lockstep_stream_pair()
-        nursery.start_soon(httpd.server.serve_stream, theirs)
-        await ours.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path.encode())
-        await ours.receive_some()
+        client_end, server_end = trio.testing.lockstep_stream_pair()
+        nursery.start_soon(httpd.server.serve_stream, server_end)
+        await client_end.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path.encode())
+        await client_end.receive_some()
         await trio.testing.wait_all_tasks_blocked()
         httpd.server.shutdown()
-    assert trio.current_time() == SMALL.grace_s
-    assert httpd.cleaned == [path[1:]]
+    assert trio.current_time() == SMALL_LIMITS.grace_s
+    assert httpd.cleanups == [path[1:]]
     assert httpd.kinds == [RejectionReason.GRACE_ENDED]
 
 
@@ -355,19 +365,19 @@ async def test_a_buffer_full_of_tiny_chunks_does_not_hold_up_the_loop(
     autojump_clock: MockClock,
 ) -> None:
     httpd = HttpServerHarness()
-    turns = 0
+    loop_iterations = 0
 
-    async def take_turns() -> None:
-        nonlocal turns
+    async def count_iterations() -> None:
+        nonlocal loop_iterations
         while True:
             await trio.lowlevel.checkpoint()
-            turns += 1
+            loop_iterations += 1
 
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery)
         chunks = b"1\r\nx\r\n" * 5000 + b"0\r\n\r\n"
-        await stream.send_all(POST + b"Transfer-Encoding: chunked\r\n" + CLOSE + chunks)
-        nursery.start_soon(take_turns)
+        await stream.send_all(POST_HEAD + b"Transfer-Encoding: chunked\r\n" + CLOSE + chunks)
+        nursery.start_soon(count_iterations)
         assert (await read_all(stream)).endswith(b"x" * 5000)
         nursery.cancel_scope.cancel()
-    assert turns >= 5000
+    assert loop_iterations >= 5000

@@ -45,9 +45,9 @@ def test_path_segments_are_decoded_individually() -> None:
 def test_too_many_or_undecodable_parameters_return_400() -> None:
     assert ServerRequest("GET", "/", "a=1&a=2&b").parameters == {"a": "2", "b": ""}
     for query in ("a=%ff", "&".join("a=1" for _ in range(65))):
-        with pytest.raises(HttpError) as caught:
+        with pytest.raises(HttpError) as exc_info:
             _ = ServerRequest("GET", "/", query).parameters
-        assert caught.value.status == 400
+        assert exc_info.value.status == 400
 
 
 def test_request_repr_hides_secrets() -> None:
@@ -77,12 +77,14 @@ def test_invalid_or_reserved_response_header_is_rejected(
 
 
 @pytest.mark.parametrize(
-    "wrong",
+    "invalid_fields",
     [{"status": 100}, {"status": 600}, {"status": 204, "body": b"x"}, {"heartbeat": b":"}],
 )
-def test_invalid_response_status_or_heartbeat_is_rejected(wrong: dict[str, object]) -> None:
+def test_invalid_response_status_or_heartbeat_is_rejected(
+    invalid_fields: dict[str, object],
+) -> None:
     with pytest.raises(ValueError, match=r"status|heartbeat"):
-        Response(**wrong)  # type: ignore[arg-type]
+        Response(**invalid_fields)  # type: ignore[arg-type]
 
 
 def test_header_injection_in_content_type_is_rejected() -> None:
@@ -114,31 +116,31 @@ async def test_events_have_heartbeats() -> None:
 # --------------------------------------------------------------------------------------- routes
 
 
-async def _named(name: str, request: ServerRequest) -> Response:
+async def _name_response(name: str, request: ServerRequest) -> Response:
     return Response.text(200, name)
 
 
 @pytest.fixture
 def routes() -> Routes:
-    async def root(request: ServerRequest) -> Response:
-        return await _named("root", request)
+    async def handle_root(request: ServerRequest) -> Response:
+        return await _name_response("root", request)
 
-    async def post(request: ServerRequest) -> Response:
-        return await _named("post", request)
+    async def handle_post(request: ServerRequest) -> Response:
+        return await _name_response("post", request)
 
-    async def below(request: ServerRequest) -> Response:
-        return await _named("below", request)
+    async def handle_subpath(request: ServerRequest) -> Response:
+        return await _name_response("below", request)
 
-    async def deeper(request: ServerRequest) -> Response:
-        return await _named("deeper", request)
+    async def handle_nested_path(request: ServerRequest) -> Response:
+        return await _name_response("deeper", request)
 
     return Routes(
         {
-            ("GET", "/"): root,
-            ("GET", "/a"): root,
-            ("POST", "/a"): post,
-            ("GET", "/why/*"): below,
-            ("GET", "/why/not/*"): deeper,
+            ("GET", "/"): handle_root,
+            ("GET", "/a"): handle_root,
+            ("POST", "/a"): handle_post,
+            ("GET", "/why/*"): handle_subpath,
+            ("GET", "/why/not/*"): handle_nested_path,
         }
     )
 
@@ -164,18 +166,18 @@ async def test_request_is_routed_to_matching_handler(
 
 @pytest.mark.parametrize("path", ["/b", "/why", "/a/", "*", "//"])
 async def test_unknown_path_returns_404(routes: Routes, path: str) -> None:
-    with pytest.raises(HttpError) as caught:
+    with pytest.raises(HttpError) as exc_info:
         await routes(ServerRequest("GET", path))
-    assert caught.value.status == 404
+    assert exc_info.value.status == 404
 
 
 async def test_unsupported_method_returns_405_with_allow_header(routes: Routes) -> None:
-    with pytest.raises(HttpError) as caught:
+    with pytest.raises(HttpError) as exc_info:
         await routes(ServerRequest("DELETE", "/a"))
-    assert caught.value.status == 405
-    assert caught.value.headers == (("allow", "GET, HEAD, POST"),)
+    assert exc_info.value.status == 405
+    assert exc_info.value.headers == (("allow", "GET, HEAD, POST"),)
 
 
 def test_a_route_begins_with_a_slash() -> None:
     with pytest.raises(ValueError, match="slash"):
-        Routes({("GET", "a"): lambda request: _named("a", request)})
+        Routes({("GET", "a"): lambda request: _name_response("a", request)})

@@ -8,7 +8,7 @@ from dnslb.errors import ConfigError
 from dnslb.net.http.proxy import proxy_for
 
 PROXY = "http://proxy.example.org:3128"
-IN_CONTAINERS = "localhost,127.0.0.1,10.0.0.0/8,fd00::/8,.svc,.cluster.local"
+CONTAINER_NO_PROXY = "localhost,127.0.0.1,10.0.0.0/8,fd00::/8,.svc,.cluster.local"
 
 
 @pytest.fixture(autouse=True)
@@ -22,12 +22,12 @@ def environment(monkeypatch: pytest.MonkeyPatch) -> None:
     ("no_proxy", "host", "is_direct"),
     [
         ("", "a.example.org", False),
-        (IN_CONTAINERS, "a.example.org", False),
-        (IN_CONTAINERS, "10.2.3.4", True),
-        (IN_CONTAINERS, "11.2.3.4", False),
-        (IN_CONTAINERS, "[fd12::1]", True),
-        (IN_CONTAINERS, "[2001:db8::1]", False),
-        (IN_CONTAINERS, "hooks.dns.svc", True),
+        (CONTAINER_NO_PROXY, "a.example.org", False),
+        (CONTAINER_NO_PROXY, "10.2.3.4", True),
+        (CONTAINER_NO_PROXY, "11.2.3.4", False),
+        (CONTAINER_NO_PROXY, "[fd12::1]", True),
+        (CONTAINER_NO_PROXY, "[2001:db8::1]", False),
+        (CONTAINER_NO_PROXY, "hooks.dns.svc", True),
         ("example.org", "example.org", True),
         ("example.org", "a.example.org", True),
         ("example.org", "anexample.org", False),
@@ -92,6 +92,6 @@ def test_proxy_variable_is_selected_by_url_scheme(
 )
 def test_invalid_proxy_error_omits_password(monkeypatch: pytest.MonkeyPatch, value: str) -> None:
     monkeypatch.setenv("ALL_PROXY", value)
-    with pytest.raises(ConfigError, match="ALL_PROXY: expected a URL") as caught:
+    with pytest.raises(ConfigError, match="ALL_PROXY: expected a URL") as exc_info:
         proxy_for("https://a.example.org")
-    assert "s3cret" not in str(caught.value)
+    assert "s3cret" not in str(exc_info.value)

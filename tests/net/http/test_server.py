@@ -13,18 +13,18 @@ from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from tests.net.raw_clients import (
     GET,
-    SMALL,
+    SMALL_LIMITS,
     GoodClient,
     HttpServerHarness,
-    assert_prompt,
+    assert_responds_promptly,
     connect,
     read_all,
 )
 
-STUCK = b"GET /stuck HTTP/1.1\r\nHost: x\r\n\r\n"
+STUCK_REQUEST = b"GET /stuck HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
-def at(host: str) -> PeerIdentity:
+def peer_at(host: str) -> PeerIdentity:
     return PeerIdentity(address=(host, 50_000))
 
 
@@ -36,16 +36,16 @@ async def test_connection_flood_from_one_peer_does_not_evict_another(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        other = GoodClient(connect(httpd, nursery, at("192.0.2.7")))
-        await assert_prompt(other)
-        crowd = [connect(httpd, nursery, at("192.0.2.66")) for _ in range(100)]
+        good_client = GoodClient(connect(httpd, nursery, peer_at("192.0.2.7")))
+        await assert_responds_promptly(good_client)
+        flood_streams = [connect(httpd, nursery, peer_at("192.0.2.66")) for _ in range(100)]
         await wait_all_tasks_blocked()
-        assert httpd.server.stats.open == 1 + SMALL.connections_per_peer_max
+        assert httpd.server.stats.open == 1 + SMALL_LIMITS.connections_per_peer_max
         assert httpd.kinds == [RejectionReason.EVICTED] * 90
-        await assert_prompt(other)
-        assert await read_all(crowd[0]) == b""  # the longest idle had to go
-        newcomer = GoodClient(connect(httpd, nursery, at("192.0.2.8")))
-        await assert_prompt(newcomer)
+        await assert_responds_promptly(good_client)
+        assert await read_all(flood_streams[0]) == b""  # the longest idle had to go
+        newcomer = GoodClient(connect(httpd, nursery, peer_at("192.0.2.8")))
+        await assert_responds_promptly(newcomer)
         httpd.server.shutdown()
 
 
@@ -54,16 +54,18 @@ async def test_full_server_evicts_from_peer_with_most_connections(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        few = [GoodClient(connect(httpd, nursery, at(f"192.0.2.{n}"))) for n in range(12)]
-        for client in few:
-            await assert_prompt(client)
+        light_clients = [
+            GoodClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in range(12)
+        ]
+        for client in light_clients:
+            await assert_responds_promptly(client)
         for _ in range(8):
-            connect(httpd, nursery, at("192.0.2.66"))
+            connect(httpd, nursery, peer_at("192.0.2.66"))
         await wait_all_tasks_blocked()
-        assert httpd.server.stats.open == SMALL.connections_max
-        newcomers = [GoodClient(connect(httpd, nursery, at(f"192.0.2.{n}"))) for n in (80, 81)]
-        for client in newcomers + few:
-            await assert_prompt(client)
+        assert httpd.server.stats.open == SMALL_LIMITS.connections_max
+        newcomers = [GoodClient(connect(httpd, nursery, peer_at(f"192.0.2.{n}"))) for n in (80, 81)]
+        for client in newcomers + light_clients:
+            await assert_responds_promptly(client)
         assert [str(peer) for _kind, peer, _ in httpd.refusals] == ["192.0.2.66:50000"] * 2
         httpd.server.shutdown()
 
@@ -71,17 +73,17 @@ async def test_full_server_evicts_from_peer_with_most_connections(
 async def test_requests_under_way_are_never_evicted(autojump_clock: MockClock) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        for _ in range(SMALL.connections_per_peer_max):
-            await connect(httpd, nursery, at("192.0.2.66")).send_all(STUCK)
+        for _ in range(SMALL_LIMITS.connections_per_peer_max):
+            await connect(httpd, nursery, peer_at("192.0.2.66")).send_all(STUCK_REQUEST)
         await wait_all_tasks_blocked()
-        refused = connect(httpd, nursery, at("192.0.2.66"))
-        assert (await read_all(refused)).startswith(b"HTTP/1.1 503 ")
+        refused_stream = connect(httpd, nursery, peer_at("192.0.2.66"))
+        assert (await read_all(refused_stream)).startswith(b"HTTP/1.1 503 ")
         assert httpd.kinds == [RejectionReason.PEER_CONNECTIONS]
-        for n in range(SMALL.connections_max - SMALL.connections_per_peer_max):
-            await connect(httpd, nursery, at(f"192.0.2.{n}")).send_all(STUCK)
+        for n in range(SMALL_LIMITS.connections_max - SMALL_LIMITS.connections_per_peer_max):
+            await connect(httpd, nursery, peer_at(f"192.0.2.{n}")).send_all(STUCK_REQUEST)
         await wait_all_tasks_blocked()
-        refused = connect(httpd, nursery, at("192.0.2.200"))
-        assert (await read_all(refused)).startswith(b"HTTP/1.1 503 ")
+        refused_stream = connect(httpd, nursery, peer_at("192.0.2.200"))
+        assert (await read_all(refused_stream)).startswith(b"HTTP/1.1 503 ")
         assert httpd.kinds[1:] == [RejectionReason.CONNECTIONS]
         nursery.cancel_scope.cancel()
 
@@ -89,41 +91,43 @@ async def test_requests_under_way_are_never_evicted(autojump_clock: MockClock) -
 async def test_unix_connection_limit_applies_per_user(autojump_clock: MockClock) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        for pid in range(SMALL.connections_per_peer_max + 3):
+        for pid in range(SMALL_LIMITS.connections_per_peer_max + 3):
             connect(httpd, nursery, PeerIdentity(credentials=UnixCredentials(pid, 1000, 1000)))
         await wait_all_tasks_blocked()
-        assert httpd.server.stats.open == SMALL.connections_per_peer_max
-        await assert_prompt(
+        assert httpd.server.stats.open == SMALL_LIMITS.connections_per_peer_max
+        await assert_responds_promptly(
             GoodClient(connect(httpd, nursery, PeerIdentity(credentials=UnixCredentials(5, 0, 0))))
         )
         httpd.server.shutdown()
 
 
 async def test_throttled_peer_gets_429_with_retry_after(autojump_clock: MockClock) -> None:
-    asked: list[PeerIdentity] = []
+    checked_peers: list[PeerIdentity] = []
 
     def throttle(peer: PeerIdentity) -> float:
-        asked.append(peer)
-        return 0.0 if len(asked) < 3 else 1.2
+        checked_peers.append(peer)
+        return 0.0 if len(checked_peers) < 3 else 1.2
 
     async def handle(request: ServerRequest) -> Response:
         return Response(204)
 
     httpd = HttpServerHarness()
-    httpd.server = HttpServer(handle, limits=SMALL, on_error=httpd.errors.append, throttle=throttle)
+    httpd.server = HttpServer(
+        handle, limits=SMALL_LIMITS, on_error=httpd.errors.append, throttle=throttle
+    )
     async with trio.open_nursery() as nursery:
-        stream = connect(httpd, nursery, at("192.0.2.1"))
+        stream = connect(httpd, nursery, peer_at("192.0.2.1"))
         for _ in range(2):
             await stream.send_all(GET)
             assert await stream.receive_some() == (
                 b"HTTP/1.1 204 No Content\r\ncontent-type: application/json\r\n\r\n"
             )
         await stream.send_all(GET)
-        answer = await stream.receive_some()
-        assert answer.startswith(b"HTTP/1.1 429 ")
-        assert b"\r\nretry-after: 2\r\n" in answer
+        response = await stream.receive_some()
+        assert response.startswith(b"HTTP/1.1 429 ")
+        assert b"\r\nretry-after: 2\r\n" in response
         httpd.server.shutdown()
-    assert asked == [at("192.0.2.1")] * 3
+    assert checked_peers == [peer_at("192.0.2.1")] * 3
 
 
 # ------------------------------------------------------------------------------------- the end
@@ -132,11 +136,11 @@ async def test_throttled_peer_gets_429_with_retry_after(autojump_clock: MockCloc
 async def test_shutdown_closes_idle_connections_immediately(autojump_clock: MockClock) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        silent, kept = connect(httpd, nursery), connect(httpd, nursery)
-        await assert_prompt(GoodClient(kept))
+        idle_stream, keepalive_stream = connect(httpd, nursery), connect(httpd, nursery)
+        await assert_responds_promptly(GoodClient(keepalive_stream))
         await wait_all_tasks_blocked()
         httpd.server.shutdown()
-        assert (await read_all(silent), await read_all(kept)) == (b"", b"")
+        assert (await read_all(idle_stream), await read_all(keepalive_stream)) == (b"", b"")
     assert trio.current_time() == 0
     assert httpd.kinds == []
 
@@ -145,14 +149,14 @@ async def test_request_in_flight_is_completed_at_shutdown(autojump_clock: MockCl
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery)
-        slow = b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n"
-        await stream.send_all(slow + slow)
+        slow_request = b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n"
+        await stream.send_all(slow_request + slow_request)
         await wait_all_tasks_blocked()
         httpd.server.shutdown()
-        answer = await read_all(stream)
-    assert answer.count(b"HTTP/1.1 200 OK") == 1  # the second was not begun
-    assert b"\r\nconnection: close\r\n" in answer
-    assert answer.endswith(b"slow\n")
+        response = await read_all(stream)
+    assert response.count(b"HTTP/1.1 200 OK") == 1  # the second was not begun
+    assert b"\r\nconnection: close\r\n" in response
+    assert response.endswith(b"slow\n")
     assert trio.current_time() == 3
 
 
@@ -162,15 +166,15 @@ async def test_shutdown_aborts_requests_that_exceed_grace_period(
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery)
-        await stream.send_all(STUCK)
-        half = connect(httpd, nursery)
-        await half.send_all(b"GET /fine HT")
+        await stream.send_all(STUCK_REQUEST)
+        partial_stream = connect(httpd, nursery)
+        await partial_stream.send_all(b"GET /fine HT")
         await wait_all_tasks_blocked()
         httpd.server.shutdown()
         httpd.server.shutdown()
         assert await read_all(stream) == b""
-        assert await read_all(half) == b""
-    assert trio.current_time() == SMALL.grace_s
+        assert await read_all(partial_stream) == b""
+    assert trio.current_time() == SMALL_LIMITS.grace_s
     assert httpd.kinds == [RejectionReason.GRACE_ENDED] * 2
 
 
@@ -198,14 +202,14 @@ class _Listener(trio.abc.Listener[trio.abc.Stream]):
     """Hands out memory streams."""
 
     def __init__(self) -> None:
-        self.closed = False
-        self.give, self._take = trio.open_memory_channel[trio.abc.Stream](10)
+        self.is_closed = False
+        self.send_channel, self._receive_channel = trio.open_memory_channel[trio.abc.Stream](10)
 
     async def accept(self) -> trio.abc.Stream:
-        return await self._take.receive()
+        return await self._receive_channel.receive()
 
     async def aclose(self) -> None:
-        self.closed = True
+        self.is_closed = True
         await trio.lowlevel.checkpoint()
 
 
@@ -214,16 +218,16 @@ async def test_serves_its_listeners_until_the_shutdown(autojump_clock: MockClock
     async with trio.open_nursery() as nursery:
         await nursery.start(httpd.server.serve, listeners)
         for listener in listeners:
-            ours, theirs = trio.testing.memory_stream_pair()
-            await listener.give.send(theirs)
-            await assert_prompt(GoodClient(ours))
-        ours, theirs = trio.testing.memory_stream_pair()
-        await listeners[0].give.send(theirs)
-        await ours.send_all(b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
+            client_end, server_end = trio.testing.memory_stream_pair()
+            await listener.send_channel.send(server_end)
+            await assert_responds_promptly(GoodClient(client_end))
+        client_end, server_end = trio.testing.memory_stream_pair()
+        await listeners[0].send_channel.send(server_end)
+        await client_end.send_all(b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
         await trio.sleep(1)
         httpd.server.shutdown()
-        assert (await read_all(ours)).endswith(b"slow\n")
-    assert [listener.closed for listener in listeners] == [True, True]
+        assert (await read_all(client_end)).endswith(b"slow\n")
+    assert [listener.is_closed for listener in listeners] == [True, True]
     assert trio.current_time() == 3
 
 
@@ -232,15 +236,15 @@ async def test_cancellation_stops_server_immediately(autojump_clock: MockClock) 
     async with trio.open_nursery() as nursery:
         listener = _Listener()
         await nursery.start(httpd.server.serve, [listener])
-        for request in (b"", STUCK, b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n"):
-            ours, theirs = trio.testing.memory_stream_pair()
-            await listener.give.send(theirs)
-            await ours.send_all(request)
+        for request in (b"", STUCK_REQUEST, b"GET /events HTTP/1.1\r\nHost: x\r\n\r\n"):
+            client_end, server_end = trio.testing.memory_stream_pair()
+            await listener.send_channel.send(server_end)
+            await client_end.send_all(request)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert trio.current_time() == 0
-    assert listener.closed
-    assert (httpd.server.stats.open, httpd.cleaned) == (0, ["events"])
+    assert listener.is_closed
+    assert (httpd.server.stats.open, httpd.cleanups) == (0, ["events"])
 
 
 # ----------------------------------------------------------------------- interruption, anywhere
@@ -251,16 +255,16 @@ EXCHANGE = (
 )
 
 
-async def _exchange_until(httpd: HttpServerHarness, cut: int, then: str) -> None:
-    """Sends ``cut`` bytes, one by one, lets the server see each; then something happens."""
+async def _exchange_until(httpd: HttpServerHarness, byte_count: int, interruption: str) -> None:
+    """Sends ``byte_count`` bytes, one by one, lets the server see each; then something happens."""
     async with trio.open_nursery() as nursery:
-        other = GoodClient(connect(httpd, nursery, at("192.0.2.7")))
-        await assert_prompt(other)
-        stream = connect(httpd, nursery, at("192.0.2.66"))
-        for n in range(cut):
+        good_client = GoodClient(connect(httpd, nursery, peer_at("192.0.2.7")))
+        await assert_responds_promptly(good_client)
+        stream = connect(httpd, nursery, peer_at("192.0.2.66"))
+        for n in range(byte_count):
             await stream.send_all(EXCHANGE[n : n + 1])
             await wait_all_tasks_blocked()
-        match then:
+        match interruption:
             case "closes":
                 await stream.aclose()
             case "half-closes":
@@ -273,24 +277,26 @@ async def _exchange_until(httpd: HttpServerHarness, cut: int, then: str) -> None
             case "cancelled":
                 nursery.cancel_scope.cancel()
         await wait_all_tasks_blocked()
-        if then not in {"shutdown", "cancelled"}:
-            await assert_prompt(other)
+        if interruption not in {"shutdown", "cancelled"}:
+            await assert_responds_promptly(good_client)
             httpd.server.shutdown()
 
 
-@pytest.mark.parametrize("then", ["closes", "half-closes", "resets", "shutdown", "cancelled"])
+@pytest.mark.parametrize(
+    "interruption", ["closes", "half-closes", "resets", "shutdown", "cancelled"]
+)
 async def test_interruption_after_any_request_byte_leaks_nothing(
-    then: str, autojump_clock: MockClock
+    interruption: str, autojump_clock: MockClock
 ) -> None:
-    for cut in range(len(EXCHANGE) + 1):
+    for byte_count in range(len(EXCHANGE) + 1):
         httpd = HttpServerHarness()
         began_at = trio.current_time()
-        await _exchange_until(httpd, cut, then)
+        await _exchange_until(httpd, byte_count, interruption)
         assert httpd.errors == []
         assert httpd.server.stats.open == 0
         assert httpd.server.stats.bodies_bytes == 0
         assert set(httpd.kinds) <= {RejectionReason.DISCONNECTED, RejectionReason.GRACE_ENDED}
-        assert trio.current_time() - began_at <= SMALL.grace_s
+        assert trio.current_time() - began_at <= SMALL_LIMITS.grace_s
 
 
 async def test_interruption_at_any_point_of_response_leaks_nothing(
@@ -298,16 +304,16 @@ async def test_interruption_at_any_point_of_response_leaks_nothing(
 ) -> None:
     # The reader takes a piece at a time from a pair that buffers nothing, then leaves.
     for path in (b"/echo", b"/three", b"/flood", b"/events"):
-        for pieces in range(4):
+        for chunk_count in range(4):
             httpd = HttpServerHarness()
             async with trio.open_nursery() as nursery:
-                ours, theirs = trio.testing.lockstep_stream_pair()
-                nursery.start_soon(httpd.server.serve_stream, theirs)
-                await ours.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path)
-                for _ in range(pieces):
+                client_end, server_end = trio.testing.lockstep_stream_pair()
+                nursery.start_soon(httpd.server.serve_stream, server_end)
+                await client_end.send_all(b"GET %s HTTP/1.1\r\nHost: x\r\n\r\n" % path)
+                for _ in range(chunk_count):
                     with trio.move_on_after(1):
-                        await ours.receive_some(8)
-                await ours.aclose()
+                        await client_end.receive_some(8)
+                await client_end.aclose()
                 await wait_all_tasks_blocked()
                 assert httpd.server.stats.open == 0
             assert httpd.errors == []
@@ -329,7 +335,7 @@ async def test_error_in_handler_nursery_during_cancellation_is_reported(
         raise AssertionError("unreachable")
 
     httpd = HttpServerHarness()
-    httpd.server = HttpServer(handle, limits=SMALL, on_error=httpd.errors.append)
+    httpd.server = HttpServer(handle, limits=SMALL_LIMITS, on_error=httpd.errors.append)
     async with trio.open_nursery() as nursery:
         stream = connect(httpd, nursery)
         await stream.send_all(GET)
@@ -351,6 +357,6 @@ async def test_zero_body_limit_allows_only_requests_without_body(autojump_clock:
     httpd = HttpServerHarness(HttpLimits(body_bytes_max=0))
     async with trio.open_nursery() as nursery:
         client = GoodClient(connect(httpd, nursery))
-        assert (await client.ask("/fine"))[0] == 200
-        assert (await client.ask("/echo", b"x"))[0] == 413
+        assert (await client.request("/fine"))[0] == 200
+        assert (await client.request("/echo", b"x"))[0] == 413
         httpd.server.shutdown()

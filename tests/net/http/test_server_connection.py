@@ -14,10 +14,10 @@ from tests.net.raw_clients import (
     GET_CLOSE,
     GoodClient,
     HttpServerHarness,
-    ask,
-    assert_prompt,
+    assert_responds_promptly,
     connect,
     read_all,
+    send_request,
 )
 
 
@@ -43,7 +43,7 @@ async def test_handler_receives_method_path_parameters_headers_body_and_peer(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     peer = PeerIdentity(address=("192.0.2.1", 5))
-    await ask(
+    await send_request(
         httpd,
         nursery,
         b"POST /echo?a=1&b=%20&a=2 HTTP/1.1\r\nHost: x\r\nX-Agent-Name: a\r\nx-agent-name: b\r\n"
@@ -60,48 +60,50 @@ async def test_handler_receives_method_path_parameters_headers_body_and_peer(
 async def test_pipelined_requests_are_served_in_order(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    echo = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n"
-    answer = await ask(httpd, nursery, echo + b"one" + echo + b"two" + GET_CLOSE)
-    assert answer.count(b"HTTP/1.1 200 OK") == 3
-    assert answer.index(b"one") < answer.index(b"two") < answer.index(b"fine")
+    echo_head = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n"
+    response = await send_request(
+        httpd, nursery, echo_head + b"one" + echo_head + b"two" + GET_CLOSE
+    )
+    assert response.count(b"HTTP/1.1 200 OK") == 3
+    assert response.index(b"one") < response.index(b"two") < response.index(b"fine")
     assert httpd.kinds == []
 
 
 async def test_http_1_0_closes_after_the_response(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    answer = await ask(httpd, nursery, b"GET /fine HTTP/1.0\r\n\r\n")
-    assert answer.startswith(b"HTTP/1.1 200 OK")
-    assert answer.endswith(b"\r\n\r\nfine\n")
+    response = await send_request(httpd, nursery, b"GET /fine HTTP/1.0\r\n\r\n")
+    assert response.startswith(b"HTTP/1.1 200 OK")
+    assert response.endswith(b"\r\n\r\nfine\n")
 
 
 async def test_a_stream_to_http_1_0_is_not_chunked(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    answer = await ask(httpd, nursery, b"GET /three HTTP/1.0\r\n\r\n")
-    assert answer.endswith(b"\r\n\r\none two three")
-    assert b"chunked" not in answer
+    response = await send_request(httpd, nursery, b"GET /three HTTP/1.0\r\n\r\n")
+    assert response.endswith(b"\r\n\r\none two three")
+    assert b"chunked" not in response
 
 
 async def test_streamed_response_is_chunked_and_terminated(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    answer = await ask(httpd, nursery, b"GET /three HTTP/1.1\r\nHost: x\r\n\r\n")
-    assert b"Transfer-Encoding: chunked" in answer
-    assert answer.endswith(b"\r\n\r\n4\r\none \r\n4\r\ntwo \r\n5\r\nthree\r\n0\r\n\r\n")
+    response = await send_request(httpd, nursery, b"GET /three HTTP/1.1\r\nHost: x\r\n\r\n")
+    assert b"Transfer-Encoding: chunked" in response
+    assert response.endswith(b"\r\n\r\n4\r\none \r\n4\r\ntwo \r\n5\r\nthree\r\n0\r\n\r\n")
 
 
 @pytest.mark.parametrize("path", [b"/fine", b"/three", b"/events", b"/raises", b"/nowhere"])
 async def test_head_has_no_body(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock, path: bytes
 ) -> None:
-    answer = await ask(
+    response = await send_request(
         httpd, nursery, b"HEAD %s HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n" % path
     )
-    assert answer.endswith(b"\r\n\r\n")
-    assert answer.count(b"\r\n\r\n") == 1
+    assert response.endswith(b"\r\n\r\n")
+    assert response.count(b"\r\n\r\n") == 1
     if path == b"/fine":
-        assert b"content-length: 5" in answer
+        assert b"content-length: 5" in response
 
 
 async def test_expect_100_continue_gets_interim_response(
@@ -133,53 +135,55 @@ async def test_previously_received_bytes_are_part_of_the_request(
     stream = connect(httpd, nursery, received=GET_CLOSE[:7])
     await stream.send_all(GET_CLOSE[7:])
     assert (await read_all(stream)).endswith(b"fine\n")
-    whole = connect(httpd, nursery, received=GET_CLOSE)
-    assert (await read_all(whole)).endswith(b"fine\n")
+    prefilled_stream = connect(httpd, nursery, received=GET_CLOSE)
+    assert (await read_all(prefilled_stream)).endswith(b"fine\n")
 
 
 async def test_handler_error_response_keeps_connection_alive(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     client = GoodClient(connect(httpd, nursery))
-    assert await client.ask("/forbidden") == (403, b"Not for you.\n")
-    await assert_prompt(client)
+    assert await client.request("/forbidden") == (403, b"Not for you.\n")
+    await assert_responds_promptly(client)
 
 
 async def test_handler_exception_returns_500_and_keeps_connection_alive(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     client = GoodClient(connect(httpd, nursery))
-    status, text = await client.ask("/raises")
+    status, text = await client.request("/raises")
     assert status == 500
     assert b"boom" not in text
-    await assert_prompt(client)
+    await assert_responds_promptly(client)
     (error,) = httpd.errors
     assert str(error) == "boom in a handler"
     assert error.__notes__ == ["while handling GET /raises for an unnamed peer"]
-    assert httpd.server.stats.refused[RejectionReason.HANDLER_FAILED] == 1
+    assert httpd.server.stats.rejections[RejectionReason.HANDLER_FAILED] == 1
 
 
 async def test_handler_timeout_returns_503(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     client = GoodClient(connect(httpd, nursery))
-    status, text = await client.ask("/stuck")
+    status, text = await client.request("/stuck")
     assert (status, trio.current_time()) == (503, httpd.limits.handler_s)
     assert b"may have taken effect" in text
     assert httpd.kinds == [RejectionReason.HANDLER_TIMEOUT]
-    await assert_prompt(client)
+    await assert_responds_promptly(client)
 
 
 async def test_exception_in_stream_aborts_only_that_connection(
     httpd: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    other = GoodClient(connect(httpd, nursery))
-    answer = await ask(httpd, nursery, b"GET /raises-in-stream HTTP/1.1\r\nHost: x\r\n\r\n")
-    assert answer.endswith(b"\r\n\r\n3\r\none\r\n")  # no final chunk: the client sees the cut
+    good_client = GoodClient(connect(httpd, nursery))
+    response = await send_request(
+        httpd, nursery, b"GET /raises-in-stream HTTP/1.1\r\nHost: x\r\n\r\n"
+    )
+    assert response.endswith(b"\r\n\r\n3\r\none\r\n")  # no final chunk: the client sees the cut
     assert [str(error) for error in httpd.errors] == ["boom in a stream"]
     assert httpd.kinds == []
-    assert httpd.server.stats.refused[RejectionReason.STREAM_FAILED] == 1
-    await assert_prompt(other)
+    assert httpd.server.stats.rejections[RejectionReason.STREAM_FAILED] == 1
+    await assert_responds_promptly(good_client)
 
 
 async def test_idle_stream_sends_heartbeats(
@@ -205,7 +209,7 @@ async def test_client_disconnect_releases_stream_immediately(
     await trio.testing.wait_all_tasks_blocked()
     await stream.aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert httpd.cleaned == ["events"]
+    assert httpd.cleanups == ["events"]
     assert httpd.server.stats.open == 0
     assert (trio.current_time(), httpd.errors, httpd.kinds) == (0, [], [])
 
@@ -255,9 +259,9 @@ async def test_exceeding_total_body_size_limit_returns_503(
             head + b"x" * 10_000
         )
     await trio.testing.wait_all_tasks_blocked()
-    answer = await ask(httpd, nursery, head + b"x")
-    assert answer.startswith(b"HTTP/1.1 503 ")
-    assert b"retry-after: 1\r\n" in answer
+    response = await send_request(httpd, nursery, head + b"x")
+    assert response.startswith(b"HTTP/1.1 503 ")
+    assert b"retry-after: 1\r\n" in response
     assert httpd.kinds[0] is RejectionReason.BODIES_SIZE
-    await assert_prompt(GoodClient(connect(httpd, nursery)))
+    await assert_responds_promptly(GoodClient(connect(httpd, nursery)))
     nursery.cancel_scope.cancel()

@@ -23,8 +23,8 @@ from tests.net.certificates import Authority
 from tests.net.raw_clients import (
     GET_CLOSE,
     HOST,
-    PATIENT,
-    SMALL,
+    LONG_TIMEOUT_LIMITS,
+    SMALL_LIMITS,
     GoodClient,
     HttpServerHarness,
     connect,
@@ -75,20 +75,20 @@ async def tls_stream(port: int, context: ssl.SSLContext) -> trio.SSLStream[trio.
 
 async def read_to_end(stream: trio.abc.ReceiveStream) -> bytes:
     """Like `read_all`; a reset is an end too."""
-    found = bytearray()
+    buffer = bytearray()
     try:
         async for data in stream:
-            found += data
+            buffer += data
     except trio.BrokenResourceError:
         pass
-    return bytes(found)
+    return bytes(buffer)
 
 
 async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> None:
-    httpd, path = HttpServerHarness(PATIENT), tmp_path / "a.sock"
+    httpd, path = HttpServerHarness(LONG_TIMEOUT_LIMITS), tmp_path / "a.sock"
     async with serving(httpd, [await open_unix(path)]):
         stream = await trio.open_unix_socket(str(path))
-        assert await GoodClient(stream).ask("/echo", b"hi") == (200, b"hi")
+        assert await GoodClient(stream).request("/echo", b"hi") == (200, b"hi")
         await stream.aclose()
     (request,) = httpd.requests
     assert request.peer.credentials is not None
@@ -98,13 +98,13 @@ async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> N
 
 async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: Path) -> None:
     # Closing with unread bytes would reset the connection, on TCP and unix sockets alike.
-    httpd = HttpServerHarness(PATIENT)
-    unix = await open_unix(tmp_path / "a.sock")
-    (tcp,) = await open_tcp(0)
-    async with serving(httpd, [unix, tcp]):
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
+    unix_listener = await open_unix(tmp_path / "a.sock")
+    (tcp_listener,) = await open_tcp(0)
+    async with serving(httpd, [unix_listener, tcp_listener]):
         for stream in (
             await trio.open_unix_socket(str(tmp_path / "a.sock")),
-            await trio.open_tcp_stream("127.0.0.1", bound_port(tcp)),
+            await trio.open_tcp_stream("127.0.0.1", bound_port(tcp_listener)),
         ):
             await stream.send_all(
                 b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 90000\r\n\r\n" + b"x" * 90000
@@ -118,13 +118,13 @@ async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: P
 async def test_tls_request_carries_client_certificate_names(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
-    httpd = HttpServerHarness(PATIENT)
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with serving_tls(httpd, server_files) as port:
         stream = await tls_stream(port, agent_context)
         assert stream.selected_alpn_protocol() == "http/1.1"
         client = GoodClient(stream)
-        assert await client.ask("/echo", b"x" * 9000) == (200, b"x" * 9000)
-        assert await client.ask("/fine") == (200, b"fine\n")
+        assert await client.request("/echo", b"x" * 9000) == (200, b"x" * 9000)
+        assert await client.request("/fine") == (200, b"fine\n")
         await stream.aclose()
     peer = httpd.requests[0].peer
     assert peer.certificate is not None
@@ -136,7 +136,7 @@ async def test_tls_request_carries_client_certificate_names(
 async def test_tls_connection_ends_with_close_notify(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
-    httpd = HttpServerHarness(PATIENT)
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with serving_tls(httpd, server_files) as port:
         stream = await tls_stream(port, agent_context)  # not https_compatible: a cut raises
         await stream.send_all(GET_CLOSE)
@@ -144,22 +144,24 @@ async def test_tls_connection_ends_with_close_notify(
         await stream.aclose()
 
 
-@pytest.mark.parametrize("first", [b"junkjunkjunkjunk", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"])
+@pytest.mark.parametrize(
+    "first_bytes", [b"junkjunkjunkjunk", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"]
+)
 async def test_garbage_instead_of_tls_handshake_closes_connection(
-    server_files: TlsFiles, agent_context: ssl.SSLContext, first: bytes
+    server_files: TlsFiles, agent_context: ssl.SSLContext, first_bytes: bytes
 ) -> None:
-    httpd = HttpServerHarness(PATIENT)
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with serving_tls(httpd, server_files) as port:
         for _ in range(20):
-            junk = await trio.open_tcp_stream("127.0.0.1", port)
-            await junk.send_all(first)
-            await junk.send_eof()
-            assert await read_to_end(junk) == b""
-            await junk.aclose()
-        good = await tls_stream(port, agent_context)
-        assert await GoodClient(good).ask() == (200, b"fine\n")
+            junk_stream = await trio.open_tcp_stream("127.0.0.1", port)
+            await junk_stream.send_all(first_bytes)
+            await junk_stream.send_eof()
+            assert await read_to_end(junk_stream) == b""
+            await junk_stream.aclose()
+        valid_stream = await tls_stream(port, agent_context)
+        assert await GoodClient(valid_stream).request() == (200, b"fine\n")
         assert httpd.server.stats.open == 1
-        await good.aclose()
+        await valid_stream.aclose()
     assert httpd.kinds == [RejectionReason.HANDSHAKE_FAILED] * 20
     assert httpd.errors == []
 
@@ -167,18 +169,18 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
 async def test_client_without_valid_certificate_is_disconnected(
     server_files: TlsFiles, agent_context: ssl.SSLContext, tmp_path: Path
 ) -> None:
-    httpd = HttpServerHarness(PATIENT)
-    foreign = Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org")
-    anonymous = client_context(TlsFiles(ca=server_files.ca))
-    wrong_ca = client_context(TlsFiles(server_files.ca, foreign.cert, foreign.key))
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
+    foreign_files = Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org")
+    anonymous_context = client_context(TlsFiles(ca=server_files.ca))
+    wrong_ca = client_context(TlsFiles(server_files.ca, foreign_files.cert, foreign_files.key))
     async with serving_tls(httpd, server_files) as port:
-        for context in (anonymous, wrong_ca):
+        for context in (anonymous_context, wrong_ca):
             stream = await tls_stream(port, context)  # TLS 1.3: this succeeds
             assert await read_to_end(stream) == b""
             await trio.aclose_forcefully(stream)
-        good = await tls_stream(port, agent_context)
-        assert await GoodClient(good).ask() == (200, b"fine\n")
-        await good.aclose()
+        valid_stream = await tls_stream(port, agent_context)
+        assert await GoodClient(valid_stream).request() == (200, b"fine\n")
+        await valid_stream.aclose()
     assert [(kind, sentence) for kind, _peer, sentence in httpd.refusals] == [
         (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
@@ -192,13 +194,13 @@ async def test_client_without_valid_certificate_is_disconnected(
 async def test_many_idle_connections_do_not_block_valid_client(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
-    httpd = HttpServerHarness(PATIENT)
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with serving_tls(httpd, server_files) as port:
-        crowd = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(100)]
-        good = await tls_stream(port, agent_context)
-        assert await GoodClient(good).ask() == (200, b"fine\n")
-        await good.aclose()
-        for stream in crowd:
+        idle_streams = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(100)]
+        valid_stream = await tls_stream(port, agent_context)
+        assert await GoodClient(valid_stream).request() == (200, b"fine\n")
+        await valid_stream.aclose()
+        for stream in idle_streams:
             await stream.aclose()
     assert set(httpd.kinds) <= {RejectionReason.EVICTED, RejectionReason.HANDSHAKE_FAILED}
     assert httpd.kinds.count(RejectionReason.EVICTED) >= 90
@@ -209,13 +211,13 @@ async def test_tls_client_that_sends_nothing_times_out(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        ours, theirs = trio.testing.memory_stream_pair()
-        stream = trio.SSLStream(theirs, server_context(server_files), server_side=True)
+        client_end, server_end = trio.testing.memory_stream_pair()
+        stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
         nursery.start_soon(httpd.server.serve_stream, stream)
-        other = GoodClient(connect(httpd, nursery))
-        assert (await other.ask(), trio.current_time()) == ((200, b"fine\n"), 0)
-        assert await read_all(ours) == b""
-        assert trio.current_time() == SMALL.handshake_s
+        good_client = GoodClient(connect(httpd, nursery))
+        assert (await good_client.request(), trio.current_time()) == ((200, b"fine\n"), 0)
+        assert await read_all(client_end) == b""
+        assert trio.current_time() == SMALL_LIMITS.handshake_s
         httpd.server.shutdown()
     assert httpd.kinds == [RejectionReason.HANDSHAKE_TIMEOUT]
 
@@ -225,25 +227,25 @@ async def test_shutdown_aborts_handshake_in_progress(
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
-        ours, theirs = trio.testing.memory_stream_pair()
-        stream = trio.SSLStream(theirs, server_context(server_files), server_side=True)
+        client_end, server_end = trio.testing.memory_stream_pair()
+        stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
         nursery.start_soon(httpd.server.serve_stream, stream)
         await trio.testing.wait_all_tasks_blocked()
         httpd.server.shutdown()
-        assert await read_all(ours) == b""
+        assert await read_all(client_end) == b""
     assert (trio.current_time(), httpd.kinds) == (0, [])
 
 
 async def test_client_disconnect_before_serving_causes_no_error() -> None:
-    httpd = HttpServerHarness(PATIENT)
+    httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     (listener,) = await open_tcp(0)
     client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
-    accepted = await listener.accept()
+    server_stream = await listener.accept()
     # With a linger time of 0, closing resets the connection.
     client.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
     await client.aclose()
-    await trio.lowlevel.wait_readable(accepted.socket)
-    await httpd.server.serve_stream(accepted)
+    await trio.lowlevel.wait_readable(server_stream.socket)
+    await httpd.server.serve_stream(server_stream)
     assert httpd.server.stats.open == 0
     assert httpd.errors == []
     await listener.aclose()

@@ -25,7 +25,7 @@ from dnslb.net.kubernetes.session import CALLS_MAX, connector
 from dnslb.net.kubernetes.threads import CancellableCall
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE, USER, ClientFiles
-from tests.doubles.kubernetes_api.serving import ApiServerHarness, idle, serving
+from tests.doubles.kubernetes_api.serving import ApiServerHarness, serving, wait_until_idle
 from tests.election.kubernetes.real_client import real_client
 from tests.net.certificates import Authority
 from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
@@ -33,19 +33,19 @@ from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
 SECRET = "c2VjcmV0-very-secret"
 
 
-def connect(*where: Path | None) -> object:
+def connect(*paths: Path | None) -> object:
     """Import the Kubernetes package late, since that takes as long as a dozen of these tests."""
     from dnslb.net.kubernetes.connection import ApiServerConnection
 
-    return ApiServerConnection(*where)
+    return ApiServerConnection(*paths)
 
 
 def in_cluster(
     kube_api: ApiServerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[KubernetesClient, Path]:
-    directory = kube_api.place.service_account()
+    directory = kube_api.client_files.service_account()
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
-    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_api.place.port))
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_api.client_files.port))
     client = KubernetesClient(NAMESPACE, partial(connect, None, directory))
     kube_api.clients.append(client)
     return client, directory
@@ -59,9 +59,9 @@ async def test_in_a_pod_its_service_account_is_used(
 ) -> None:
     async with serving(tmp_path) as kube_api:
         client, _ = in_cluster(kube_api, monkeypatch)
-        assert await client.load_config() == kube_api.place.url
+        assert await client.load_config() == kube_api.client_files.url
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        assert kube_api.api.seen[0].user == USER
+        assert kube_api.api.requests[0].user == USER
 
 
 async def test_a_token_that_was_replaced_is_read_again_at_once(
@@ -72,20 +72,20 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
     """
     async with serving(tmp_path) as kube_api:
         client, directory = in_cluster(kube_api, monkeypatch)
-        made = await client.create(ObjectKind.LEASE, NAME, {})
+        lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.tokens = {"another": USER}
         (directory / "token").write_text("another")
-        assert await client.replace(made, {"leaseTransitions": 1}) is not None
-        assert [seen.status for seen in kube_api.api.seen] == [201, 401, 200]
+        assert await client.replace(lease, {"leaseTransitions": 1}) is not None
+        assert [request.status for request in kube_api.api.requests] == [201, 401, 200]
 
 
 async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
         await client.read(ObjectKind.LEASE, NAME)
-        kube_api.place.rotate("a", "another")
+        kube_api.client_files.rotate_token("a", "another")
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        assert [seen.status for seen in kube_api.api.seen] == [404, 401, 404]
+        assert [request.status for request in kube_api.api.requests] == [404, 401, 404]
 
 
 async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
@@ -94,26 +94,26 @@ async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -
         await client.load_config()
         kube_api.api.tokens.clear()
         for _ in range(2):
-            with pytest.raises(KubernetesRefusal, match="rejected dnslb's token") as caught:
+            with pytest.raises(KubernetesRefusal, match="rejected dnslb's token") as exc_info:
                 await client.read(ObjectKind.LEASE, NAME)
-            assert "token-of" not in str(caught.value)
-        assert [seen.status for seen in kube_api.api.seen] == [401] * 4
+            assert "token-of" not in str(exc_info.value)
+        assert [request.status for request in kube_api.api.requests] == [401] * 4
 
 
 async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
-        files = kube_api.place.authority.issue("dns", common_name="robot")
+        files = kube_api.client_files.authority.issue("dns", common_name="robot")
         assert files.cert is not None
         assert files.key is not None
-        inline = {
+        inline_user = {
             "client-certificate-data": base64.b64encode(files.cert.read_bytes()).decode(),
             "client-key-data": base64.b64encode(files.key.read_bytes()).decode(),
         }
         by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
-        for name, user in (("inline", inline), ("path", by_path)):
-            client = kube_api.client(kube_api.place.kubeconfig(name, {**user}))
+        for name, user in (("inline", inline_user), ("path", by_path)):
+            client = kube_api.client(kube_api.client_files.kubeconfig(name, {**user}))
             assert await client.read(ObjectKind.LEASE, NAME) is None
-        assert [seen.user for seen in kube_api.api.seen] == ["robot", "robot"]
+        assert [request.user for request in kube_api.api.requests] == ["robot", "robot"]
 
 
 async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: Path) -> None:
@@ -131,9 +131,9 @@ async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: P
             "args": [str(tmp_path / "credential.json")],
             "interactiveMode": "Never",
         }
-        client = kube_api.client(kube_api.place.kubeconfig("plug-in", {"exec": plug_in}))
+        client = kube_api.client(kube_api.client_files.kubeconfig("plug-in", {"exec": plug_in}))
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        assert kube_api.api.seen[0].user == "robot"
+        assert kube_api.api.requests[0].user == "robot"
 
 
 async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
@@ -150,9 +150,9 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     monkeypatch.setattr(ClientFiles, "tls", lambda place: context)
     async with serving(tmp_path) as kube_api:
         kube_api.api.allow("t", USER)
-        server = f"https://localhost:{kube_api.place.port}"
+        server = f"https://localhost:{kube_api.client_files.port}"
         client = kube_api.client(
-            kube_api.place.kubeconfig("eks", {"token": "t"}, ca=files.ca, server=server)
+            kube_api.client_files.kubeconfig("eks", {"token": "t"}, ca=files.ca, server=server)
         )
         assert await client.read(ObjectKind.LEASE, NAME) is None
 
@@ -164,12 +164,14 @@ async def test_proxy_environment_variables_are_honored(
     monkeypatch.setenv("NO_PROXY", "192.0.2.0/24,fd00::/8")
     async with serving(tmp_path) as kube_api:
         assert await kube_api.client().read(ObjectKind.LEASE, NAME) is None
-        away = kube_api.place.kubeconfig("a", {"token": "t"}, server="https://k8s.example.org")
+        remote_kubeconfig = kube_api.client_files.kubeconfig(
+            "a", {"token": "t"}, server="https://k8s.example.org"
+        )
         with pytest.raises(KubernetesTemporary, match=r"connect to the proxy at 127\.0\.0\.1:1 "):
-            await kube_api.client(away).read(ObjectKind.LEASE, NAME)
+            await kube_api.client(remote_kubeconfig).read(ObjectKind.LEASE, NAME)
         monkeypatch.setenv("HTTPS_PROXY", "http://kim:s3cret@a:b")
         with pytest.raises(ConfigError, match="HTTPS_PROXY: expected a URL"):
-            await kube_api.client(away).load_config()
+            await kube_api.client(remote_kubeconfig).load_config()
 
 
 @pytest.mark.parametrize(
@@ -192,11 +194,11 @@ async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
     path = tmp_path / "broken.kubeconfig"
     path.write_text(text)
     client = KubernetesClient(NAMESPACE, connector(path))
-    with pytest.raises(ConfigError, match=f"The kubeconfig {path} cannot be used: ") as caught:
+    with pytest.raises(ConfigError, match=f"The kubeconfig {path} cannot be used: ") as exc_info:
         await client.load_config()
-    assert SECRET not in str(caught.value)
-    is_no_yaml = text.startswith("{token")
-    assert ("invalid YAML at line 1, column" in str(caught.value)) == is_no_yaml
+    assert SECRET not in str(exc_info.value)
+    is_invalid_yaml = text.startswith("{token")
+    assert ("invalid YAML at line 1, column" in str(exc_info.value)) == is_invalid_yaml
     with pytest.raises(KubernetesRefusal, match="cannot be used"):
         await client.read(ObjectKind.LEASE, NAME)
 
@@ -214,15 +216,15 @@ async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.Mon
 async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
-        made = await client.create(ObjectKind.LEASE, NAME, {})
-        kube_api.api.faults.append(Fault(verb="update", delay_s=0.5, lands=True))
+        lease = await client.create(ObjectKind.LEASE, NAME, {})
+        kube_api.api.faults.append(Fault(verb="update", delay_s=0.5, takes_effect=True))
         with trio.move_on_after(0.1) as scope:
-            await client.replace(made, {"leaseTransitions": 1})
+            await client.replace(lease, {"leaseTransitions": 1})
         assert scope.cancelled_caught
         # A new read decides the outcome, not the abandoned response.
-        found = await client.read(ObjectKind.LEASE, NAME)
-        assert found == made
-        await idle(client)
+        stored_lease = await client.read(ObjectKind.LEASE, NAME)
+        assert stored_lease == lease
+        await wait_until_idle(client)
 
 
 async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -> None:
@@ -232,15 +234,15 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
         await client.load_config()
         kube_api.api.faults.append(Fault(times=1000, delay_s=30))
 
-        async def hasty() -> None:
+        async def abandon_call() -> None:
             with trio.move_on_after(0.3):
                 await client.read(ObjectKind.LEASE, NAME)
 
         async with trio.open_nursery() as nursery:
             for _ in range(CALLS_MAX * 3):
-                nursery.start_soon(hasty)
+                nursery.start_soon(abandon_call)
         assert client.threads_busy <= CALLS_MAX
-        await idle(client)
+        await wait_until_idle(client)
         kube_api.api.faults.clear()
         assert await client.read(ObjectKind.LEASE, NAME) is None
 
@@ -249,37 +251,39 @@ async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Pa
     """Each byte comes before the socket gives up; the whole has a deadline, too."""
     async with serving(tmp_path) as kube_api:
         client = kube_api.client()
-        made = await client.create(ObjectKind.LEASE, NAME, {})
+        lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.faults.append(Fault(drip_s=0.05))
         with trio.move_on_after(0.3) as scope:
-            await client.replace(made, {"leaseTransitions": 1})
+            await client.replace(lease, {"leaseTransitions": 1})
         assert scope.cancelled_caught
-        await idle(client)
+        await wait_until_idle(client)
 
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
 async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_abandoned: bool) -> None:
     async with serving(tmp_path) as kube_api:
-        connection = await trio.to_thread.run_sync(connect, kube_api.place.with_token("a"))
-        cancellable = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
+        connection = await trio.to_thread.run_sync(
+            connect, kube_api.client_files.token_kubeconfig("a")
+        )
+        pending_call = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
         if is_abandoned:
-            cancellable.abandon()
+            pending_call.abandon()
         call = ApiRequest("get", ObjectKind.LEASE, kube_api.client().namespace, NAME)
-        with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as caught:
-            await trio.to_thread.run_sync(connection.request, call, None, cancellable)
-        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
-        assert kube_api.api.seen == []
+        with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as exc_info:
+            await trio.to_thread.run_sync(connection.request, call, None, pending_call)
+        assert not isinstance(exc_info.value, KubernetesOutcomeUnknown)
+        assert kube_api.api.requests == []
 
 
 def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> None:
-    told: list[str] = []
-    before, after = CancellableCall(0), CancellableCall(0)
-    before.on_abandon(lambda: told.append("held before"))
-    before.abandon()
-    before.abandon()
-    after.abandon()
-    after.on_abandon(lambda: told.append("held after"))
-    assert told == ["held before", "held after"]
+    cleanups: list[str] = []
+    early_call, late_call = CancellableCall(0), CancellableCall(0)
+    early_call.on_abandon(lambda: cleanups.append("held before"))
+    early_call.abandon()
+    early_call.abandon()
+    late_call.abandon()
+    late_call.on_abandon(lambda: cleanups.append("held after"))
+    assert cleanups == ["held before", "held after"]
 
 
 # ----------------------------------------------------------------------------- least privilege
@@ -292,18 +296,18 @@ async def test_each_permission_of_the_role_is_needed(
 ) -> None:
     kind = ObjectKind.LEASE if resource == "leases" else ObjectKind.CONFIG_MAP
 
-    async def everything(client: KubernetesClient) -> None:
+    async def use_all_permissions(client: KubernetesClient) -> None:
         await client.replace(await client.create(kind, NAME, {}), {})
         await client.read(kind, NAME)
         async with client.watch(kind, NAME) as changes:
             await anext(changes)
             await anext(changes)
 
-    reduced = [
-        {**rule, "verbs": [other for other in rule["verbs"] if other != verb]}
+    reduced_rules = [
+        {**rule, "verbs": [rule_verb for rule_verb in rule["verbs"] if rule_verb != verb]}
         for rule in shipped_rules()
         if rule["verbs"] != [verb]
     ]
-    async with real_client(kube, reduced) as client:
+    async with real_client(kube, reduced_rules) as client:
         with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on {resource}"):
-            await everything(client)
+            await use_all_permissions(client)

@@ -22,7 +22,7 @@ from tests.patience import poll_attempts
 
 SECRET = "c2VjcmV0-very-secret"
 API = "client.authentication.k8s.io/v1"
-BY_HAND = "Run it manually"
+MANUAL_RUN_ADVICE = "Run it manually"
 
 
 def plug_in(command: str, *args: str) -> dict[str, object]:
@@ -34,13 +34,13 @@ def gcp(**config: str) -> dict[str, object]:
     return {"auth-provider": {"name": "gcp", "config": config}}
 
 
-def credential(path: Path, **status: str) -> None:
-    whole = {"apiVersion": API, "kind": "ExecCredential", "status": status}
-    path.write_text(json.dumps(whole))
+def write_credential(path: Path, **status: str) -> None:
+    document = {"apiVersion": API, "kind": "ExecCredential", "status": status}
+    path.write_text(json.dumps(document))
 
 
 @pytest.mark.parametrize(
-    ("user", "said"),
+    ("user", "expected_error"),
     [
         (
             plug_in("/nope/aws", SECRET),
@@ -71,34 +71,34 @@ def credential(path: Path, **status: str) -> None:
     ],
 )
 async def test_missing_credentials_fail_at_startup_without_sending_a_request(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, user: dict[str, object], said: str
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, user: dict[str, object], expected_error: str
 ) -> None:
-    credential(tmp_path / "empty.json", token="")
-    credential(tmp_path / "half.json", clientCertificateData=SECRET)
+    write_credential(tmp_path / "empty.json", token="")
+    write_credential(tmp_path / "half.json", clientCertificateData=SECRET)
     for name in ("empty", "half"):
         user = json.loads(json.dumps(user).replace(f"{{{name}}}", str(tmp_path / f"{name}.json")))
     async with serving(tmp_path) as kube_api:
-        path = kube_api.place.kubeconfig("bad", user)
+        path = kube_api.client_files.kubeconfig("bad", user)
         client = KubernetesClient(NAMESPACE, connector(path))
-        with pytest.raises(ConfigError) as caught:
+        with pytest.raises(ConfigError) as exc_info:
             await client.load_config()
-        sentence = str(caught.value)
+        sentence = str(exc_info.value)
         assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
-        assert said in sentence
-        assert (BY_HAND in sentence) == ("plugin /" in sentence)
-        with pytest.raises(KubernetesRefusal, match="provided no credentials") as refused:
+        assert expected_error in sentence
+        assert (MANUAL_RUN_ADVICE in sentence) == ("plugin /" in sentence)
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as refusal:
             await client.read(ObjectKind.LEASE, NAME)
-        assert refused.value.status is None
-        assert SECRET not in f"{sentence} {refused.value}"
-        assert kube_api.api.seen == []
+        assert refusal.value.status is None
+        assert SECRET not in f"{sentence} {refusal.value}"
+        assert kube_api.api.requests == []
         assert caplog.records == []
 
 
 @pytest.mark.parametrize("user", [{"username": "u", "password": "p"}, {"token": "t"}])
 async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str, object]) -> None:
     async with serving(tmp_path) as kube_api:
-        client = kube_api.client(kube_api.place.kubeconfig("good", user))
-        assert await client.load_config() == kube_api.place.url
+        client = kube_api.client(kube_api.client_files.kubeconfig("good", user))
+        assert await client.load_config() == kube_api.client_files.url
 
 
 async def test_hung_plugin_is_killed_with_its_children_and_blamed(
@@ -110,7 +110,9 @@ async def test_hung_plugin_is_killed_with_its_children_and_blamed(
     with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as reader:
         user = plug_in("/bin/sh", "-c", f"sleep 60 >{pipe} & wait", SECRET)
         async with serving(tmp_path) as kube_api:
-            client = KubernetesClient(NAMESPACE, connector(kube_api.place.kubeconfig("hung", user)))
+            client = KubernetesClient(
+                NAMESPACE, connector(kube_api.client_files.kubeconfig("hung", user))
+            )
             with pytest.raises(ConfigError, match="/bin/sh failed: it did not finish within") as e:
                 await client.load_config()
         assert SECRET not in str(e.value)
@@ -120,7 +122,7 @@ async def test_hung_plugin_is_killed_with_its_children_and_blamed(
 async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
         server = "http://127.0.0.1:8001"
-        client = kube_api.client(kube_api.place.kubeconfig("proxy", {}, server=server))
+        client = kube_api.client(kube_api.client_files.kubeconfig("proxy", {}, server=server))
         assert await client.load_config() == server
 
 
@@ -128,35 +130,41 @@ async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving(tmp_path) as kube_api:
-        files = kube_api.place.authority.issue("dns", common_name="robot")
+        files = kube_api.client_files.authority.issue("dns", common_name="robot")
         by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
-        client = kube_api.client(kube_api.place.kubeconfig("both", plug_in("/nope/aws") | by_path))
+        client = kube_api.client(
+            kube_api.client_files.kubeconfig("both", plug_in("/nope/aws") | by_path)
+        )
         assert await client.read(ObjectKind.LEASE, NAME) is None
         (record,) = caplog.records
         assert record.name == "dnslb.election.kubernetes.api_server"
         assert "Its credential plugin /nope/aws failed" in record.getMessage()
 
 
-async def expiring(kube_api: ApiServerHarness, directory: Path) -> tuple[KubernetesClient, Path]:
+async def client_with_expired_token(
+    kube_api: ApiServerHarness, directory: Path
+) -> tuple[KubernetesClient, Path]:
     """Its token has already expired, so the plugin runs for each request."""
     kube_api.api.allow("first", "robot")
-    answer = directory / "credential.json"
-    expired = datetime.now(UTC) - timedelta(days=1)
-    credential(answer, token="first", expirationTimestamp=expired.strftime("%Y-%m-%dT%H:%M:%SZ"))
-    script = f"cat {answer} || {{ echo {SECRET} >&2; exit 3; }}"
+    credential_file = directory / "credential.json"
+    expiry = datetime.now(UTC) - timedelta(days=1)
+    write_credential(
+        credential_file, token="first", expirationTimestamp=expiry.strftime("%Y-%m-%dT%H:%M:%SZ")
+    )
+    script = f"cat {credential_file} || {{ echo {SECRET} >&2; exit 3; }}"
     user = plug_in("/bin/sh", "-c", script)
-    client = kube_api.client(kube_api.place.kubeconfig("expiring", user))
+    client = kube_api.client(kube_api.client_files.kubeconfig("expiring", user))
     assert await client.read(ObjectKind.LEASE, NAME) is None
-    return client, answer
+    return client, credential_file
 
 
 async def test_plugin_failure_during_refresh_is_reported_without_secrets(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving(tmp_path) as kube_api:
-        client, answer = await expiring(kube_api, tmp_path)
-        kept = answer.read_text()
-        answer.unlink()
+        client, credential_file = await client_with_expired_token(kube_api, tmp_path)
+        original_text = credential_file.read_text()
+        credential_file.unlink()
         # The server decides whether the old token is still good; one warning is enough.
         for _ in range(2):
             assert await client.read(ObjectKind.LEASE, NAME) is None
@@ -164,14 +172,14 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
         assert "fresh credentials, so dnslb is trying the existing ones" in record.getMessage()
         kube_api.api.tokens.clear()
         for _ in range(2):
-            with pytest.raises(KubernetesRefusal) as caught:
+            with pytest.raises(KubernetesRefusal) as exc_info:
                 await client.read(ObjectKind.LEASE, NAME)
-            assert "Its credential plugin /bin/sh failed: it exited with 3." in str(caught.value)
-            assert caught.value.status is None
-        assert SECRET not in caplog.text + str(caught.value)
+            assert "Its credential plugin /bin/sh failed: it exited with 3." in str(exc_info.value)
+            assert exc_info.value.status is None
+        assert SECRET not in caplog.text + str(exc_info.value)
         # Put right, it goes on by itself.
         kube_api.api.allow("first", "robot")
-        answer.write_text(kept)
+        credential_file.write_text(original_text)
         assert await client.read(ObjectKind.LEASE, NAME) is None
 
 
@@ -179,37 +187,37 @@ async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path
     """With `auth-provider`, the package raises errors instead of logging them."""
     async with serving(tmp_path) as kube_api:
         kube_api.api.allow("first", "robot")
-        answer = tmp_path / "token.json"
-        held = {"access_token": "first", "token_expiry": "2001-01-01T00:00:00Z"}
-        answer.write_text(json.dumps({"credential": held}))
-        user = gcp(**{"cmd-path": "/bin/cat", "cmd-args": str(answer)})
-        client = kube_api.client(kube_api.place.kubeconfig("gcp", user))
+        token_file = tmp_path / "token.json"
+        expired_token = {"access_token": "first", "token_expiry": "2001-01-01T00:00:00Z"}
+        token_file.write_text(json.dumps({"credential": expired_token}))
+        user = gcp(**{"cmd-path": "/bin/cat", "cmd-args": str(token_file)})
+        client = kube_api.client(kube_api.client_files.kubeconfig("gcp", user))
         assert await client.read(ObjectKind.LEASE, NAME) is None
-        answer.unlink()
-        with pytest.raises(KubernetesRefusal, match="provided no credentials") as caught:
+        token_file.unlink()
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as exc_info:
             await client.read(ObjectKind.LEASE, NAME)
-        assert "Its credential plugin /bin/cat failed: it exited with 1." in str(caught.value)
-        assert caught.value.status is None
+        assert "Its credential plugin /bin/cat failed: it exited with 1." in str(exc_info.value)
+        assert exc_info.value.status is None
 
 
 def test_log_capture_takes_only_root_logger_messages_within_its_scope(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    root, other = logging.getLogger(), logging.getLogger("dnslb.other")
-    root.error("before")
-    with captured_root_log() as words:
-        root.error("meanwhile")
-        other.error("another's")
-    root.error("after")
-    assert words == ["meanwhile"]
+    root_logger, other_logger = logging.getLogger(), logging.getLogger("dnslb.other")
+    root_logger.error("before")
+    with captured_root_log() as messages:
+        root_logger.error("meanwhile")
+        other_logger.error("another's")
+    root_logger.error("after")
+    assert messages == ["meanwhile"]
     assert caplog.messages == ["before", "another's", "after"]
 
 
 async def test_token_with_a_line_break_is_refused_without_being_quoted(tmp_path: Path) -> None:
     async with serving(tmp_path) as kube_api:
         client = kube_api.client(
-            kube_api.place.kubeconfig("two-lines", {"token": f"{SECRET}\nmore"})
+            kube_api.client_files.kubeconfig("two-lines", {"token": f"{SECRET}\nmore"})
         )
-        with pytest.raises(KubernetesRefusal, match="token contains a line break") as refused:
+        with pytest.raises(KubernetesRefusal, match="token contains a line break") as exc_info:
             await client.read(ObjectKind.LEASE, NAME)
-        assert SECRET not in str(refused.value)
+        assert SECRET not in str(exc_info.value)

@@ -49,8 +49,8 @@ def test_connections_with_static_credentials_do_not_import_the_package(pod: Path
         "print('kubernetes' in sys.modules)"
     )
     command = [sys.executable, "-c", program, pod, kubeconfig(pod, {"tokenFile": "token"})]
-    printed = subprocess.check_output(command, env={**os.environ, "NO_PROXY": "*"}, text=True)
-    assert printed.split() == ["https://[::1]:1", SERVER, "False"]
+    output = subprocess.check_output(command, env={**os.environ, "NO_PROXY": "*"}, text=True)
+    assert output.split() == ["https://[::1]:1", SERVER, "False"]
 
 
 def test_token_file_is_reread_after_a_minute(pod: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -35,11 +35,11 @@ def test_read_error_is_propagated(tmp_path: Path, prepare: Callable[[Path], None
 @pytest.mark.usefixtures("hasty")
 def test_reading_pipe_without_writer_times_out(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    begun = time.monotonic()
-    with pytest.raises(TimeoutError) as caught:
+    started_at = time.monotonic()
+    with pytest.raises(TimeoutError) as exc_info:
         read_file(tmp_path / "pipe", 5)
-    assert time.monotonic() - begun < 5
-    assert "named pipe that nothing writes to" in str(caught.value.strerror)
+    assert time.monotonic() - started_at < 5
+    assert "named pipe that nothing writes to" in str(exc_info.value.strerror)
 
 
 def test_function_error_is_propagated_and_not_reported_as_timeout() -> None:

@@ -18,7 +18,7 @@ from dnslb.daemon import process
 from dnslb.net.system import log_queue
 from dnslb.net.system.log_queue import LogQueue, dropped_log_lines
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 log = logging.getLogger("dnslb.tests")
 
@@ -26,13 +26,13 @@ log = logging.getLogger("dnslb.tests")
 @pytest.fixture
 def full_pipe() -> Iterator[tuple[BinaryIO, int]]:
     """A blocking pipe that empty lines have filled."""
-    read, write = os.pipe()
+    read_fd, write = os.pipe()
     os.set_blocking(write, False)
     with contextlib.suppress(BlockingIOError):
         while True:
             os.write(write, b"\n" * 4096)
     os.set_blocking(write, True)
-    with open(read, "rb") as reader:
+    with open(read_fd, "rb") as reader:
         yield reader, write
     os.close(write)
 
@@ -47,9 +47,9 @@ def test_stalled_reader_gets_the_oldest_lines_and_the_number_dropped(full_pipe, 
     os.set_blocking(write, is_blocking)
     queue = LogQueue(write, "ascii", bytes_max=1000)
     logging.getLogger().handlers[:] = [logging.StreamHandler(queue)]
-    for number in range(500):
-        log.warning("line %04d", number)
-    assert queue.dropped == 400
+    for i in range(500):
+        log.warning("line %04d", i)
+    assert queue.dropped_lines == 400
     assert [next_line(reader) for _ in range(100)] == [f"line {n:04d}" for n in range(100)]
     assert next_line(reader) == "log lines dropped while standard error was not writable: 400"
     log.warning("café")
@@ -58,10 +58,10 @@ def test_stalled_reader_gets_the_oldest_lines_and_the_number_dropped(full_pipe, 
 
 
 def test_lines_that_a_full_disk_rejects_are_counted(monkeypatch):
-    with open("/dev/full", "wb") as full:
-        queue = LogQueue(full.fileno(), "utf-8")
+    with open("/dev/full", "wb") as full_device:
+        queue = LogQueue(full_device.fileno(), "utf-8")
         queue.write("one\ntwo\n")
-        queue.drain(PATIENCE_S)
+        queue.drain(WAIT_TIMEOUT_S)
         queue.stop()
     monkeypatch.setattr(sys, "stderr", queue)
     assert dropped_log_lines() == 2

@@ -17,7 +17,7 @@ from trio.testing import MockClock
 
 from dnslb.net.system.sdnotify import STATUS_CHARACTERS_MAX, SystemdNotifier
 
-HANGS = """
+HANGING_SCRIPT = """
 import time
 import trio
 from dnslb.net.system.sdnotify import SystemdNotifier
@@ -53,26 +53,26 @@ def test_sends_ready_watchdog_and_stopping(supervisor: socket.socket) -> None:
 
 def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> None:
     notifier = SystemdNotifier(supervisor.getsockname())
-    before = time.monotonic_ns() // 1000
+    start_usec = time.monotonic_ns() // 1000
     assert notifier.reloading()
     head, usec = supervisor.recv(100).split(b"\nMONOTONIC_USEC=")
     assert head == b"RELOADING=1"
-    assert before <= int(usec) <= time.monotonic_ns() // 1000
+    assert start_usec <= int(usec) <= time.monotonic_ns() // 1000
 
 
 def test_long_status_is_truncated(supervisor: socket.socket) -> None:
     assert SystemdNotifier(supervisor.getsockname()).status("ü" * 5000)
-    told = supervisor.recv(10_000).decode()
-    assert told == f"STATUS={'ü' * (STATUS_CHARACTERS_MAX - 3)}..."
+    message = supervisor.recv(10_000).decode()
+    assert message == f"STATUS={'ü' * (STATUS_CHARACTERS_MAX - 3)}..."
 
 
-def everything(supervisor: socket.socket) -> list[str]:
-    told: list[str] = []
+def receive_all(supervisor: socket.socket) -> list[str]:
+    messages: list[str] = []
     while True:
         try:
-            told.append(supervisor.recv(10_000).decode())
+            messages.append(supervisor.recv(10_000).decode())
         except BlockingIOError:
-            return told
+            return messages
 
 
 async def test_watchdog_is_pinged_and_status_is_sent_only_on_change(
@@ -83,12 +83,12 @@ async def test_watchdog_is_pinged_and_status_is_sent_only_on_change(
         notifier = SystemdNotifier(supervisor.getsockname(), watchdog_s=30.0)
         nursery.start_soon(notifier.run, lambda: sentence)
         await trio.sleep(0.5)
-        assert everything(supervisor) == ["WATCHDOG=1", "STATUS=starting"]
+        assert receive_all(supervisor) == ["WATCHDOG=1", "STATUS=starting"]
         await trio.sleep(8)
-        assert everything(supervisor) == []
+        assert receive_all(supervisor) == []
         sentence = "serving"
         await trio.sleep(20.1)
-        assert everything(supervisor) == ["STATUS=serving", "WATCHDOG=1", "WATCHDOG=1"]
+        assert receive_all(supervisor) == ["STATUS=serving", "WATCHDOG=1", "WATCHDOG=1"]
         nursery.cancel_scope.cancel()
 
 
@@ -97,7 +97,7 @@ async def test_a_short_watchdog_is_fed_in_time(
 ) -> None:
     with trio.move_on_after(1.9):
         await SystemdNotifier(supervisor.getsockname(), watchdog_s=0.6).run(str)
-    assert everything(supervisor) == ["WATCHDOG=1"] * 10
+    assert receive_all(supervisor) == ["WATCHDOG=1"] * 10
 
 
 async def test_run_returns_immediately_without_notify_socket() -> None:
@@ -107,38 +107,40 @@ async def test_run_returns_immediately_without_notify_socket() -> None:
 
 
 @pytest.mark.parametrize(
-    ("insist", "message"),
+    ("notify_with_retry", "message"),
     [
         (SystemdNotifier.ready_with_retry, b"READY=1"),
         (SystemdNotifier.reloading_with_retry, b"RELOADING=1"),
     ],
 )
 async def test_notification_is_retried_until_systemd_accepts_it(
-    insist: Callable[[SystemdNotifier], Awaitable[bool]],
+    notify_with_retry: Callable[[SystemdNotifier], Awaitable[bool]],
     message: bytes,
     tmp_path: Path,
     autojump_clock: MockClock,
 ) -> None:
     path = str(tmp_path / "notify")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(insist, SystemdNotifier(path))
+        nursery.start_soon(notify_with_retry, SystemdNotifier(path))
         await trio.sleep(0.12)
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as late:
-            late.bind(path)
-            late.setblocking(False)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as late_socket:
+            late_socket.bind(path)
+            late_socket.setblocking(False)
             await trio.sleep(0.1)
-            assert late.recv(100).split(b"\n")[0] == message
+            assert late_socket.recv(100).split(b"\n")[0] == message
     with trio.fail_after(60):
-        assert not await insist(SystemdNotifier(str(tmp_path / "nobody")))
+        assert not await notify_with_retry(SystemdNotifier(str(tmp_path / "nobody")))
 
 
 def test_blocked_event_loop_stops_watchdog_pings(supervisor: socket.socket) -> None:
     environ = {"NOTIFY_SOCKET": supervisor.getsockname(), "WATCHDOG_USEC": "30000"}
-    process = subprocess.Popen([sys.executable, "-c", HANGS], env={**os.environ, **environ})
+    process = subprocess.Popen(
+        [sys.executable, "-c", HANGING_SCRIPT], env={**os.environ, **environ}
+    )
     try:
         supervisor.settimeout(20)
-        told = list(iter(partial(supervisor.recv, 100), b"READY=1"))
-        assert told.count(b"WATCHDOG=1") > 1
+        messages = list(iter(partial(supervisor.recv, 100), b"READY=1"))
+        assert messages.count(b"WATCHDOG=1") > 1
         supervisor.settimeout(0.3)
         with pytest.raises(TimeoutError):
             supervisor.recv(100)

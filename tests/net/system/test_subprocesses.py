@@ -14,8 +14,10 @@ from dnslb.net.system.subprocesses import run_command, without_secrets
 async def test_command_gets_stdin_but_no_secrets_and_returns_output_tail() -> None:
     script = "read line; echo first; echo $line $TOKEN >&2; exit 3"
     environment = without_secrets({"PATH": "/usr/bin:/bin", "TOKEN": "s3cret"})
-    end = await run_command(["sh", "-c", script], 60.0, environment=environment, stdin=b"given\n")
-    assert end == (3, "first given")
+    result = await run_command(
+        ["sh", "-c", script], 60.0, environment=environment, stdin=b"given\n"
+    )
+    assert result == (3, "first given")
 
 
 async def test_command_that_ignores_stdin_does_not_block() -> None:
@@ -23,18 +25,18 @@ async def test_command_that_ignores_stdin_does_not_block() -> None:
 
 
 async def test_timeout_kills_command_and_its_children() -> None:
-    end = await run_command(["sh", "-c", "echo begun; sleep 1000 & wait"], 0.5)
-    assert end.code is None
+    result = await run_command(["sh", "-c", "echo begun; sleep 1000 & wait"], 0.5)
+    assert result.code is None
 
 
 async def test_a_cancelled_command_is_killed(tmp_path: Path) -> None:
-    told = tmp_path / "pid"
+    pid_file = tmp_path / "pid"
     script = 'echo $$ > "$0.part"; mv "$0.part" "$0"; exec sleep 1000'
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(run_command, ["sh", "-c", script, str(told)], 60.0)
-        while not told.exists():  # noqa: ASYNC110 - files change without an event
+        nursery.start_soon(run_command, ["sh", "-c", script, str(pid_file)], 60.0)
+        while not pid_file.exists():  # noqa: ASYNC110 - files change without an event
             await trio.sleep(0.01)
-        os.kill(int(told.read_text()), 0)
+        os.kill(int(pid_file.read_text()), 0)
         nursery.cancel_scope.cancel()
     with pytest.raises(ProcessLookupError):
-        os.kill(int(told.read_text()), 0)
+        os.kill(int(pid_file.read_text()), 0)

@@ -36,12 +36,12 @@ def marker_record(token: FencingToken) -> dict[str, Any]:
     return record("_dnslb", "TXT", marker.format_marker(token), ttl=300)
 
 
-def a(name: str, *values: str, ttl: int = 60) -> RRset:
+def address_rrset(name: str, *values: str, ttl: int = 60) -> RRset:
     rtype = "AAAA" if ":" in values[0] else "A"
     return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(values)))
 
 
-def foreign(count: int) -> list[dict[str, Any]]:
+def foreign_records(count: int) -> list[dict[str, Any]]:
     """Return unmanaged records of every awkward kind."""
     return [
         record("", "MX", "mail", pref=10),
@@ -62,13 +62,13 @@ class AutoDnsHarness:
     provider: AutoDnsProvider = field(init=False)
 
     def __post_init__(self) -> None:
-        self.provider = self.make()
+        self.provider = self.make_provider()
 
-    def make(
+    def make_provider(
         self, *, name_server: str | None = None, bulk: bool = False, **options: Any
     ) -> AutoDnsProvider:
         """Create another provider, which AutoDNS sees as another process."""
-        given: dict[str, Any] = {
+        defaults: dict[str, Any] = {
             "url": self.api.url,
             "username": USER,
             "password": lambda: self.api.password,
@@ -76,32 +76,36 @@ class AutoDnsHarness:
             "dump": self.lines.append,
             "jitter": lambda: 0.5,
         }
-        http = AutoDnsHttp(**{**given, **options})
-        return AutoDnsProvider(http, TOKEN.owner_id, name_server=name_server, bulk=bulk)
+        http = AutoDnsHttp(**{**defaults, **options})
+        return AutoDnsProvider(http, TOKEN.owner_id, name_server=name_server, use_bulk=bulk)
 
     async def write(
-        self, *wanted: RRset, gone: Iterable[RRsetKey] = (), token: FencingToken = TOKEN
+        self, *rrsets: RRset, deleted_keys: Iterable[RRsetKey] = (), token: FencingToken = TOKEN
     ) -> WriteReceipt:
         """Reads, plans, prepares and sends, as the daemon does."""
-        prepared = await self.provider.prepare(await self.plan(*wanted, gone=gone), token)
+        prepared_write = await self.provider.prepare(
+            await self.plan(*rrsets, deleted_keys=deleted_keys), token
+        )
         try:
-            return await prepared.send()
+            return await prepared_write.send()
         finally:
-            await prepared.aclose()
+            await prepared_write.aclose()
 
-    async def plan(self, *wanted: RRset, gone: Iterable[RRsetKey] = ()) -> Plan:
-        after: dict[RRsetKey, RRset | None] = {r.key: r for r in wanted} | dict.fromkeys(gone)
-        reading = await self.provider.read(ZONE, frozenset(key.name for key in after))
+    async def plan(self, *rrsets: RRset, deleted_keys: Iterable[RRsetKey] = ()) -> Plan:
+        desired_rrsets: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
+            deleted_keys
+        )
+        reading = await self.provider.read(ZONE, frozenset(key.name for key in desired_rrsets))
         return Plan(
             ZONE,
             tuple(
                 Change(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
-                for key, rrset in after.items()
+                for key, rrset in desired_rrsets.items()
             ),
             TOKEN.term,
         )
 
-    async def refused(self, *names: str) -> dict[str, str]:
+    async def refusal_reasons(self, *names: str) -> dict[str, str]:
         """Return the names that cannot be written, with the reasons that `prepare` would give."""
         return (await self.provider.read_snapshot(ZONE, names)).refused
 

@@ -15,15 +15,15 @@ from tests.doubles.autodns.server import PASSWORD
 from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 
 DAY_S = 86_400.0
-WALL_AT = 1_767_225_600.0
+START_WALL = 1_767_225_600.0
 NAMES = frozenset({WWW})
 
 
-class Board:
+class FakeAlerts:
     """Implements `dnslb.ports.Alerts`, and keeps each kind's severity, text and next step."""
 
     def __init__(self) -> None:
-        self.rows: dict[str, tuple[Severity, str, str]] = {}
+        self.by_kind: dict[str, tuple[Severity, str, str]] = {}
 
     def put(
         self,
@@ -35,119 +35,121 @@ class Board:
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         assert subject == "autodns"
-        self.rows[kind] = (severity, sentence, next_step)
+        self.by_kind[kind] = (severity, sentence, next_step)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.rows.pop(kind, None)
+        self.by_kind.pop(kind, None)
 
 
 @pytest.fixture
-async def board(autodns: AutoDnsHarness, nursery: trio.Nursery) -> Board:
+async def alerts(autodns: AutoDnsHarness, nursery: trio.Nursery) -> FakeAlerts:
     """The alerts of the running provider."""
-    board = Board()
-    autodns.provider = autodns.make(clock=FakeClock(wall_at=WALL_AT), password=lambda: PASSWORD)
-    nursery.start_soon(autodns.provider.run, board)
-    return board
+    alerts = FakeAlerts()
+    autodns.provider = autodns.make_provider(
+        clock=FakeClock(wall_at=START_WALL), password=lambda: PASSWORD
+    )
+    nursery.start_soon(autodns.provider.run, alerts)
+    return alerts
 
 
-def expires(autodns: AutoDnsHarness, days: float) -> None:
-    at = datetime.fromtimestamp(WALL_AT + days * DAY_S, UTC)
-    autodns.api.login_data = {"passwordExpires": at.isoformat(), "passwordExpired": False}
+def set_password_expiry(autodns: AutoDnsHarness, days: float) -> None:
+    expires_at = datetime.fromtimestamp(START_WALL + days * DAY_S, UTC)
+    autodns.api.login_data = {"passwordExpires": expires_at.isoformat(), "passwordExpired": False}
 
 
-def logins(autodns: AutoDnsHarness) -> list[float]:
-    return [seen.at for seen in autodns.api.seen if seen.path == "/login"]
+def login_times(autodns: AutoDnsHarness) -> list[float]:
+    return [request.received_at for request in autodns.api.requests if request.path == "/login"]
 
 
 async def test_password_expiry_is_checked_daily_after_an_initial_delay(
-    autodns: AutoDnsHarness, board: Board
+    autodns: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
-    expires(autodns, 31.5)
+    set_password_expiry(autodns, 31.5)
     await trio.sleep(FIRST_CHECK_S - 1)
-    assert logins(autodns) == []
+    assert login_times(autodns) == []
     await trio.sleep(5)
-    assert board.rows == {}
+    assert alerts.by_kind == {}
     await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_S + 5))
-    assert len(logins(autodns)) == 4
-    severity, sentence, next_step = board.rows["password-expiry"]
+    assert len(login_times(autodns)) == 4
+    severity, sentence, next_step = alerts.by_kind["password-expiry"]
     assert (severity, sentence.partition(";")[0]) == (
         "warning",
         "the AutoDNS password expires in 28 days",
     )
     assert "reload (SIGHUP)" in next_step
     await trio.sleep(23 * DAY_S)
-    assert board.rows["password-expiry"][0] == "critical"
+    assert alerts.by_kind["password-expiry"][0] == "critical"
     assert autodns.api.sessions_open == 0
 
 
 async def test_password_expiry_is_rechecked_after_reload(
-    autodns: AutoDnsHarness, board: Board
+    autodns: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
-    expires(autodns, 3)
+    set_password_expiry(autodns, 3)
     await trio.sleep(FIRST_CHECK_S + 5)
-    assert board.rows["password-expiry"][0] == "critical"
+    assert alerts.by_kind["password-expiry"][0] == "critical"
     autodns.api.password = "another"
-    expires(autodns, 365)
+    set_password_expiry(autodns, 365)
     autodns.provider.reload(lambda: "another")
     await trio.sleep(FIRST_CHECK_S + 5)
-    assert board.rows == {}
+    assert alerts.by_kind == {}
 
 
 async def test_failed_password_check_leaves_alerts_unchanged(
-    autodns: AutoDnsHarness, board: Board, caplog: pytest.LogCaptureFixture
+    autodns: AutoDnsHarness, alerts: FakeAlerts, caplog: pytest.LogCaptureFixture
 ) -> None:
-    expires(autodns, 20)
+    set_password_expiry(autodns, 20)
     await trio.sleep(FIRST_CHECK_S + 5)
-    before = dict(board.rows)
-    assert before
-    autodns.api.fail(status=502)
+    alerts_before = dict(alerts.by_kind)
+    assert alerts_before
+    autodns.api.fail_next(status=502)
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_S + 5)
     assert "could not check" in caplog.text
-    assert board.rows == before
+    assert alerts.by_kind == alerts_before
     await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_S)
-    assert len(logins(autodns)) == 3
+    assert len(login_times(autodns)) == 3
     autodns.api.login_status = 401
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_S + 5)
-    assert len(logins(autodns)) == 4
-    assert board.rows["password-expiry"][0] == "warning"
+    assert len(login_times(autodns)) == 4
+    assert alerts.by_kind["password-expiry"][0] == "warning"
     await trio.sleep(CHECK_RETRY_S * 2)
-    assert len(logins(autodns)) == 4, (
+    assert len(login_times(autodns)) == 4, (
         "a refused login is not repeated soon: it may lock the account"
     )
 
 
 async def test_rejected_credentials_raise_critical_alert_until_reload(
-    autodns: AutoDnsHarness, board: Board
+    autodns: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
     await autodns.provider.read(ZONE, NAMES)
-    assert board.rows == {}
+    assert alerts.by_kind == {}
     autodns.api.password = "changed elsewhere"
     with pytest.raises(ProviderRefusal):
         await autodns.provider.read(ZONE, NAMES)
     await trio.testing.wait_all_tasks_blocked()
-    severity, sentence, next_step = board.rows["credentials-rejected"]
+    severity, sentence, next_step = alerts.by_kind["credentials-rejected"]
     assert severity == "critical"
     assert "requests are suspended" in sentence
     assert "SIGHUP" in next_step
-    calls = len(autodns.api.seen)
+    calls = len(autodns.api.requests)
     await trio.sleep(3 * DAY_S)
-    assert len(autodns.api.seen) == calls, "the daily look does not call either"
+    assert len(autodns.api.requests) == calls, "the daily look does not call either"
     autodns.api.password = PASSWORD
     autodns.provider.reload(None)
     await trio.testing.wait_all_tasks_blocked()
-    assert board.rows == {}
+    assert alerts.by_kind == {}
     await autodns.provider.read(ZONE, NAMES)
 
 
 async def test_name_servers_come_from_the_last_read_without_extra_call(
     autodns: AutoDnsHarness,
 ) -> None:
-    shown = ("a.ns14.net", "b.ns14.net", "c.ns14.net", "d.ns14.net")
-    assert await autodns.provider.name_servers(ZONE) == shown
-    calls = len(autodns.api.seen)
+    name_servers = ("a.ns14.net", "b.ns14.net", "c.ns14.net", "d.ns14.net")
+    assert await autodns.provider.name_servers(ZONE) == name_servers
+    calls = len(autodns.api.requests)
     zone = autodns.api.zones.by_key[ZONE, "a.ns14.net"]
-    assert await autodns.provider.name_servers(ZONE) == shown
-    assert len(autodns.api.seen) == calls
+    assert await autodns.provider.name_servers(ZONE) == name_servers
+    assert len(autodns.api.requests) == calls
     zone["nameServers"] = [{"name": "A.ns14.net."}, {"name": "?"}, {"ttl": 5}, "x", {"name": None}]
     await autodns.provider.read(ZONE, NAMES)
     assert await autodns.provider.name_servers(ZONE) == ("a.ns14.net",)

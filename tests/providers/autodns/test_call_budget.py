@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.providers.autodns.rate_limit import LAPSE_S, AutoDnsRateLimiter, RequestPriority
+from dnslb.providers.autodns.rate_limit import PERMIT_TTL_S, AutoDnsRateLimiter, RequestPriority
 
 
 @pytest.fixture
@@ -17,44 +17,44 @@ def budget() -> AutoDnsRateLimiter:
     return AutoDnsRateLimiter()
 
 
-async def used_at(
-    budget: AutoDnsRateLimiter, urgency: RequestPriority = RequestPriority.ROUTINE
+async def time_of_permit_use(
+    budget: AutoDnsRateLimiter, priority: RequestPriority = RequestPriority.ROUTINE
 ) -> float:
-    with await budget.acquire(urgency) as permit:
-        assert permit.use()
+    with await budget.acquire(priority) as permit:
+        assert permit.consume()
     return trio.current_time()
 
 
 async def test_budget_starts_empty(budget: AutoDnsRateLimiter, autojump_clock: MockClock) -> None:
     await trio.sleep(5)
-    assert [await used_at(budget) for _ in range(3)] == pytest.approx([5.4, 5.8, 6.2])
+    assert [await time_of_permit_use(budget) for _ in range(3)] == pytest.approx([5.4, 5.8, 6.2])
 
 
 async def test_idle_budget_accumulates_at_most_one_call(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    await used_at(budget)
+    await time_of_permit_use(budget)
     await trio.sleep(60)
-    assert [await used_at(budget) for _ in range(2)] == pytest.approx([60.4, 60.8])
+    assert [await time_of_permit_use(budget) for _ in range(2)] == pytest.approx([60.4, 60.8])
 
 
 async def test_concurrent_callers_never_exceed_three_calls_per_second(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    rng, at = random.Random(7), []
+    rng, call_times = random.Random(7), []
 
     async def caller() -> None:
         await trio.sleep(rng.random() * 20)
         with await budget.acquire(rng.choice(list(RequestPriority))) as permit:
             await trio.sleep(rng.choice([0, 0, 0.1, 0.5]))
-            if rng.random() < 0.8 and permit.use():
-                at.append(trio.current_time())
+            if rng.random() < 0.8 and permit.consume():
+                call_times.append(trio.current_time())
 
     async with trio.open_nursery() as nursery:
         for _ in range(100):
             nursery.start_soon(caller)
-    assert len(at) > 60
-    gaps = [later - earlier for earlier, later in itertools.pairwise(at)]
+    assert len(call_times) > 60
+    gaps = [later - earlier for earlier, later in itertools.pairwise(call_times)]
     assert min(gaps) >= 0.4 - 1e-9
 
 
@@ -63,13 +63,13 @@ async def test_permits_are_granted_in_order_of_urgency(
 ) -> None:
     order: list[RequestPriority] = []
 
-    async def caller(urgency: RequestPriority) -> None:
-        await used_at(budget, urgency)
-        order.append(urgency)
+    async def caller(priority: RequestPriority) -> None:
+        await time_of_permit_use(budget, priority)
+        order.append(priority)
 
     async with trio.open_nursery() as nursery:
-        for urgency in (RequestPriority.ROUTINE, RequestPriority.CHANGE, RequestPriority.FINISH):
-            nursery.start_soon(caller, urgency)
+        for priority in (RequestPriority.ROUTINE, RequestPriority.CHANGE, RequestPriority.FINISH):
+            nursery.start_soon(caller, priority)
     assert order == [RequestPriority.FINISH, RequestPriority.CHANGE, RequestPriority.ROUTINE]
 
 
@@ -80,12 +80,12 @@ async def test_routine_calls_are_not_starved_by_changes(
         while True:
             async with trio.open_nursery() as nursery:
                 for _ in range(4):
-                    nursery.start_soon(used_at, budget, RequestPriority.CHANGE)
+                    nursery.start_soon(time_of_permit_use, budget, RequestPriority.CHANGE)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(changes)
         await trio.sleep(1)
-        assert 10 < await used_at(budget) < 14
+        assert 10 < await time_of_permit_use(budget) < 14
         nursery.cancel_scope.cancel()
 
 
@@ -93,18 +93,18 @@ async def test_outstanding_permit_blocks_other_callers(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     permit = await budget.acquire(RequestPriority.CHANGE)
-    at: list[float] = []
+    call_times: list[float] = []
 
-    async def other() -> None:
-        at.append(await used_at(budget))
+    async def other_caller() -> None:
+        call_times.append(await time_of_permit_use(budget))
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(other)
+        nursery.start_soon(other_caller)
         await trio.sleep(1)
-        assert permit.use()
+        assert permit.consume()
         await trio.sleep(0.7)
         permit.release()
-    assert at == pytest.approx([0.4 + 1 + 0.7 + 0.4])
+    assert call_times == pytest.approx([0.4 + 1 + 0.7 + 0.4])
 
 
 async def test_unused_permit_is_returned_immediately(
@@ -112,33 +112,33 @@ async def test_unused_permit_is_returned_immediately(
 ) -> None:
     with await budget.acquire(RequestPriority.CHANGE):
         pass
-    assert await used_at(budget) == pytest.approx(0.4)
+    assert await time_of_permit_use(budget) == pytest.approx(0.4)
 
 
 async def test_permit_can_be_used_only_once(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     permit = await budget.acquire(RequestPriority.CHANGE)
-    assert permit.use()
-    assert not permit.use()
+    assert permit.consume()
+    assert not permit.consume()
     permit.release()
-    assert await used_at(budget) == pytest.approx(0.8)
+    assert await time_of_permit_use(budget) == pytest.approx(0.8)
 
 
 async def test_abandoned_permit_expires(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    forgotten = await budget.acquire(RequestPriority.CHANGE)
-    assert await used_at(budget) == pytest.approx(0.4 + LAPSE_S)
-    assert not forgotten.use()
+    abandoned_permit = await budget.acquire(RequestPriority.CHANGE)
+    assert await time_of_permit_use(budget) == pytest.approx(0.4 + PERMIT_TTL_S)
+    assert not abandoned_permit.consume()
 
 
 async def test_expired_permit_is_unusable_even_without_waiters(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    forgotten = await budget.acquire(RequestPriority.CHANGE)
-    await trio.sleep(LAPSE_S)
-    assert not forgotten.use()
+    abandoned_permit = await budget.acquire(RequestPriority.CHANGE)
+    await trio.sleep(PERMIT_TTL_S)
+    assert not abandoned_permit.consume()
 
 
 async def test_cancelled_waiter_consumes_no_budget(
@@ -146,35 +146,35 @@ async def test_cancelled_waiter_consumes_no_budget(
 ) -> None:
     with trio.move_on_after(0.3):
         await budget.acquire(RequestPriority.FINISH)
-    assert await used_at(budget) == pytest.approx(0.4)
+    assert await time_of_permit_use(budget) == pytest.approx(0.4)
 
 
 async def test_next_waiter_is_woken_when_the_first_is_cancelled(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    async def impatient() -> None:
+    async def cancelled_waiter() -> None:
         with trio.move_on_after(0.1):
             await budget.acquire(RequestPriority.FINISH)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(impatient)
+        nursery.start_soon(cancelled_waiter)
         await trio.testing.wait_all_tasks_blocked()
-        assert await used_at(budget) == pytest.approx(0.4)
+        assert await time_of_permit_use(budget) == pytest.approx(0.4)
 
 
 async def test_hold_delays_even_the_most_urgent_call(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    await used_at(budget)
+    await time_of_permit_use(budget)
     budget.pause_for(6)
-    assert await used_at(budget, RequestPriority.FINISH) == pytest.approx(6.4)
+    assert await time_of_permit_use(budget, RequestPriority.FINISH) == pytest.approx(6.4)
 
 
 async def test_hold_applies_before_the_first_call(
     budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     budget.pause_for(6)
-    assert await used_at(budget) == pytest.approx(6)
+    assert await time_of_permit_use(budget) == pytest.approx(6)
 
 
 @pytest.mark.parametrize("rate", [0, -1])

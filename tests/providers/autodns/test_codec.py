@@ -20,13 +20,15 @@ NAMES = ("example.org", "www.example.org", "*.example.org", "new.example.org")
 ADDRESSES = [f"192.0.2.{n}" for n in range(6)]
 
 
-def view_of(answer: AutoDnsResponse, zone: str, names: Collection[str]) -> ZoneSnapshot:
-    contents = to_contents(answer, zone, SERVER, names_to_read(zone, names))
+def parse_snapshot(response: AutoDnsResponse, zone: str, names: Collection[str]) -> ZoneSnapshot:
+    contents = to_contents(response, zone, SERVER, names_to_read(zone, names))
     return ZoneSnapshot("AutoDNS", zone, frozenset(names), contents)
 
 
-def content_of(zones: Zones) -> ZoneSnapshot:
-    return view_of(AutoDnsResponse(200, "SUCCESS", data=(zones.by_key[ZONE, SERVER],)), ZONE, NAMES)
+def snapshot_of(zones: Zones) -> ZoneSnapshot:
+    return parse_snapshot(
+        AutoDnsResponse(200, "SUCCESS", data=(zones.by_key[ZONE, SERVER],)), ZONE, NAMES
+    )
 
 
 def body_of(view: ZoneSnapshot, changes: list[Change]) -> Body:
@@ -37,36 +39,41 @@ def marker_body(view: ZoneSnapshot, *texts: str) -> Body:
     return patch_body(ZONE, [view.edit(view.marker, 300, texts)])
 
 
-def spelt(name: str) -> st.SearchStrategy[str | None]:
+def name_spellings(name: str) -> st.SearchStrategy[str | None]:
     """All the ways in which a name may come."""
-    relative = "" if name == ZONE else name.removesuffix(f".{ZONE}")
-    ways: list[str | None] = [relative, relative.upper(), f"{name}.", f"{name.upper()}."]
-    return st.sampled_from([*ways, "@", None] if name == ZONE else ways)
+    relative_name = "" if name == ZONE else name.removesuffix(f".{ZONE}")
+    spellings: list[str | None] = [
+        relative_name,
+        relative_name.upper(),
+        f"{name}.",
+        f"{name.upper()}.",
+    ]
+    return st.sampled_from([*spellings, "@", None] if name == ZONE else spellings)
 
 
 @st.composite
 def zone_records(draw: st.DrawFn) -> list[dict[str, Any]]:
     """Records at our names, no value twice, and others' between them."""
-    found: list[dict[str, Any]] = []
+    address_records: list[dict[str, Any]] = []
     for name in NAMES[:3]:
         for value in draw(st.lists(st.sampled_from(ADDRESSES), unique=True, max_size=4)):
-            one: dict[str, Any] = {"type": "A", "value": value}
-            if (way := draw(spelt(name))) is not None:
-                one["name"] = way
+            address_record: dict[str, Any] = {"type": "A", "value": value}
+            if (spelling := draw(name_spellings(name))) is not None:
+                address_record["name"] = spelling
             if (ttl := draw(st.sampled_from([None, 0, 60, 300]))) is not None:
-                one["ttl"] = ttl
-            found.append(one)
-    others = [
+                address_record["ttl"] = ttl
+            address_records.append(address_record)
+    other_records = [
         record("", "MX", "mail", pref=10),
         record("www", "TXT", "192.0.2.1"),
         record("wwww", "A", "192.0.2.1"),
         record("www.example.org", "A", "192.0.2.2"),
         {"type": "CAA", "value": '0 issue "x"'},
     ]
-    return list(draw(st.permutations([*found, *others])))
+    return list(draw(st.permutations([*address_records, *other_records])))
 
 
-WANTED = st.dictionaries(
+DESIRED_RECORDS = st.dictionaries(
     st.sampled_from(NAMES),
     st.none()
     | st.builds(
@@ -78,35 +85,37 @@ WANTED = st.dictionaries(
 )
 
 
-@given(zone_records(), WANTED)
+@given(zone_records(), DESIRED_RECORDS)
 def test_patch_yields_desired_records_and_changes_nothing_else(
     records: list[dict[str, Any]], wanted: dict[str, tuple[tuple[str, ...], int] | None]
 ) -> None:
     zones = Zones()
     zones.add(ZONE, records)
-    before = content_of(zones)
+    old_snapshot = snapshot_of(zones)
     changes = []
-    for name, what in wanted.items():
+    for name, rrset_spec in wanted.items():
         key = RRsetKey(name, "A")
-        after = None if what is None else RRset(key, what[1], what[0])
-        changes.append(Change(key, before.rrsets.get(key), after, "a test", "health", "a test"))
-    body = body_of(before, changes)
-    untouched = [r for r in records if r not in body["resourceRecordsRem"]]
-    zones.answer("PATCH", f"/zone/{ZONE}/{SERVER}", body)
-    after_all = content_of(zones)
+        new_rrset = None if rrset_spec is None else RRset(key, rrset_spec[1], rrset_spec[0])
+        changes.append(
+            Change(key, old_snapshot.rrsets.get(key), new_rrset, "a test", "health", "a test")
+        )
+    body = body_of(old_snapshot, changes)
+    untouched_records = [r for r in records if r not in body["resourceRecordsRem"]]
+    zones.handle_request("PATCH", f"/zone/{ZONE}/{SERVER}", body)
+    new_snapshot = snapshot_of(zones)
     for change in changes:
-        assert after_all.rrsets.get(change.key) == change.after
-    for key, rrset in before.rrsets.items():
+        assert new_snapshot.rrsets.get(change.key) == change.after
+    for key, rrset in old_snapshot.rrsets.items():
         if key.name not in wanted:
-            assert after_all.rrsets[key] == rrset
-    assert zones.records(ZONE)[: len(untouched)] == untouched
+            assert new_snapshot.rrsets[key] == rrset
+    assert zones.records(ZONE)[: len(untouched_records)] == untouched_records
 
 
 @given(zone_records())
 def test_no_op_change_produces_an_empty_patch(records: list[dict[str, Any]]) -> None:
     zones = Zones()
     zones.add(ZONE, [{**r, "ttl": 60} for r in records])
-    content = content_of(zones)
+    content = snapshot_of(zones)
     changes = [Change(k, r, r, "a test", "health") for k, r in content.rrsets.items()]
     assert body_of(content, changes) == {"resourceRecordsAdd": [], "resourceRecordsRem": []}
 
@@ -118,12 +127,12 @@ def test_names_are_written_relative_and_the_apex_empty() -> None:
     for name in NAMES:
         rrset = RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",))
         changes.append(Change(rrset.key, None, rrset, "a test", "health"))
-    body = body_of(content_of(zones), changes)
-    assert [new["name"] for new in body["resourceRecordsAdd"]] == ["", "www", "*", "new"]
+    body = body_of(snapshot_of(zones), changes)
+    assert [addition["name"] for addition in body["resourceRecordsAdd"]] == ["", "www", "*", "new"]
 
 
 @pytest.mark.parametrize(
-    ("lines", "refused"),
+    ("lines", "refused_names"),
     [
         ([], set()),
         (["$TTL 300", "; www A 192.0.2.1", "@ IN NS ns1", "www IN TXT x"], set()),
@@ -135,30 +144,30 @@ def test_names_are_written_relative_and_the_apex_empty() -> None:
         (["_dnslb TXT x"], {*NAMES}),
     ],
 )
-def test_names_in_the_free_text_are_refused(lines: list[str], refused: set[str]) -> None:
+def test_names_in_the_free_text_are_refused(lines: list[str], refused_names: set[str]) -> None:
     zones = Zones()
     zones.add(ZONE, freeText=lines)
-    assert content_of(zones).refused.keys() == refused
+    assert snapshot_of(zones).refused.keys() == refused_names
 
 
 def test_free_text_of_wrong_type_is_a_temporary_error() -> None:
     zones = Zones()
     zones.add(ZONE, freeText="www A 192.0.2.1")
     with pytest.raises(ProviderTemporary, match="freeText field"):
-        content_of(zones)
+        snapshot_of(zones)
 
 
 def test_secondary_zone_is_refused() -> None:
     zones = Zones()
     zones.add(ZONE, action="SECONDARY", soa=None)
     with pytest.raises(ProviderRefusal, match="point dnslb at its primary server"):
-        content_of(zones)
+        snapshot_of(zones)
 
 
 def test_cname_target_is_returned_as_absolute_name() -> None:
     zones = Zones()
     zones.add(ZONE, [record("www", "CNAME", "host"), record("new", "CNAME", "x.example.net.")])
-    assert content_of(zones).cnames == {
+    assert snapshot_of(zones).cnames == {
         "www.example.org": "host.example.org",
         "new.example.org": "x.example.net",
     }
@@ -171,8 +180,8 @@ def test_unicode_names_are_converted_to_punycode() -> None:
         zones = Zones()
         records = [record("größe", "A", "192.0.2.1"), record(f"WWW.{origin}.", "A", "192.0.2.2")]
         records += [record("not a name é", "A", "192.0.2.3")]
-        answer = AutoDnsResponse(200, "SUCCESS", data=(zones.add(origin, records),))
-        content = view_of(answer, zone, names)
+        response = AutoDnsResponse(200, "SUCCESS", data=(zones.add(origin, records),))
+        content = parse_snapshot(response, zone, names)
         assert {key.name: rrset.values for key, rrset in content.rrsets.items()} == {
             names[0]: ("192.0.2.1",),
             names[1]: ("192.0.2.2",),
@@ -184,7 +193,7 @@ def test_addresses_are_shown_in_canonical_form() -> None:
     zones.add(
         ZONE, [record("www", "AAAA", "2001:DB8:0:0::1"), record("www", "AAAA", "2001:db8::2")]
     )
-    (rrset,) = content_of(zones).rrsets.values()
+    (rrset,) = snapshot_of(zones).rrsets.values()
     assert rrset.values == ("2001:db8::1", "2001:db8::2")
 
 
@@ -192,15 +201,18 @@ def test_addresses_are_shown_in_canonical_form() -> None:
 def test_invalid_aaaa_value_blocks_its_name(value: str) -> None:
     zones = Zones()
     zones.add(ZONE, [record("www", "AAAA", value)])
-    assert set(content_of(zones).refused) == {"www.example.org"}
+    assert set(snapshot_of(zones).refused) == {"www.example.org"}
 
 
 def test_new_marker_replaces_all_txt_records_at_the_marker_name() -> None:
     zones = Zones()
-    old = [record("_dnslb", "TXT", "one"), record("_DNSLB.example.org.", "TXT", "two", ttl=5)]
-    zones.add(ZONE, [*old, record("_dnslb", "A", "192.0.2.1"), record("www", "TXT", "x")])
-    content = content_of(zones)
+    old_markers = [
+        record("_dnslb", "TXT", "one"),
+        record("_DNSLB.example.org.", "TXT", "two", ttl=5),
+    ]
+    zones.add(ZONE, [*old_markers, record("_dnslb", "A", "192.0.2.1"), record("www", "TXT", "x")])
+    content = snapshot_of(zones)
     body = marker_body(content, "three")
-    assert body["resourceRecordsRem"] == old
+    assert body["resourceRecordsRem"] == old_markers
     assert body["resourceRecordsAdd"] == [record("_dnslb", "TXT", "three", ttl=300)]
     assert marker_body(content)["resourceRecordsAdd"] == []

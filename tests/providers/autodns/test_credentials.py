@@ -16,10 +16,10 @@ from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.providers.autodns.account_alerts import fetch_password_expiry
 from tests.doubles.autodns.server import PASSWORD, USER
 from tests.providers.alert_recorder import AlertRecorder
-from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness, a
+from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness, address_rrset
 
 NAMES = frozenset({WWW})
-WANTED = a(WWW, "192.0.2.1")
+WWW_RRSET = address_rrset(WWW, "192.0.2.1")
 
 
 @pytest.mark.parametrize("status", [401, 403])
@@ -27,18 +27,18 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
     autodns: AutoDnsHarness, status: int
 ) -> None:
     await autodns.provider.read(ZONE, NAMES)
-    autodns.api.fail(status=status)
+    autodns.api.fail_next(status=status)
     with pytest.raises(ProviderRefusal, match="requests are suspended"):
         await autodns.provider.read(ZONE, NAMES)
-    calls = len(autodns.api.seen)
+    calls = len(autodns.api.requests)
     for _ in range(3):
         with pytest.raises(ProviderRefusal, match="autodns-context"):
             await autodns.provider.read(ZONE, NAMES)
         await trio.sleep(3600)
-    assert len(autodns.api.seen) == calls
-    assert "rejected the credentials" in str(autodns.provider.http.rejected.value)
+    assert len(autodns.api.requests) == calls
+    assert "rejected the credentials" in str(autodns.provider.http.credentials_error.value)
     autodns.provider.reload()
-    assert autodns.provider.http.rejected.value is None
+    assert autodns.provider.http.credentials_error.value is None
     await autodns.provider.read(ZONE, NAMES)
 
 
@@ -46,10 +46,10 @@ async def test_queued_calls_are_not_sent_after_credentials_are_rejected(
     autodns: AutoDnsHarness,
 ) -> None:
     autodns.api.password = "another"
-    provider = autodns.make(password=lambda: "wrong")
+    provider = autodns.make_provider(password=lambda: "wrong")
     errors: list[ProviderError] = []
 
-    async def use() -> None:
+    async def call_provider() -> None:
         try:
             await provider.find_zone(WWW)
         except ProviderError as error:
@@ -57,8 +57,8 @@ async def test_queued_calls_are_not_sent_after_credentials_are_rejected(
 
     async with trio.open_nursery() as nursery:
         for _ in range(10):
-            nursery.start_soon(use)
-    assert len(autodns.api.seen) == 1
+            nursery.start_soon(call_provider)
+    assert len(autodns.api.requests) == 1
     assert len(errors) == 10
 
 
@@ -67,7 +67,7 @@ async def test_queued_reads_are_not_sent_after_credentials_are_rejected(
 ) -> None:
     errors: list[ProviderError] = []
 
-    async def use() -> None:
+    async def read_zone() -> None:
         try:
             await provider.read(ZONE, NAMES)
         except ProviderError as error:
@@ -75,65 +75,65 @@ async def test_queued_reads_are_not_sent_after_credentials_are_rejected(
 
     provider = autodns.provider
     await provider.read(ZONE, NAMES)
-    calls = len(autodns.api.seen)
-    autodns.api.fail(status=401)
+    calls = len(autodns.api.requests)
+    autodns.api.fail_next(status=401)
     async with trio.open_nursery() as nursery:
         for _ in range(10):
-            nursery.start_soon(use)
+            nursery.start_soon(read_zone)
     assert len(errors) == 10
-    assert len(autodns.api.seen) == calls + 1
+    assert len(autodns.api.requests) == calls + 1
 
 
 async def test_authentication_error_for_wrong_context_mentions_the_context_flag(
     autodns: AutoDnsHarness,
 ) -> None:
     with pytest.raises(ProviderRefusal, match="autodns-context"):
-        await autodns.make(context=1).find_zone(WWW)
+        await autodns.make_provider(context=1).find_zone(WWW)
 
 
 async def test_a_changed_password_is_used_after_a_reload(autodns: AutoDnsHarness) -> None:
     await autodns.provider.read(ZONE, NAMES)
-    word = ["old"]
-    provider = autodns.make(password=lambda: word[0])
+    password_cell = ["old"]
+    provider = autodns.make_provider(password=lambda: password_cell[0])
     with pytest.raises(ProviderRefusal):
         await provider.read(ZONE, NAMES)
-    word[0] = PASSWORD
+    password_cell[0] = PASSWORD
     provider.reload()
     await provider.read(ZONE, NAMES)
 
 
 async def test_changed_password_file_is_picked_up_without_reload(autodns: AutoDnsHarness) -> None:
     """This also holds if the file changes some time after the password at AutoDNS."""
-    word, board, touched = ["old"], AlertRecorder(), trio.Event()
+    password_cell, recorder, zones_changed = ["old"], AlertRecorder(), trio.Event()
 
-    class News:
+    class FakeZoneListener:
         def zones(self) -> list[str]:
             return [ZONE]
 
         def report_changed(self, zones: Collection[str]) -> None:
-            touched.set()
+            zones_changed.set()
 
-    def renew() -> bool:
-        before, word[0] = word[0], on_disk[0]
-        return word[0] != before
+    def reload_password() -> bool:
+        old_password, password_cell[0] = password_cell[0], password_on_disk[0]
+        return password_cell[0] != old_password
 
-    on_disk = ["old"]
-    file = SecretFile(Path("/etc/dnslb/password"), renew)
-    provider = autodns.make(password=lambda: word[0], password_file=file)
+    password_on_disk = ["old"]
+    file = SecretFile(Path("/etc/dnslb/password"), reload_password)
+    provider = autodns.make_provider(password=lambda: password_cell[0], password_file=file)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(provider.run, board)
-        nursery.start_soon(provider.watch, News())
+        nursery.start_soon(provider.run, recorder)
+        nursery.start_soon(provider.watch, FakeZoneListener())
         with pytest.raises(ProviderRefusal):
             await provider.read(ZONE, NAMES)
         await trio.sleep(30)
-        ((severity, _),) = board.rows.values()
+        ((severity, _),) = recorder.alerts.values()
         assert severity == "critical"
-        assert len(autodns.api.seen) == 1
-        on_disk[0] = PASSWORD
-        await touched.wait()
+        assert len(autodns.api.requests) == 1
+        password_on_disk[0] = PASSWORD
+        await zones_changed.wait()
         await provider.read(ZONE, NAMES)
         await trio.sleep(1)
-        assert board.rows == {}
+        assert recorder.alerts == {}
         nursery.cancel_scope.cancel()
 
 
@@ -141,37 +141,43 @@ async def test_secrets_are_absent_from_dumps_logs_and_errors(
     autodns: AutoDnsHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, logger="dnslb")
-    basic = b64encode(f"{USER}:{PASSWORD}".encode()).decode()
-    echo = f'{{"status":{{"type":"ERROR","text":"Basic {basic} / {PASSWORD[:6]}"}}}}'.encode()
-    sentences: list[str] = []
-    await autodns.write(WANTED)
+    basic_auth = b64encode(f"{USER}:{PASSWORD}".encode()).decode()
+    echo_body = (
+        f'{{"status":{{"type":"ERROR","text":"Basic {basic_auth} / {PASSWORD[:6]}"}}}}'.encode()
+    )
+    error_messages: list[str] = []
+    await autodns.write(WWW_RRSET)
     await fetch_password_expiry(autodns.provider.http)
     faults: list[dict[str, Any]] = [
-        {"status": 400, "body": echo},
-        {"status": 502, "body": f"<html>{PASSWORD} {basic}</html>".encode()},
-        {"status": 401, "body": echo, "headers": {"X-Echo": basic, "Server": PASSWORD[:6]}},
+        {"status": 400, "body": echo_body},
+        {"status": 502, "body": f"<html>{PASSWORD} {basic_auth}</html>".encode()},
+        {
+            "status": 401,
+            "body": echo_body,
+            "headers": {"X-Echo": basic_auth, "Server": PASSWORD[:6]},
+        },
     ]
     for fault in faults:
-        autodns.api.fail(**fault)
-        with pytest.raises(ProviderError) as caught:
+        autodns.api.fail_next(**fault)
+        with pytest.raises(ProviderError) as exc_info:
             await autodns.provider.read(ZONE, NAMES)
-        sentences.append(str(caught.value))
-    shown = "\n".join([*autodns.lines, *sentences, caplog.text])
-    assert "PATCH" in shown
-    assert "resourceRecordsRem" in shown
-    assert "authorization: ***" in shown
-    for secret in (PASSWORD, basic, "c2Vzc2lvbi0xMjM0NTY", "geheim\\", "geheim%22"):
-        assert secret not in shown
-    assert "POST" in shown
-    assert '"password"' not in shown
+        error_messages.append(str(exc_info.value))
+    all_output = "\n".join([*autodns.lines, *error_messages, caplog.text])
+    assert "PATCH" in all_output
+    assert "resourceRecordsRem" in all_output
+    assert "authorization: ***" in all_output
+    for secret in (PASSWORD, basic_auth, "c2Vzc2lvbi0xMjM0NTY", "geheim\\", "geheim%22"):
+        assert secret not in all_output
+    assert "POST" in all_output
+    assert '"password"' not in all_output
 
 
 async def test_what_was_written_is_logged_with_both_transaction_ids(
     autodns: AutoDnsHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, logger="dnslb")
-    plan = await autodns.plan(WANTED)
-    await autodns.write(WANTED)
+    plan = await autodns.plan(WWW_RRSET)
+    await autodns.write(WWW_RRSET)
     (fields,) = [record.fields for record in caplog.records if hasattr(record, "fields")]
     assert fields["ctid"] == plan.id
     assert fields["stid"].startswith("20261123-app1-")

@@ -18,9 +18,16 @@ from dnslb.ports import Fence
 from dnslb.providers.common import marker
 from tests.doubles.autodns.server import RecordedRequest
 from tests.doubles.autodns.zones import record
-from tests.providers.autodns.harness import TOKEN, WWW, ZONE, AutoDnsHarness, a, marker_record
+from tests.providers.autodns.harness import (
+    TOKEN,
+    WWW,
+    ZONE,
+    AutoDnsHarness,
+    address_rrset,
+    marker_record,
+)
 
-NEXT = TOKEN._replace(term=2, nonce="next")
+NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
 
 
 def fence_of(autodns: AutoDnsHarness) -> Fence:
@@ -49,31 +56,31 @@ async def test_invalid_marker_is_an_error(autodns: AutoDnsHarness, text: str) ->
         await fence_of(autodns).read(ZONE)
 
 
-@pytest.mark.parametrize("held", [TOKEN, None])
+@pytest.mark.parametrize("stored_token", [TOKEN, None])
 async def test_take_reads_writes_and_reads_back_the_marker(
-    autodns: AutoDnsHarness, held: FencingToken | None
+    autodns: AutoDnsHarness, stored_token: FencingToken | None
 ) -> None:
     records = autodns.api.zones.records(ZONE)
-    records[-1:] = [marker_record(held)] if held else []
-    await fence_of(autodns).take(ZONE, NEXT)
+    records[-1:] = [marker_record(stored_token)] if stored_token else []
+    await fence_of(autodns).take(ZONE, NEXT_TOKEN)
     assert autodns.api.methods == ["POST", "GET", "PATCH", "GET"]
-    assert markers(autodns) == [marker.format_marker(NEXT)]
-    assert await fence_of(autodns).read(ZONE) == NEXT
+    assert markers(autodns) == [marker.format_marker(NEXT_TOKEN)]
+    assert await fence_of(autodns).read(ZONE) == NEXT_TOKEN
 
 
 async def test_marker_read_has_priority_over_routine_zone_reads(autodns: AutoDnsHarness) -> None:
     """Until then it cannot write there."""
-    others = [f"zone{n}.example" for n in range(5)]
-    for zone in others:
+    other_zones = [f"zone{n}.example" for n in range(5)]
+    for zone in other_zones:
         autodns.api.zones.add(zone)
-    await fence_of(autodns).take(ZONE, NEXT)
-    autodns.api.seen.clear()
+    await fence_of(autodns).take(ZONE, NEXT_TOKEN)
+    autodns.api.requests.clear()
     async with trio.open_nursery() as nursery:
-        for zone in others:
+        for zone in other_zones:
             nursery.start_soon(autodns.provider.read, zone, frozenset({f"www.{zone}"}))
         await trio.testing.wait_all_tasks_blocked()
         nursery.start_soon(autodns.provider.read, ZONE, frozenset({WWW}))
-    assert autodns.api.seen[0].path == f"/zone/{ZONE}/a.ns14.net"
+    assert autodns.api.requests[0].path == f"/zone/{ZONE}/a.ns14.net"
 
 
 async def test_marker_already_owned_is_not_rewritten(autodns: AutoDnsHarness) -> None:
@@ -93,132 +100,132 @@ async def test_take_fails_if_marker_has_newer_or_equal_term(
 
 
 async def test_foreign_owner_is_refused_unless_named_in_takeover(autodns: AutoDnsHarness) -> None:
-    theirs = FencingToken("theirs", 9, 9, "a")
-    autodns.api.zones.records(ZONE)[-1] = marker_record(theirs)
+    foreign_token = FencingToken("theirs", 9, 9, "a")
+    autodns.api.zones.records(ZONE)[-1] = marker_record(foreign_token)
     with pytest.raises(ProviderRefusal, match="'theirs'"):
         await fence_of(autodns).take(ZONE, TOKEN)
     with pytest.raises(ProviderRefusal, match="'theirs'"):
-        await fence_of(autodns).take(ZONE, TOKEN, Takeover(over="others"))
-    await fence_of(autodns).take(ZONE, TOKEN, Takeover(over="theirs"))
+        await fence_of(autodns).take(ZONE, TOKEN, Takeover(previous_owner="others"))
+    await fence_of(autodns).take(ZONE, TOKEN, Takeover(previous_owner="theirs"))
     assert markers(autodns) == [marker.format_marker(TOKEN)]
 
 
 async def test_another_owners_token_is_not_written(autodns: AutoDnsHarness) -> None:
     with pytest.raises(ProviderRefusal, match="this installation uses 'tests'"):
-        await fence_of(autodns).take(ZONE, NEXT._replace(owner_id="theirs"))
+        await fence_of(autodns).take(ZONE, NEXT_TOKEN._replace(owner_id="theirs"))
 
 
 async def test_token_too_long_for_a_txt_record_is_refused(autodns: AutoDnsHarness) -> None:
     with pytest.raises(ProviderRefusal, match="shorter owner-id"):
-        await fence_of(autodns).take(ZONE, NEXT._replace(nonce="f" * 300))
+        await fence_of(autodns).take(ZONE, NEXT_TOKEN._replace(nonce="f" * 300))
 
 
-@pytest.mark.parametrize("there", [True, False])
+@pytest.mark.parametrize("has_marker", [True, False])
 async def test_at_most_one_of_two_concurrent_takes_succeeds(
-    autodns: AutoDnsHarness, there: bool
+    autodns: AutoDnsHarness, has_marker: bool
 ) -> None:
     records = autodns.api.zones.records(ZONE)
-    records[-1:] = [marker_record(TOKEN)] if there else []
-    autodns.api.limiter = False  # two processes at once exceed it; that is tried elsewhere
+    records[-1:] = [marker_record(TOKEN)] if has_marker else []
+    autodns.api.is_limiter_on = False  # two processes at once exceed it; that is tried elsewhere
     tokens = [TOKEN._replace(term=5, nonce="one"), TOKEN._replace(term=5, nonce="two")]
-    won: list[FencingToken] = []
-    lost: list[ProviderError] = []
+    winning_tokens: list[FencingToken] = []
+    errors: list[ProviderError] = []
 
-    async def take(token: FencingToken) -> None:
-        provider = autodns.make()
+    async def take_marker(token: FencingToken) -> None:
+        provider = autodns.make_provider()
         try:
             await provider.fence.take(ZONE, token)
         except ProviderError as error:
-            lost.append(error)
+            errors.append(error)
         else:
-            won.append(token)
+            winning_tokens.append(token)
 
     async with trio.open_nursery() as nursery:
         for token in tokens:
-            nursery.start_soon(take, token)
-    assert len(won) == (1 if there else 0)
-    assert len(lost) == 2 - len(won)
-    if not there:
+            nursery.start_soon(take_marker, token)
+    assert len(winning_tokens) == (1 if has_marker else 0)
+    assert len(errors) == 2 - len(winning_tokens)
+    if not has_marker:
         assert len(markers(autodns)) == 2
-        assert all(isinstance(error, ProviderRefusal | FenceLost) for error in lost)
+        assert all(isinstance(error, ProviderRefusal | FenceLost) for error in errors)
         with pytest.raises(ProviderRefusal, match="several writers"):
-            await autodns.write(a(WWW, "192.0.2.1"), token=tokens[0])
+            await autodns.write(address_rrset(WWW, "192.0.2.1"), token=tokens[0])
 
 
 async def test_newer_of_two_markers_wins_and_take_removes_the_older(
     autodns: AutoDnsHarness,
 ) -> None:
-    autodns.api.zones.records(ZONE).append(marker_record(NEXT))
-    assert await fence_of(autodns).read(ZONE) == NEXT
+    autodns.api.zones.records(ZONE).append(marker_record(NEXT_TOKEN))
+    assert await fence_of(autodns).read(ZONE) == NEXT_TOKEN
     with pytest.raises(FenceLost):
-        await autodns.write(a(WWW, "192.0.2.1"), token=TOKEN)
-    await autodns.write(a(WWW, "192.0.2.1"), token=NEXT)
-    await fence_of(autodns).take(ZONE, NEXT)
-    assert markers(autodns) == [marker.format_marker(NEXT)]
+        await autodns.write(address_rrset(WWW, "192.0.2.1"), token=TOKEN)
+    await autodns.write(address_rrset(WWW, "192.0.2.1"), token=NEXT_TOKEN)
+    await fence_of(autodns).take(ZONE, NEXT_TOKEN)
+    assert markers(autodns) == [marker.format_marker(NEXT_TOKEN)]
 
 
 async def test_take_overwritten_by_newer_term_raises_fence_lost(autodns: AutoDnsHarness) -> None:
-    def overtake(seen: RecordedRequest) -> None:
-        if seen.method == "PATCH":
-            newest = TOKEN._replace(term=9)
-            autodns.api.zones.records(ZONE)[-1] = marker_record(newest)
+    def overwrite_marker(request: RecordedRequest) -> None:
+        if request.method == "PATCH":
+            newest_token = TOKEN._replace(term=9)
+            autodns.api.zones.records(ZONE)[-1] = marker_record(newest_token)
 
-    autodns.api.after = overtake
+    autodns.api.after_request = overwrite_marker
     with pytest.raises(FenceLost, match="term 9"):
-        await fence_of(autodns).take(ZONE, NEXT)
+        await fence_of(autodns).take(ZONE, NEXT_TOKEN)
 
 
-@pytest.mark.parametrize("lands", [True, False])
+@pytest.mark.parametrize("is_applied", [True, False])
 async def test_take_with_unknown_outcome_can_be_retried(
-    autodns: AutoDnsHarness, lands: bool
+    autodns: AutoDnsHarness, is_applied: bool
 ) -> None:
-    autodns.api.fail(reset=True, lands=lands, method="PATCH")
+    autodns.api.fail_next(reset=True, takes_effect=is_applied, method="PATCH")
     with pytest.raises(OutcomeUnknown):
-        await fence_of(autodns).take(ZONE, NEXT)
-    await fence_of(autodns).take(ZONE, NEXT)
-    assert markers(autodns) == [marker.format_marker(NEXT)]
+        await fence_of(autodns).take(ZONE, NEXT_TOKEN)
+    await fence_of(autodns).take(ZONE, NEXT_TOKEN)
+    assert markers(autodns) == [marker.format_marker(NEXT_TOKEN)]
 
 
 async def test_a_take_that_cannot_be_read_back_is_unknown(autodns: AutoDnsHarness) -> None:
     await fence_of(autodns).read(ZONE)
 
-    def fail(seen: RecordedRequest) -> None:
-        if seen.method == "PATCH":
-            autodns.api.fail(status=502)
+    def fail_read_back(request: RecordedRequest) -> None:
+        if request.method == "PATCH":
+            autodns.api.fail_next(status=502)
 
-    autodns.api.after = fail
+    autodns.api.after_request = fail_read_back
     with pytest.raises(OutcomeUnknown, match="reading it back failed"):
-        await fence_of(autodns).take(ZONE, NEXT)
+        await fence_of(autodns).take(ZONE, NEXT_TOKEN)
 
 
 async def test_reset_removes_only_the_txt_records_at_the_marker_name(
     autodns: AutoDnsHarness,
 ) -> None:
     records = autodns.api.zones.records(ZONE)
-    before = list(records[:-1])
+    other_records = list(records[:-1])
     records.append(record("_dnslb", "TXT", "nonsense"))
     await fence_of(autodns).reset(ZONE)
-    assert autodns.api.zones.records(ZONE) == before
-    calls = len(autodns.api.seen)
+    assert autodns.api.zones.records(ZONE) == other_records
+    calls = len(autodns.api.requests)
     await fence_of(autodns).reset(ZONE)
-    assert len(autodns.api.seen) == calls + 1
+    assert len(autodns.api.requests) == calls + 1
 
 
 async def test_reset_reports_conflict_if_the_marker_reappears(autodns: AutoDnsHarness) -> None:
-    def come_back(seen: RecordedRequest) -> None:
-        if seen.method == "PATCH":
-            autodns.api.zones.records(ZONE).append(marker_record(NEXT))
+    def restore_marker(request: RecordedRequest) -> None:
+        if request.method == "PATCH":
+            autodns.api.zones.records(ZONE).append(marker_record(NEXT_TOKEN))
 
-    autodns.api.after = come_back
+    autodns.api.after_request = restore_marker
     with pytest.raises(ProviderConflict, match="reappeared"):
         await fence_of(autodns).reset(ZONE)
 
 
 async def test_a_deposed_writer_changes_nothing(autodns: AutoDnsHarness) -> None:
     """Paused between plan and preparation, and resumed after another took the fence."""
-    autodns.api.limiter = False
-    plan = await autodns.plan(a(WWW, "192.0.2.1"))
-    await autodns.make().fence.take(ZONE, NEXT)
+    autodns.api.is_limiter_on = False
+    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
+    await autodns.make_provider().fence.take(ZONE, NEXT_TOKEN)
     with pytest.raises(FenceLost):
         await autodns.provider.prepare(plan, TOKEN)
     assert autodns.values("www") == ["192.0.2.1", "192.0.2.2"]

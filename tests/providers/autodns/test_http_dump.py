@@ -8,7 +8,7 @@ from urllib.parse import quote
 from hypothesis import given, strategies as st
 
 from dnslb.providers.common.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
-from dnslb.providers.common.redaction import HIDDEN
+from dnslb.providers.common.redaction import REDACTED
 
 SECRETS = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 
@@ -23,12 +23,12 @@ def test_dump_shows_request_and_response_with_sensitive_headers_masked() -> None
         "> x-new: ***",
         '> {"a":1}',
     ]
-    answer = redactor.response(200, {"Content-Type": "text/html", "Set-Cookie": "a=b"}, b"")
-    assert answer.splitlines() == ["< 200", "< content-type: text/html", "< set-cookie: ***"]
+    response_dump = redactor.response(200, {"Content-Type": "text/html", "Set-Cookie": "a=b"}, b"")
+    assert response_dump.splitlines() == ["< 200", "< content-type: text/html", "< set-cookie: ***"]
 
 
 def test_bodies_of_private_calls_are_hidden_whole() -> None:
-    redactor = HttpDumpFormatter(["s3cret!"], private=True)
+    redactor = HttpDumpFormatter(["s3cret!"], hide_body=True)
     assert redactor.request("POST", "u", {}, b"anything").splitlines()[-1] == "> ***"
     assert redactor.response(200, {}, b"anything").splitlines()[-1] == "< ***"
 
@@ -36,25 +36,25 @@ def test_bodies_of_private_calls_are_hidden_whole() -> None:
 @given(SECRETS, st.text(max_size=10))
 def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -> None:
     redactor = HttpDumpFormatter([secret])
-    for form in (secret, json.dumps(secret)[1:-1], quote(secret, safe="")):
-        body = f"{around}<{form}>".encode(errors="replace")
-        if form.encode(errors="replace").decode() != form:
+    for encoded_secret in (secret, json.dumps(secret)[1:-1], quote(secret, safe="")):
+        body = f"{around}<{encoded_secret}>".encode(errors="replace")
+        if encoded_secret.encode(errors="replace").decode() != encoded_secret:
             continue
-        shown = redactor.response(500, {"server": form, "date": form}, body)
-        assert f"<{HIDDEN}>" in shown
+        dump = redactor.response(500, {"server": encoded_secret, "date": encoded_secret}, body)
+        assert f"<{REDACTED}>" in dump
 
 
 def test_secret_at_truncation_point_is_not_partly_shown() -> None:
     body = b"x" * (BODY_LENGTH_MAX - 3) + b"s3cret-and-long" + b"y" * 100
-    shown = HttpDumpFormatter(["s3cret-and-long"]).response(200, {}, body)
-    assert "s3c" not in shown
-    assert f"({len(body)} bytes in total)" in shown
+    dump = HttpDumpFormatter(["s3cret-and-long"]).response(200, {}, body)
+    assert "s3c" not in dump
+    assert f"({len(body)} bytes in total)" in dump
 
 
 def test_control_characters_in_body_cannot_forge_dump_lines() -> None:
-    shown = HttpDumpFormatter([]).response(200, {}, b"one\n< 200 forged\x1b[31m\xff")
-    assert len(shown.splitlines()) == 2
-    assert "\x1b" not in shown
+    dump = HttpDumpFormatter([]).response(200, {}, b"one\n< 200 forged\x1b[31m\xff")
+    assert len(dump.splitlines()) == 2
+    assert "\x1b" not in dump
 
 
 def test_an_empty_secret_hides_nothing() -> None:

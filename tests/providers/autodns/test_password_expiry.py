@@ -22,8 +22,8 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(autodns: AutoDns
     }
     expiry = await fetch_password_expiry(autodns.provider.http)
     assert expiry.expires_wall == datetime(2027, 1, 31, 11, tzinfo=UTC).timestamp()
-    assert not expiry.expired
-    login, logout = autodns.api.seen
+    assert not expiry.is_expired
+    login, logout = autodns.api.requests
     assert (login.method, login.path) == ("POST", "/login")
     assert login.body == {"user": USER, "password": PASSWORD, "context": CONTEXT}
     assert (logout.method, logout.path) == ("DELETE", "/logout")
@@ -38,7 +38,7 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(autodns: AutoDns
         ({"passwordExpires": None}, PasswordExpiry(None)),
         ({"passwordExpires": "soon"}, PasswordExpiry(None)),
         ({"passwordExpires": 7}, PasswordExpiry(None)),
-        ({"passwordExpired": True}, PasswordExpiry(None, expired=True)),
+        ({"passwordExpired": True}, PasswordExpiry(None, is_expired=True)),
         ({"passwordExpires": "1970-01-02T00:00:00"}, PasswordExpiry(DAY_S)),
     ],
 )
@@ -50,16 +50,16 @@ async def test_missing_expiry_fields_are_treated_as_unknown(
 
 
 async def test_no_logout_is_sent_without_a_session(autodns: AutoDnsHarness) -> None:
-    autodns.api.session_sent = False
+    autodns.api.sends_session = False
     await fetch_password_expiry(autodns.provider.http)
-    assert [seen.path for seen in autodns.api.seen] == ["/login"]
+    assert [request.path for request in autodns.api.requests] == ["/login"]
 
 
 async def test_failed_logout_is_only_logged(
     autodns: AutoDnsHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", logger="dnslb")
-    autodns.api.fail(status=502, method="DELETE")
+    autodns.api.fail_next(status=502, method="DELETE")
     await fetch_password_expiry(autodns.provider.http)
     assert "could not log out" in caplog.text
 
@@ -69,7 +69,7 @@ async def test_a_refused_login_stops_no_other_call(autodns: AutoDnsHarness, stat
     autodns.api.login_status = status
     with pytest.raises(ProviderError, match="DNS updates are not affected"):
         await fetch_password_expiry(autodns.provider.http)
-    assert autodns.provider.http.rejected.value is None
+    assert autodns.provider.http.credentials_error.value is None
     assert (await autodns.provider.read(ZONE, frozenset({WWW}))).rrsets
 
 
@@ -84,7 +84,7 @@ async def test_a_refused_login_stops_no_other_call(autodns: AutoDnsHarness, stat
         (PasswordExpiry(1.5 * DAY_S), "critical", "expires in 1 day;"),
         (PasswordExpiry(0.5 * DAY_S), "critical", "in less than a day;"),
         (PasswordExpiry(0.0), "critical", "has expired"),
-        (PasswordExpiry(None, expired=True), "critical", "has expired"),
+        (PasswordExpiry(None, is_expired=True), "critical", "has expired"),
     ],
 )
 def test_severity_and_message_depend_on_time_to_expiry(

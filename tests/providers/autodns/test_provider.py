@@ -24,95 +24,114 @@ from dnslb.providers.autodns.provider import AutoDnsProvider
 from dnslb.providers.common import marker
 from tests.doubles.autodns.server import RecordedRequest
 from tests.doubles.autodns.zones import record
-from tests.providers.autodns.harness import API, TOKEN, WWW, ZONE, AutoDnsHarness, a, marker_record
+from tests.providers.autodns.harness import (
+    API,
+    TOKEN,
+    WWW,
+    ZONE,
+    AutoDnsHarness,
+    address_rrset,
+    marker_record,
+)
 
 APEX = ZONE
 
 
 async def test_a_change_set_is_three_calls_on_one_connection(autodns: AutoDnsHarness) -> None:
-    plan = await autodns.plan(a(WWW, "192.0.2.1"), a(API, "192.0.2.8", "192.0.2.9", ttl=300))
-    autodns.api.seen.clear()
-    before = autodns.api.connections
-    prepared = await autodns.provider.prepare(plan, TOKEN)
+    plan = await autodns.plan(
+        address_rrset(WWW, "192.0.2.1"), address_rrset(API, "192.0.2.8", "192.0.2.9", ttl=300)
+    )
+    autodns.api.requests.clear()
+    connections_before = autodns.api.connection_count
+    prepared_write = await autodns.provider.prepare(plan, TOKEN)
     assert autodns.api.methods == ["GET"]
-    receipt = await prepared.send()
-    await prepared.aclose()
+    receipt = await prepared_write.send()
+    await prepared_write.aclose()
     assert autodns.api.methods == ["GET", "PATCH", "GET"]
-    assert autodns.api.connections == before + 1
+    assert autodns.api.connection_count == connections_before + 1
     assert set(receipt.rrsets) == {change.after for change in plan.changes}
-    get, patch, again = autodns.api.seen
-    assert {seen.path for seen in autodns.api.seen} == {"/zone/example.org/a.ns14.net"}
+    get, patch, read_back = autodns.api.requests
+    assert {request.path for request in autodns.api.requests} == {"/zone/example.org/a.ns14.net"}
     assert patch.body == {
         "resourceRecordsAdd": [record("api", "A", "192.0.2.8", ttl=300)],
         "resourceRecordsRem": [record("www", "A", "192.0.2.2", ttl=60)],
     }
-    assert again.at - patch.at == pytest.approx(0.4)
-    assert patch.at - get.at == pytest.approx(0.4)
+    assert read_back.received_at - patch.received_at == pytest.approx(0.4)
+    assert patch.received_at - get.received_at == pytest.approx(0.4)
 
 
 async def test_headers_are_as_documented(autodns: AutoDnsHarness) -> None:
-    plan = await autodns.plan(a(WWW, "192.0.2.1"))
-    await autodns.write(a(WWW, "192.0.2.1"))
-    for seen in autodns.api.seen:
-        assert seen.headers["user-agent"] == f"dnslb/{__version__}"
-        assert seen.headers["x-domainrobot-context"] == "4"
-        assert seen.headers["authorization"].startswith("Basic ")
-    patch = next(seen for seen in autodns.api.seen if seen.method == "PATCH")
+    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
+    await autodns.write(address_rrset(WWW, "192.0.2.1"))
+    for request in autodns.api.requests:
+        assert request.headers["user-agent"] == f"dnslb/{__version__}"
+        assert request.headers["x-domainrobot-context"] == "4"
+        assert request.headers["authorization"].startswith("Basic ")
+    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
     assert patch.headers["x-domainrobot-ctid"] == plan.id
 
 
 async def test_prepared_write_is_sent_without_delay(autodns: AutoDnsHarness) -> None:
     """Between the gate and the first byte there is no wait (safety 1.8)."""
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
-    sent = trio.current_time()
-    await prepared.send()
-    await prepared.aclose()
-    patch = next(seen for seen in autodns.api.seen if seen.method == "PATCH")
-    assert patch.at == sent
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
+    sent_at = trio.current_time()
+    await prepared_write.send()
+    await prepared_write.aclose()
+    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
+    assert patch.received_at == sent_at
 
 
 async def test_removals_are_copied_exactly_as_they_were_read(autodns: AutoDnsHarness) -> None:
-    odd = {"name": "www.example.org.", "type": "A", "value": "192.0.2.77", "weird": [1, {"a": 2}]}
+    odd_record = {
+        "name": "www.example.org.",
+        "type": "A",
+        "value": "192.0.2.77",
+        "weird": [1, {"a": 2}],
+    }
     autodns.api.zones.records(ZONE)[:] = [
-        odd,
+        odd_record,
         {"name": "WWW", "ttl": 0, "type": "A", "value": "192.0.2.78"},
         marker_record(TOKEN),
     ]
-    await autodns.write(a(WWW, "192.0.2.1"))
-    patch = next(seen for seen in autodns.api.seen if seen.method == "PATCH")
+    await autodns.write(address_rrset(WWW, "192.0.2.1"))
+    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
     assert patch.body["resourceRecordsRem"] == [
-        odd,
+        odd_record,
         {"name": "WWW", "ttl": 0, "type": "A", "value": "192.0.2.78"},
     ]
     assert autodns.values("www") == ["192.0.2.1"]
 
 
 async def test_ttl_change_replaces_the_records_in_one_request(autodns: AutoDnsHarness) -> None:
-    await autodns.write(a(WWW, "192.0.2.1", "192.0.2.2", ttl=30))
+    await autodns.write(address_rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=30))
     records = autodns.api.zones.records(ZONE)
     assert [r["ttl"] for r in records if r.get("name") == "www"] == [30, 30]
     assert autodns.api.methods.count("PATCH") == 1
 
 
 async def test_zero_or_missing_ttl_is_read_as_the_zone_default(autodns: AutoDnsHarness) -> None:
-    for one in autodns.api.zones.records(ZONE):
-        if one.get("name") == "www":
-            one["ttl"] = 0
+    for zone_record in autodns.api.zones.records(ZONE):
+        if zone_record.get("name") == "www":
+            zone_record["ttl"] = 0
     del autodns.api.zones.records(ZONE)[-2]["ttl"]
     reading = await autodns.provider.read(ZONE, frozenset({WWW, API}))
     assert {key.name: r.ttl for key, r in reading.rrsets.items()} == {WWW: 86400, API: 86400}
 
 
 async def test_foreign_records_survive_repeated_failovers(autodns: AutoDnsHarness) -> None:
-    def others() -> list[Any]:
-        ours = ("www", "new")
-        return [r for r in autodns.api.zones.records(ZONE) if r.get("name") not in ours]
+    def unmanaged_records() -> list[Any]:
+        managed_names = ("www", "new")
+        return [r for r in autodns.api.zones.records(ZONE) if r.get("name") not in managed_names]
 
-    before = copy.deepcopy(others())
+    records_before = copy.deepcopy(unmanaged_records())
     for n in range(12):
         values = [f"192.0.2.{n * 7 % 5 + 1}", f"192.0.2.{n * 11 % 5 + 11}"]
-        await autodns.write(a(WWW, *values), a("new.example.org", values[0]))
-    assert others() == before
+        await autodns.write(
+            address_rrset(WWW, *values), address_rrset("new.example.org", values[0])
+        )
+    assert unmanaged_records() == records_before
     assert "PUT" not in autodns.api.methods
 
 
@@ -122,60 +141,66 @@ async def test_foreign_records_survive_repeated_failovers(autodns: AutoDnsHarnes
 async def test_removing_a_concurrently_removed_record_is_a_conflict(
     autodns: AutoDnsHarness,
 ) -> None:
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
     autodns.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
     with pytest.raises(ProviderConflict, match="EF02021"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
 
 
 async def test_adding_a_concurrently_added_record_is_a_conflict(autodns: AutoDnsHarness) -> None:
-    wanted = a(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
-    prepared = await autodns.provider.prepare(await autodns.plan(wanted), TOKEN)
+    desired_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
+    prepared_write = await autodns.provider.prepare(await autodns.plan(desired_rrset), TOKEN)
     autodns.api.zones.records(ZONE).append(record("www", "A", "192.0.2.3", ttl=60))
     with pytest.raises(ProviderConflict, match="EF02022"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
 
 
 async def test_concurrently_added_record_is_detected_on_read_back(autodns: AutoDnsHarness) -> None:
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
     autodns.api.zones.records(ZONE).append(record("www", "A", "192.0.2.66", ttl=60))
     with pytest.raises(ProviderConflict, match="another writer is changing it"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
 
 
 async def test_ttl_that_the_service_stores_instead_is_accepted_and_reported(
     autodns: AutoDnsHarness,
 ) -> None:
-    def change(seen: RecordedRequest) -> None:
-        if seen.method == "PATCH":
-            for one in autodns.api.zones.records(ZONE):
-                one["ttl"] = 77
+    def change(request: RecordedRequest) -> None:
+        if request.method == "PATCH":
+            for zone_record in autodns.api.zones.records(ZONE):
+                zone_record["ttl"] = 77
 
-    autodns.api.after = change
-    receipt = await autodns.write(a(WWW, "192.0.2.1"))
-    assert receipt.rrsets == (a(WWW, "192.0.2.1", ttl=77),)
+    autodns.api.after_request = change
+    receipt = await autodns.write(address_rrset(WWW, "192.0.2.1"))
+    assert receipt.rrsets == (address_rrset(WWW, "192.0.2.1", ttl=77),)
     assert "with TTL 77" in receipt.notices[0]
 
 
 async def test_write_missing_from_read_back_has_unknown_outcome(autodns: AutoDnsHarness) -> None:
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
     zone = copy.deepcopy(autodns.api.zones.by_key[ZONE, "a.ns14.net"])
 
-    def undo(seen: RecordedRequest) -> None:
-        if seen.method == "PATCH":
+    def undo_write(request: RecordedRequest) -> None:
+        if request.method == "PATCH":
             autodns.api.zones.by_key[ZONE, "a.ns14.net"] = zone
 
-    autodns.api.after = undo
+    autodns.api.after_request = undo_write
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
 
 
 @pytest.mark.parametrize(
-    ("held", "error"),
+    ("stored_token", "error"),
     [
         (TOKEN._replace(term=2), FenceLost),
         (TOKEN._replace(nonce="other"), FenceLost),
@@ -185,36 +210,38 @@ async def test_write_missing_from_read_back_has_unknown_outcome(autodns: AutoDns
     ],
 )
 async def test_nothing_is_written_under_another_marker(
-    autodns: AutoDnsHarness, held: Any, error: type[Exception]
+    autodns: AutoDnsHarness, stored_token: Any, error: type[Exception]
 ) -> None:
-    plan = await autodns.plan(a(WWW, "192.0.2.1"))
+    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
     records = autodns.api.zones.records(ZONE)
-    records[-1:] = [marker_record(held)] if held else []
+    records[-1:] = [marker_record(stored_token)] if stored_token else []
     with pytest.raises(error, match=r"example\.org"):
         await autodns.provider.prepare(plan, TOKEN)
     assert "PATCH" not in autodns.api.methods
 
 
 async def test_marker_taken_over_during_write_raises_fence_lost(autodns: AutoDnsHarness) -> None:
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
 
-    def take(seen: RecordedRequest) -> None:
-        if seen.method == "PATCH":
+    def take_marker(request: RecordedRequest) -> None:
+        if request.method == "PATCH":
             records = autodns.api.zones.records(ZONE)
-            gone = marker.format_marker(TOKEN)
-            records[:] = [r for r in records if r["value"] != gone]
+            old_marker = marker.format_marker(TOKEN)
+            records[:] = [r for r in records if r["value"] != old_marker]
             records.append(marker_record(TOKEN._replace(term=2)))
 
-    autodns.api.after = take
+    autodns.api.after_request = take_marker
     with pytest.raises(FenceLost, match="newer instance"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
 
 
 async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
     autodns: AutoDnsHarness,
 ) -> None:
-    plan = await autodns.plan(a(WWW, "192.0.2.1"))
+    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
     autodns.api.zones.records(ZONE)[-1] = record("_dnslb", "TXT", "what is this", ttl=300)
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
         await autodns.provider.prepare(plan, TOKEN)
@@ -224,7 +251,7 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
 
 
 @pytest.mark.parametrize(
-    ("fields", "refused"),
+    ("fields", "refused_names"),
     [
         ({"main": {"address": "198.51.100.1", "ttl": 300}, "wwwInclude": False}, {APEX}),
         ({"main": {"address": "198.51.100.1"}, "wwwInclude": True}, {APEX, WWW}),
@@ -236,26 +263,26 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
     ],
 )
 async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
-    autodns: AutoDnsHarness, fields: dict[str, Any], refused: set[str]
+    autodns: AutoDnsHarness, fields: dict[str, Any], refused_names: set[str]
 ) -> None:
     autodns.api.zones.by_key[ZONE, "a.ns14.net"].update(fields)
     reading = await autodns.provider.read(ZONE, frozenset({APEX, WWW, API}))
-    assert set(await autodns.refused(APEX, WWW, API)) == refused
-    for name in refused:
+    assert set(await autodns.refusal_reasons(APEX, WWW, API)) == refused_names
+    for name in refused_names:
         address = fields["main"]["address"]
         rtype = "AAAA" if ":" in address else "A"
         assert address in reading.rrsets[RRsetKey(name, rtype)].values
         with pytest.raises(ProviderRefusal, match=r"legacy 'main' setting .* wwwInclude to false"):
-            await autodns.write(a(name, "192.0.2.50"))
-    await autodns.write(a(API, "192.0.2.50"))
+            await autodns.write(address_rrset(name, "192.0.2.50"))
+    await autodns.write(address_rrset(API, "192.0.2.50"))
     assert autodns.values("api") == ["192.0.2.50"]
 
 
 async def test_patch_omits_the_legacy_main_address(autodns: AutoDnsHarness) -> None:
     zone = autodns.api.zones.by_key[ZONE, "a.ns14.net"]
     zone["main"] = {"address": "198.51.100.1", "ttl": 300}
-    await autodns.write(a(API, "192.0.2.50"))
-    patch = next(seen for seen in autodns.api.seen if seen.method == "PATCH")
+    await autodns.write(address_rrset(API, "192.0.2.50"))
+    patch = next(request for request in autodns.api.requests if request.method == "PATCH")
     assert set(patch.body) == {"resourceRecordsAdd", "resourceRecordsRem"}
 
 
@@ -266,15 +293,15 @@ async def test_name_with_alias_like_record_is_refused(autodns: AutoDnsHarness, r
     reading = await autodns.provider.read(ZONE, frozenset({name}))
     assert set(reading.cnames) == {name}
     with pytest.raises(ProviderRefusal, match=rtype):
-        await autodns.write(a(name, "192.0.2.50"))
+        await autodns.write(address_rrset(name, "192.0.2.50"))
 
 
 async def test_a_name_below_a_delegation_is_refused(autodns: AutoDnsHarness) -> None:
     autodns.api.zones.records(ZONE).append(record("eu", "NS", "ns.example.net."))
     name = "www.eu.example.org"
-    assert set(await autodns.refused(name, WWW)) == {name}
+    assert set(await autodns.refusal_reasons(name, WWW)) == {name}
     with pytest.raises(ProviderRefusal, match=r"NS records of eu\.example\.org"):
-        await autodns.write(a(name, "192.0.2.50"))
+        await autodns.write(address_rrset(name, "192.0.2.50"))
 
 
 async def test_refused_change_in_protected_zone_mentions_domainsafe(
@@ -282,9 +309,9 @@ async def test_refused_change_in_protected_zone_mentions_domainsafe(
 ) -> None:
     autodns.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
     body = b'{"stid":"s-1","status":{"code":"E0202001","type":"ERROR"}}'
-    autodns.api.fail(status=400, body=body, method="PATCH")
+    autodns.api.fail_next(status=400, body=body, method="PATCH")
     with pytest.raises(ProviderRefusal, match=r"E0202001, stid s-1.*DomainSafe"):
-        await autodns.write(a(WWW, "192.0.2.1"))
+        await autodns.write(address_rrset(WWW, "192.0.2.1"))
 
 
 async def test_read_reports_write_blockers_with_one_api_call(autodns: AutoDnsHarness) -> None:
@@ -301,17 +328,19 @@ async def test_read_reports_write_blockers_with_one_api_call(autodns: AutoDnsHar
 
 
 async def test_a_refusal_without_messages_is_still_a_refusal(autodns: AutoDnsHarness) -> None:
-    autodns.api.messages_shown = False
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
+    autodns.api.includes_messages = False
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
     autodns.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
     with pytest.raises(ProviderRefusal, match="HTTP 400, E0202001"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
 
 
 # --------------------------------------------------------------------------- readings in doubt
 
-SPOILT: dict[str, Callable[[dict[str, Any]], object]] = {
+ZONE_CORRUPTIONS: dict[str, Callable[[dict[str, Any]], object]] = {
     "no-soa": lambda zone: zone.pop("soa"),
     "no-name-servers": lambda zone: zone.pop("nameServers"),
     "another-zone": lambda zone: zone.update(origin="example.net"),
@@ -333,12 +362,12 @@ SPOILT: dict[str, Callable[[dict[str, Any]], object]] = {
 }
 
 
-@pytest.mark.parametrize("spoil", SPOILT.values(), ids=SPOILT)
+@pytest.mark.parametrize("corrupt_zone", ZONE_CORRUPTIONS.values(), ids=ZONE_CORRUPTIONS)
 async def test_malformed_zone_is_an_error_not_an_empty_result(
-    autodns: AutoDnsHarness, spoil: Callable[[dict[str, Any]], object]
+    autodns: AutoDnsHarness, corrupt_zone: Callable[[dict[str, Any]], object]
 ) -> None:
     await autodns.provider.read(ZONE, frozenset({WWW}))
-    spoil(autodns.api.zones.by_key[ZONE, "a.ns14.net"])
+    corrupt_zone(autodns.api.zones.by_key[ZONE, "a.ns14.net"])
     with pytest.raises(ProviderTemporary, match=r"AutoDNS .*example\.org"):
         await autodns.provider.read(ZONE, frozenset({WWW}))
 
@@ -359,9 +388,9 @@ async def test_malformed_foreign_record_does_not_break_reads(autodns: AutoDnsHar
 
 async def test_invalid_address_at_managed_name_blocks_writes(autodns: AutoDnsHarness) -> None:
     autodns.api.zones.records(ZONE).append(record("www", "A", "192.0.2.999", ttl=60))
-    assert set(await autodns.refused(WWW, API)) == {WWW}
+    assert set(await autodns.refusal_reasons(WWW, API)) == {WWW}
     with pytest.raises(ProviderRefusal, match=r"invalid address '192\.0\.2\.999"):
-        await autodns.write(a(WWW, "192.0.2.1"))
+        await autodns.write(address_rrset(WWW, "192.0.2.1"))
 
 
 # ------------------------------------------------------------------------------- configuration
@@ -379,9 +408,9 @@ async def test_invalid_address_at_managed_name_blocks_writes(autodns: AutoDnsHar
     ],
 )
 def test_url_that_would_leak_the_password_is_rejected(url: str, sentence: str) -> None:
-    with pytest.raises(ConfigError, match=sentence) as caught:
+    with pytest.raises(ConfigError, match=sentence) as exc_info:
         AutoDnsProvider(AutoDnsHttp(url, "robot", lambda: "secret", 4), "tests")
-    assert "secret" not in str(caught.value)
+    assert "secret" not in str(exc_info.value)
 
 
 def test_capabilities_report_unfenced_writes_and_rate_limits() -> None:

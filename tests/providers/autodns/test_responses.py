@@ -20,7 +20,7 @@ from dnslb.providers.autodns.responses import (
     parse_response,
 )
 
-JSON = st.recursive(
+JSON_VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(max_size=20),
     lambda inner: (
         st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=8), inner, max_size=3)
@@ -31,7 +31,10 @@ KEYS = st.sampled_from(
     ["stid", "status", "object", "data", "messages", "code", "type", "text", "summary"]
 )
 ENVELOPES = st.dictionaries(
-    KEYS, JSON | st.dictionaries(KEYS, JSON, max_size=4) | st.lists(JSON, max_size=4)
+    KEYS,
+    JSON_VALUES
+    | st.dictionaries(KEYS, JSON_VALUES, max_size=4)
+    | st.lists(JSON_VALUES, max_size=4),
 )
 STATUSES = st.integers(200, 599)
 
@@ -40,7 +43,7 @@ def envelope(**fields: Any) -> bytes:
     return json.dumps(fields).encode()
 
 
-def refused(*codes: str, status: int = 400) -> AutoDnsResponse:
+def error_response(*codes: str, status: int = 400) -> AutoDnsResponse:
     messages = [{"code": code, "status": "ERROR", "text": "Text"} for code in codes]
     body = envelope(status={"code": "E0202001", "type": "ERROR"}, messages=messages)
     return parse_response(status, {}, body)
@@ -54,11 +57,11 @@ def test_complete_success_response_is_parsed() -> None:
         data=[{"origin": "example.org"}],
         new={"field": True},
     )
-    answer = parse_response(200, {}, body)
-    assert (answer.kind, answer.code, answer.summary) == ("SUCCESS", "S0205", 3)
-    assert answer.data == ({"origin": "example.org"},)
-    assert error_for_read(answer, "x") is error_for_write(answer, "x") is None
-    assert str(answer) == "HTTP 200, S0205 (Gut.), stid 20261123-app1-100001"
+    response = parse_response(200, {}, body)
+    assert (response.kind, response.code, response.summary) == ("SUCCESS", "S0205", 3)
+    assert response.data == ({"origin": "example.org"},)
+    assert error_for_read(response, "x") is error_for_write(response, "x") is None
+    assert str(response) == "HTTP 200, S0205 (Gut.), stid 20261123-app1-100001"
 
 
 def test_legacy_result_code_field_is_accepted() -> None:
@@ -67,33 +70,33 @@ def test_legacy_result_code_field_is_accepted() -> None:
 
 def test_codes_of_nested_messages_are_collected() -> None:
     messages = [{"text": "a", "messages": [{"code": "EF02022", "messages": [{"code": "EF1"}]}]}]
-    answer = parse_response(400, {}, envelope(status={"type": "ERROR"}, messages=messages))
-    assert answer.details == {"EF02022", "EF1"}
+    response = parse_response(400, {}, envelope(status={"type": "ERROR"}, messages=messages))
+    assert response.details == {"EF02022", "EF1"}
 
 
 @given(STATUSES, st.binary() | ENVELOPES.map(lambda e: json.dumps(e).encode()))
 def test_any_response_parses_and_only_success_yields_no_error(status: int, body: bytes) -> None:
-    answer = parse_response(status, {}, body)
-    for error in (error_for_read(answer, "reading z"), error_for_write(answer, "writing z")):
+    response = parse_response(status, {}, body)
+    for error in (error_for_read(response, "reading z"), error_for_write(response, "writing z")):
         assert error is None or (len(str(error)) < 700 and str(error).isprintable())
-    if error_for_read(answer, "x") is None:
+    if error_for_read(response, "x") is None:
         assert status == 200
         assert json.loads(body)["status"]["type"] == "SUCCESS"
-    if error_for_write(answer, "x") is None:
+    if error_for_write(response, "x") is None:
         assert status == 200
         assert json.loads(body)["status"]["type"] != "ERROR"
 
 
 @given(st.text())
 def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str) -> None:
-    answer = parse_response(400, {}, envelope(status={"type": "ERROR", "text": text}))
-    assert type(error_for_write(answer, "x")) is ProviderRefusal
-    assert str(answer).isprintable()
-    assert len(str(answer)) < 200
+    response = parse_response(400, {}, envelope(status={"type": "ERROR", "text": text}))
+    assert type(error_for_write(response, "x")) is ProviderRefusal
+    assert str(response).isprintable()
+    assert len(str(response)) < 200
 
 
 @pytest.mark.parametrize(
-    ("answer", "reading", "writing"),
+    ("response", "read_error", "write_error"),
     [
         (AutoDnsResponse(401), CredentialsRejected, CredentialsRejected),
         (AutoDnsResponse(403), CredentialsRejected, CredentialsRejected),
@@ -110,30 +113,36 @@ def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str
         (AutoDnsResponse(200, "ERROR"), ProviderTemporary, ProviderRefusal),
         (AutoDnsResponse(500, "SUCCESS"), ProviderTemporary, OutcomeUnknown),
         (AutoDnsResponse(400, "SUCCESS"), ProviderRefusal, ProviderRefusal),
-        (refused("EF02021"), ProviderRefusal, ProviderConflict),
-        (refused("EF02022", status=200), ProviderTemporary, ProviderConflict),
-        (refused("EF01000", "EF02021"), ProviderRefusal, ProviderConflict),
-        (refused("EF01000"), ProviderRefusal, ProviderRefusal),
+        (error_response("EF02021"), ProviderRefusal, ProviderConflict),
+        (error_response("EF02022", status=200), ProviderTemporary, ProviderConflict),
+        (error_response("EF01000", "EF02021"), ProviderRefusal, ProviderConflict),
+        (error_response("EF01000"), ProviderRefusal, ProviderRefusal),
     ],
     ids=[f"{n}" for n in range(19)],
 )
 def test_response_maps_to_expected_read_and_write_error(
-    answer: AutoDnsResponse, reading: type, writing: type
+    response: AutoDnsResponse, read_error: type, write_error: type
 ) -> None:
-    assert type(error_for_read(answer, "reading z")) is reading
-    assert type(error_for_write(answer, "writing z")) is writing
+    assert type(error_for_read(response, "reading z")) is read_error
+    assert type(error_for_write(response, "writing z")) is write_error
 
 
 @pytest.mark.parametrize("status", [302, 401, 404, 429])
 def test_error_for_response_without_envelope_mentions_a_proxy(status: int) -> None:
-    for answer, is_odd in ((AutoDnsResponse(status), True), (refused("E1", status=status), False)):
-        for error in (error_for_read(answer, "reading z"), error_for_write(answer, "writing z")):
-            assert ("a proxy in front of it" in str(error)) == is_odd
+    for response, mentions_proxy in (
+        (AutoDnsResponse(status), True),
+        (error_response("E1", status=status), False),
+    ):
+        for error in (
+            error_for_read(response, "reading z"),
+            error_for_write(response, "writing z"),
+        ):
+            assert ("a proxy in front of it" in str(error)) == mentions_proxy
 
 
 def test_known_error_codes_include_advice() -> None:
-    assert "autodns-context" in str(error_for_write(refused("EF01000"), "x"))
-    assert "already exists" in str(error_for_write(refused("EF02022"), "x"))
+    assert "autodns-context" in str(error_for_write(error_response("EF01000"), "x"))
+    assert "already exists" in str(error_for_write(error_response("EF02022"), "x"))
 
 
 @pytest.mark.parametrize(

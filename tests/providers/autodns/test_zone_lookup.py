@@ -11,20 +11,31 @@ import trio
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers.common.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX
 from tests.doubles.autodns.zones import record
-from tests.providers.autodns.harness import TOKEN, WWW, ZONE, AutoDnsHarness, a, marker_record
+from tests.providers.autodns.harness import (
+    TOKEN,
+    WWW,
+    ZONE,
+    AutoDnsHarness,
+    address_rrset,
+    marker_record,
+)
 
-OTHER = "b.other.net"
+OTHER_SERVER = "b.other.net"
 
 
 def listing(*zones: dict[str, Any], summary: int | None = None) -> dict[str, Any]:
-    about: dict[str, Any] = {"type": "Zone"}
+    metadata: dict[str, Any] = {"type": "Zone"}
     if summary is not None:
-        about["summary"] = summary
-    whole = {"status": {"code": "S0205", "type": "SUCCESS"}, "object": about, "data": list(zones)}
-    return {"status": 200, "body": json.dumps(whole).encode(), "method": "POST"}
+        metadata["summary"] = summary
+    envelope = {
+        "status": {"code": "S0205", "type": "SUCCESS"},
+        "object": metadata,
+        "data": list(zones),
+    }
+    return {"status": 200, "body": json.dumps(envelope).encode(), "method": "POST"}
 
 
-def slim(origin: str, name_server: str = "a.ns14.net") -> dict[str, Any]:
+def zone_entry(origin: str, name_server: str = "a.ns14.net") -> dict[str, Any]:
     return {"origin": origin, "virtualNameServer": name_server}
 
 
@@ -32,7 +43,7 @@ async def test_all_pages_are_read(autodns: AutoDnsHarness) -> None:
     for n in range(2500):
         autodns.api.zones.add(f"zone{n:04}.example")
     assert await autodns.provider.find_zone("www.zone2499.example") == "zone2499.example"
-    views = [seen.body["view"] for seen in autodns.api.seen]
+    views = [request.body["view"] for request in autodns.api.requests]
     assert [view["offset"] for view in views] == [0, 1000, 2000]
     assert {view["limit"] for view in views} == {1000}
 
@@ -42,31 +53,31 @@ async def test_pages_may_be_shorter_than_requested(autodns: AutoDnsHarness) -> N
     for n in range(250):
         autodns.api.zones.add(f"zone{n:04}.example")
     assert await autodns.provider.find_zone("www.zone0249.example") == "zone0249.example"
-    assert len(autodns.api.seen) == 3
+    assert len(autodns.api.requests) == 3
 
 
 async def test_concurrent_lookups_share_one_search(autodns: AutoDnsHarness) -> None:
     async with trio.open_nursery() as nursery:
         for n in range(30):
             nursery.start_soon(autodns.provider.find_zone, f"host{n}.example.org")
-    assert len(autodns.api.seen) == 1
+    assert len(autodns.api.requests) == 1
 
 
 async def test_failed_search_fails_all_waiting_lookups(autodns: AutoDnsHarness) -> None:
-    autodns.api.fail(status=502)
-    failed = []
+    autodns.api.fail_next(status=502)
+    errors = []
 
-    async def find(n: int) -> None:
+    async def find_zone(n: int) -> None:
         try:
             await autodns.provider.find_zone(f"host{n}.example.org")
         except ProviderTemporary as error:
-            failed.append(error)
+            errors.append(error)
 
     async with trio.open_nursery() as nursery:
         for n in range(10):
-            nursery.start_soon(find, n)
-    assert len(failed) == 10
-    assert len(autodns.api.seen) == 1
+            nursery.start_soon(find_zone, n)
+    assert len(errors) == 10
+    assert len(autodns.api.requests) == 1
     assert await autodns.provider.find_zone(WWW) == ZONE
 
 
@@ -92,26 +103,29 @@ async def test_unusual_zone_origins_do_not_break_lookups(autodns: AutoDnsHarness
 # ----------------------------------------------------------------------- listings in doubt
 
 
-DOUBTFUL: dict[str, list[dict[str, Any]]] = {
-    "short": [listing(slim("a.example"), summary=3), listing(summary=3)],
+INCONSISTENT_LISTINGS: dict[str, list[dict[str, Any]]] = {
+    "short": [listing(zone_entry("a.example"), summary=3), listing(summary=3)],
     "shifting": [
-        listing(slim("a.example"), slim("b.example"), summary=3),
-        listing(slim("b.example"), summary=3),
+        listing(zone_entry("a.example"), zone_entry("b.example"), summary=3),
+        listing(zone_entry("b.example"), summary=3),
     ],
-    "growing": [listing(slim("a.example"), summary=2), listing(slim("b.example"), summary=3)],
-    "too-many": [listing(slim("a.example"), slim("b.example"), summary=1)],
+    "growing": [
+        listing(zone_entry("a.example"), summary=2),
+        listing(zone_entry("b.example"), summary=3),
+    ],
+    "too-many": [listing(zone_entry("a.example"), zone_entry("b.example"), summary=1)],
     "no-name": [listing({"virtualNameServer": "a.ns14.net"}, summary=1)],
     "no-server": [listing({"origin": "a.example"}, summary=1)],
     "no-object": [listing(summary=1) | {"body": b'{"status":{"type":"SUCCESS"},"data":[7]}'}],
 }
 
 
-@pytest.mark.parametrize("pages", DOUBTFUL.values(), ids=DOUBTFUL)
+@pytest.mark.parametrize("pages", INCONSISTENT_LISTINGS.values(), ids=INCONSISTENT_LISTINGS)
 async def test_inconsistent_listing_is_a_temporary_error(
     autodns: AutoDnsHarness, pages: list[dict[str, Any]]
 ) -> None:
     for page in pages:
-        autodns.api.fail(**page)
+        autodns.api.fail_next(**page)
     with pytest.raises(
         ProviderTemporary, match=r"AutoDNS returned an (inconsistent|invalid) zone list"
     ):
@@ -120,8 +134,8 @@ async def test_inconsistent_listing_is_a_temporary_error(
 
 
 async def test_listing_without_total_is_read_until_an_empty_page(autodns: AutoDnsHarness) -> None:
-    for page in ([slim("a.example")], [slim("b.example")], []):
-        autodns.api.fail(**listing(*page))
+    for page in ([zone_entry("a.example")], [zone_entry("b.example")], []):
+        autodns.api.fail_next(**listing(*page))
     assert await autodns.provider.find_zone("www.b.example") == "b.example"
 
 
@@ -129,14 +143,14 @@ async def test_listing_without_total_is_read_until_an_empty_page(autodns: AutoDn
 async def test_empty_zone_listing_is_refused_with_context_hint(
     autodns: AutoDnsHarness, page: dict[str, Any]
 ) -> None:
-    autodns.api.fail(**page)
+    autodns.api.fail_next(**page)
     with pytest.raises(ProviderRefusal, match=r"lists no zones.* autodns-context"):
         await autodns.provider.find_zone(WWW)
 
 
 async def test_listing_is_aborted_at_the_zone_limit(autodns: AutoDnsHarness) -> None:
     for n in range(100):
-        autodns.api.fail(**listing(slim(f"zone{n}.example")))
+        autodns.api.fail_next(**listing(zone_entry(f"zone{n}.example")))
     with pytest.raises(ProviderRefusal, match="more than 100 zones"):
         await autodns.provider.find_zone(WWW)
 
@@ -147,7 +161,7 @@ async def test_listing_is_aborted_at_the_zone_limit(autodns: AutoDnsHarness) -> 
 async def test_zone_on_two_name_server_sets_is_refused_as_ambiguous(
     autodns: AutoDnsHarness,
 ) -> None:
-    autodns.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER)
+    autodns.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER_SERVER)
     assert await autodns.provider.find_zone(WWW) == ZONE
     with pytest.raises(ProviderRefusal, match=r"a\.ns14\.net, b\.other\.net"):
         await autodns.provider.read(ZONE, frozenset({WWW}))
@@ -157,19 +171,19 @@ async def test_configured_name_server_selects_among_duplicate_zones(
     autodns: AutoDnsHarness,
 ) -> None:
     records = [record("www", "A", "203.0.113.1", ttl=60), marker_record(TOKEN)]
-    autodns.api.zones.add(ZONE, records, OTHER)
-    autodns.provider = autodns.make(name_server="B.other.net.")
-    await autodns.write(a(WWW, "203.0.113.2"))
+    autodns.api.zones.add(ZONE, records, OTHER_SERVER)
+    autodns.provider = autodns.make_provider(name_server="B.other.net.")
+    await autodns.write(address_rrset(WWW, "203.0.113.2"))
     assert autodns.values("www") == ["192.0.2.1", "192.0.2.2"]
-    (www,) = [r for r in autodns.api.zones.records(ZONE, OTHER) if r["type"] == "A"]
+    (www,) = [r for r in autodns.api.zones.records(ZONE, OTHER_SERVER) if r["type"] == "A"]
     assert www["value"] == "203.0.113.2"
 
 
 async def test_zone_moved_to_another_name_server_is_found_again(autodns: AutoDnsHarness) -> None:
     await autodns.provider.read(ZONE, frozenset({WWW}))
     zone = autodns.api.zones.by_key.pop((ZONE, "a.ns14.net"))
-    zone["virtualNameServer"] = OTHER
-    autodns.api.zones.by_key[ZONE, OTHER] = zone
+    zone["virtualNameServer"] = OTHER_SERVER
+    autodns.api.zones.by_key[ZONE, OTHER_SERVER] = zone
     await trio.sleep(1)
     assert (await autodns.provider.read(ZONE, frozenset({WWW}))).rrsets
 
@@ -177,13 +191,15 @@ async def test_zone_moved_to_another_name_server_is_found_again(autodns: AutoDns
 async def test_a_write_to_a_zone_that_moved_fails_and_the_next_reading_finds_it(
     autodns: AutoDnsHarness,
 ) -> None:
-    prepared = await autodns.provider.prepare(await autodns.plan(a(WWW, "192.0.2.1")), TOKEN)
+    prepared_write = await autodns.provider.prepare(
+        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    )
     zone = autodns.api.zones.by_key.pop((ZONE, "a.ns14.net"))
-    autodns.api.zones.by_key[ZONE, OTHER] = {**zone, "virtualNameServer": OTHER}
+    autodns.api.zones.by_key[ZONE, OTHER_SERVER] = {**zone, "virtualNameServer": OTHER_SERVER}
     with pytest.raises(ProviderTemporary, match="HTTP 404"):
-        await prepared.send()
-    await prepared.aclose()
-    await autodns.write(a(WWW, "192.0.2.1"))
+        await prepared_write.send()
+    await prepared_write.aclose()
+    await autodns.write(address_rrset(WWW, "192.0.2.1"))
 
 
 async def test_a_zone_that_was_deleted_is_an_error(autodns: AutoDnsHarness) -> None:
@@ -197,6 +213,6 @@ async def test_a_zone_that_was_deleted_is_an_error(autodns: AutoDnsHarness) -> N
 
 async def test_a_zone_that_is_listed_and_not_found_is_an_error(autodns: AutoDnsHarness) -> None:
     await autodns.provider.read(ZONE, frozenset({WWW}))
-    autodns.api.fail(status=404, method="GET")
+    autodns.api.fail_next(status=404, method="GET")
     with pytest.raises(ProviderTemporary, match="but reports it as missing"):
         await autodns.provider.read(ZONE, frozenset({WWW}))

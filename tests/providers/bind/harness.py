@@ -19,40 +19,42 @@ from tests.system.servers.named import KEY, Named
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
-NEXT = TOKEN._replace(term=2, nonce="next")
+NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
 Edit = Callable[[dns.update.UpdateMessage], object]
 
 
-def a(name: str, *values: str, ttl: int = 60) -> RRset:
+def address_rrset(name: str, *values: str, ttl: int = 60) -> RRset:
     rtype = "AAAA" if ":" in values[0] else "A"
     return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(values)))
 
 
-def plan(reading: ZoneReading, *wanted: RRset, gone: tuple[RRsetKey, ...] = ()) -> Plan:
-    after: dict[RRsetKey, RRset | None] = {r.key: r for r in wanted} | dict.fromkeys(gone)
+def plan(reading: ZoneReading, *rrsets: RRset, deleted_keys: tuple[RRsetKey, ...] = ()) -> Plan:
+    desired_rrsets: dict[RRsetKey, RRset | None] = {r.key: r for r in rrsets} | dict.fromkeys(
+        deleted_keys
+    )
     changes = tuple(
         Change(key, reading.rrsets.get(key), rrset, "a test", "health", "a test")
-        for key, rrset in after.items()
+        for key, rrset in desired_rrsets.items()
     )
     return Plan(reading.zone, changes, TOKEN.term)
 
 
 async def write(
-    provider: Rfc2136Provider, *wanted: RRset, token: FencingToken = TOKEN
+    provider: Rfc2136Provider, *rrsets: RRset, token: FencingToken = TOKEN
 ) -> WriteReceipt:
     """Reads, plans, prepares and sends, as the daemon does."""
-    reading = await provider.read(ZONE, frozenset(rrset.key.name for rrset in wanted))
-    return await carry_out(provider, plan(reading, *wanted), token)
+    reading = await provider.read(ZONE, frozenset(rrset.key.name for rrset in rrsets))
+    return await apply_plan(provider, plan(reading, *rrsets), token)
 
 
-async def carry_out(
-    provider: Rfc2136Provider, wanted: Plan, token: FencingToken = TOKEN
+async def apply_plan(
+    provider: Rfc2136Provider, zone_plan: Plan, token: FencingToken = TOKEN
 ) -> WriteReceipt:
-    prepared = await provider.prepare(wanted, token)
+    prepared_write = await provider.prepare(zone_plan, token)
     try:
-        return await prepared.send()
+        return await prepared_write.send()
     finally:
-        await prepared.aclose()
+        await prepared_write.aclose()
 
 
 async def change(server: Named, edit: Edit, zone: str = ZONE) -> None:
@@ -65,10 +67,10 @@ async def records(server: Named, zone: str = ZONE) -> list[str]:
 
 
 class ShiftedClock(Clock):
-    """The real clocks, ``mono`` and ``wall`` set forward by seconds."""
+    """The real clocks, ``mono_offset_s`` and ``wall_offset_s`` set forward by seconds."""
 
-    def __init__(self, *, mono: float = 0.0, wall: float = 0.0) -> None:
-        self.mono, self.wall = mono, wall
+    def __init__(self, *, mono_offset_s: float = 0.0, wall_offset_s: float = 0.0) -> None:
+        self.mono, self.wall = mono_offset_s, wall_offset_s
 
     def now(self) -> Now:
         now = super().now()
@@ -89,14 +91,14 @@ async def provider_on(
     *,
     owner_id: str = TOKEN.owner_id,
     ownership: bool = True,
-    takes: FencingToken | None = None,
+    fence_token: FencingToken | None = None,
     clock: Clock | None = None,
 ) -> AsyncIterator[Rfc2136Provider]:
-    """Create a provider for the server. It first writes ``takes`` into the zone's marker."""
+    """Create a provider for the server. It first writes ``fence_token`` into the zone's marker."""
     provider = Rfc2136Provider(server.address, key, owner_id, ownership, clock=clock)
     try:
-        if takes is not None:
-            await fence_of(provider).take(ZONE, takes)
+        if fence_token is not None:
+            await fence_of(provider).take(ZONE, fence_token)
         yield provider
     finally:
         await provider.aclose()

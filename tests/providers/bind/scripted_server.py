@@ -24,46 +24,46 @@ from tests.system.servers.named import dns_key
 
 HOST, PORT = "ns.test", 53
 Stream = trio.abc.Stream
-Behave = Callable[["Peer", Stream, bytes], Awaitable[None]]
+MessageHandler = Callable[["Peer", Stream, bytes], Awaitable[None]]
 
 
 def socket_stream_pair() -> tuple[Stream, Stream]:
-    one, other = trio.socket.socketpair()
-    return trio.SocketStream(one), trio.SocketStream(other)
+    client_socket, server_socket = trio.socket.socketpair()
+    return trio.SocketStream(client_socket), trio.SocketStream(server_socket)
 
 
 @dataclass
 class Peer:
-    """A scripted server that passes each message to ``behave``, and records it in ``seen``.
+    """A scripted server that passes each message to ``handler``, and records it in ``requests``.
 
-    ``open`` tracks its connections, and ``pair`` creates both ends of one.
+    ``open_connections`` tracks its connections, and ``make_stream_pair`` creates both ends of one.
     """
 
     nursery: trio.Nursery
-    behave: Behave | None = None
+    handler: MessageHandler | None = None
     key: TsigKey | None = None
-    pair: Callable[[], tuple[Stream, Stream]] = memory_stream_pair
-    seen: list[bytes] = field(default_factory=list)
-    connects: int = 0
-    open: int = 0
+    make_stream_pair: Callable[[], tuple[Stream, Stream]] = memory_stream_pair
+    requests: list[bytes] = field(default_factory=list)
+    connect_count: int = 0
+    open_connections: int = 0
 
-    def link(self, key: TsigKey | None = None) -> DnsServerClient:
+    def make_client(self, key: TsigKey | None = None) -> DnsServerClient:
         return DnsServerClient(PrimaryServer(HOST, PORT, key), connect=self.connect)
 
     async def connect(self, host: str, port: int) -> Stream:
         assert (host, port) == (HOST, PORT)
-        self.connects += 1
-        ours, theirs = self.pair()
-        self.nursery.start_soon(self._serve, theirs)
-        return ours
+        self.connect_count += 1
+        client_stream, server_stream = self.make_stream_pair()
+        self.nursery.start_soon(self._serve, server_stream)
+        return client_stream
 
     @property
-    def updates(self) -> int:
+    def update_count(self) -> int:
         """Return how many of the received messages were updates."""
-        return sum(message[2] >> 3 & 15 == dns.opcode.UPDATE for message in self.seen)
+        return sum(message[2] >> 3 & 15 == dns.opcode.UPDATE for message in self.requests)
 
     async def _serve(self, stream: Stream) -> None:
-        self.open += 1
+        self.open_connections += 1
         buffer = bytearray()
         try:
             while True:
@@ -75,12 +75,12 @@ class Peer:
                 size = 2 + int.from_bytes(buffer[:2], "big")
                 message = bytes(buffer[2:size])
                 del buffer[:size]
-                self.seen.append(message)
-                await (self.behave or answer)(self, stream, message)
+                self.requests.append(message)
+                await (self.handler or respond)(self, stream, message)
         except (trio.ClosedResourceError, trio.BrokenResourceError):
             return
         finally:
-            self.open -= 1
+            self.open_connections -= 1
             await trio.aclose_forcefully(stream)
 
 
@@ -97,36 +97,36 @@ def response(
     """Build a length-prefixed response without records."""
     keyring: Any = {dns_key(key).name: dns_key(key)} if key else False
     request = dns.message.from_wire(wire, keyring=keyring)
-    made = dns.message.Message(id=(request.id + id_change) & 0xFFFF)
-    made.flags = flags
-    made.set_opcode(request.opcode())
-    made.set_rcode(rcode)
+    reply = dns.message.Message(id=(request.id + id_change) & 0xFFFF)
+    reply.flags = flags
+    reply.set_opcode(request.opcode())
+    reply.set_rcode(rcode)
     if request.opcode() == dns.opcode.QUERY:
-        made.question = list(request.question)
+        reply.question = list(request.question)
     if key is not None:
-        made.use_tsig(dns_key(signed_by or key), tsig_error=tsig_error)
-        made.request_mac = request.mac or b""
-    data = made.to_wire()
+        reply.use_tsig(dns_key(signed_by or key), tsig_error=tsig_error)
+        reply.request_mac = request.mac or b""
+    data = reply.to_wire()
     assert data is not None
     return len(data).to_bytes(2, "big") + data
 
 
-async def answer(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond(peer: Peer, stream: Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, peer.key))
 
 
-async def answer_in_pieces(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond_bytewise(peer: Peer, stream: Stream, wire: bytes) -> None:
     for byte in response(wire, peer.key):
         await stream.send_all(bytes([byte]))
         await trio.sleep(0.001)
 
 
-async def answer_and_close(peer: Peer, stream: Stream, wire: bytes) -> None:
-    await answer(peer, stream, wire)
+async def respond_and_close(peer: Peer, stream: Stream, wire: bytes) -> None:
+    await respond(peer, stream, wire)
     await stream.aclose()
 
 
-async def answer_twice(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def respond_twice(peer: Peer, stream: Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, peer.key) * 2)
 
 
@@ -134,24 +134,24 @@ async def close(peer: Peer, stream: Stream, wire: bytes) -> None:
     await stream.aclose()
 
 
-async def keep_silent(peer: Peer, stream: Stream, wire: bytes) -> None:
+async def never_respond(peer: Peer, stream: Stream, wire: bytes) -> None:
     return
 
 
-def respond_with(**options: Any) -> Behave:
+def respond_with(**options: Any) -> MessageHandler:
     """Return a behaviour that replies to each message with `response` and these options."""
 
-    async def behave(peer: Peer, stream: Stream, wire: bytes) -> None:
+    async def handler(peer: Peer, stream: Stream, wire: bytes) -> None:
         await stream.send_all(response(wire, peer.key, **options))
 
-    return behave
+    return handler
 
 
-def only(opcode: dns.opcode.Opcode, other: Behave) -> Behave:
-    """Use ``other`` for messages of this kind, and the normal response for the rest."""
+def only_for_opcode(opcode: dns.opcode.Opcode, opcode_handler: MessageHandler) -> MessageHandler:
+    """Use ``opcode_handler`` for messages of this kind, and the normal response for the rest."""
 
-    async def behave(peer: Peer, stream: Stream, wire: bytes) -> None:
-        chosen = other if wire[2] >> 3 & 15 == opcode else answer
-        await chosen(peer, stream, wire)
+    async def dispatch(peer: Peer, stream: Stream, wire: bytes) -> None:
+        handler = opcode_handler if wire[2] >> 3 & 15 == opcode else respond
+        await handler(peer, stream, wire)
 
-    return behave
+    return dispatch

@@ -12,10 +12,10 @@ import trio.testing
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.net.dns.wire import query
 from dnslb.providers.bind.connections import (
-    ANSWER_S_MAX,
     ASSUME_ALIVE_S,
     CONNECT_S_MAX,
     IDLE_S_MAX,
+    RESPONSE_S_MAX,
     UPDATE_S_MAX,
     DnsServerClient,
 )
@@ -24,14 +24,14 @@ from dnslb.providers.bind.update_messages import DynamicUpdate
 from tests.providers.bind.scripted_server import (
     HOST,
     PORT,
-    Behave,
+    MessageHandler,
     Peer,
-    answer,
-    answer_and_close,
-    answer_in_pieces,
-    answer_twice,
     close,
-    keep_silent,
+    never_respond,
+    respond,
+    respond_and_close,
+    respond_bytewise,
+    respond_twice,
     respond_with,
     response,
     socket_stream_pair,
@@ -40,9 +40,9 @@ from tests.system.ports import free_port
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
-ASK = partial(query, ZONE, "SOA")
+SOA_QUERY = partial(query, ZONE, "SOA")
 UPDATE = DynamicUpdate(ZONE).to_wire
-OTHER = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all")
+OTHER_KEY = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all")
 
 
 @pytest.fixture
@@ -51,227 +51,229 @@ def peer(mock_time: None, nursery: trio.Nursery) -> Peer:
 
 
 async def test_sequential_queries_reuse_one_connection(peer: Peer) -> None:
-    link = peer.link()
+    client = peer.make_client()
     for _ in range(5):
-        assert (await link.query(ASK)).rcode == dns.rcode.NOERROR
-    assert (peer.connects, len(peer.seen), link.idle_count) == (1, 5, 1)
-    await link.aclose()
+        assert (await client.query(SOA_QUERY)).rcode == dns.rcode.NOERROR
+    assert (peer.connect_count, len(peer.requests), client.idle_count) == (1, 5, 1)
+    await client.aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert (peer.open, link.idle_count) == (0, 0)
+    assert (peer.open_connections, client.idle_count) == (0, 0)
 
 
 async def test_fragmented_response_is_reassembled(peer: Peer) -> None:
-    peer.behave = answer_in_pieces
-    link = peer.link()
-    await link.query(ASK)
-    await link.query(ASK)
-    assert peer.connects == 1
-    await link.aclose()
+    peer.handler = respond_bytewise
+    client = peer.make_client()
+    await client.query(SOA_QUERY)
+    await client.query(SOA_QUERY)
+    assert peer.connect_count == 1
+    await client.aclose()
 
 
 async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(peer: Peer) -> None:
-    peer.behave = answer_and_close
-    link = peer.link()
-    await link.query(ASK)
-    await link.query(ASK)
-    assert (peer.connects, len(peer.seen)) == (2, 2)
-    await link.aclose()
+    peer.handler = respond_and_close
+    client = peer.make_client()
+    await client.query(SOA_QUERY)
+    await client.query(SOA_QUERY)
+    assert (peer.connect_count, len(peer.requests)) == (2, 2)
+    await client.aclose()
 
 
 @pytest.mark.parametrize(
-    ("behave", "rests_s", "is_lively"),
-    [(answer, 0.0, True), (answer, ASSUME_ALIVE_S, False), (answer_and_close, 0.0, False)],
+    ("handler", "idle_s", "is_assumed_alive"),
+    [(respond, 0.0, True), (respond, ASSUME_ALIVE_S, False), (respond_and_close, 0.0, False)],
 )
 async def test_connection_is_assumed_alive_shortly_after_a_response(
-    peer: Peer, behave: Behave, rests_s: float, is_lively: bool
+    peer: Peer, handler: MessageHandler, idle_s: float, is_assumed_alive: bool
 ) -> None:
-    peer.behave, peer.pair = behave, socket_stream_pair
-    link = peer.link()
-    await link.query(ASK)
+    peer.handler, peer.make_stream_pair = handler, socket_stream_pair
+    client = peer.make_client()
+    await client.query(SOA_QUERY)
     await trio.testing.wait_all_tasks_blocked()
-    await trio.sleep(rests_s)
-    async with link.checkout() as checkout:
-        assert checkout.is_lively is is_lively
-    await link.aclose()
+    await trio.sleep(idle_s)
+    async with client.checkout() as checkout:
+        assert checkout.is_assumed_alive is is_assumed_alive
+    await client.aclose()
 
 
 async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: Peer) -> None:
-    peer.behave = close
-    link = peer.link()
+    peer.handler = close
+    client = peer.make_client()
     with pytest.raises(ProviderTemporary, match=r"gave no answer \(it closed the connection"):
-        await link.query(ASK)
-    assert (peer.connects, link.idle_count) == (1, 0)
+        await client.query(SOA_QUERY)
+    assert (peer.connect_count, client.idle_count) == (1, 0)
 
 
 async def test_connection_idle_for_too_long_is_not_reused(peer: Peer) -> None:
-    link = peer.link()
-    await link.query(ASK)
+    client = peer.make_client()
+    await client.query(SOA_QUERY)
     await trio.sleep(IDLE_S_MAX - 1)
-    await link.query(ASK)
-    assert peer.connects == 1
+    await client.query(SOA_QUERY)
+    assert peer.connect_count == 1
     await trio.sleep(IDLE_S_MAX + 1)
-    await link.query(ASK)
-    assert peer.connects == 2
+    await client.query(SOA_QUERY)
+    assert peer.connect_count == 2
     await trio.testing.wait_all_tasks_blocked()
-    assert peer.open == 1
-    await link.aclose()
+    assert peer.open_connections == 1
+    await client.aclose()
 
 
-@pytest.mark.parametrize("worn", [False, True])
-async def test_an_update_is_never_sent_twice(peer: Peer, worn: bool) -> None:
-    link = peer.link()
-    if worn:
-        await link.query(ASK)
-    peer.behave = close
-    async with link.checkout() as checkout:
+@pytest.mark.parametrize("is_reused", [False, True])
+async def test_an_update_is_never_sent_twice(peer: Peer, is_reused: bool) -> None:
+    client = peer.make_client()
+    if is_reused:
+        await client.query(SOA_QUERY)
+    peer.handler = close
+    async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
-            await checkout.send_update(link.sign(UPDATE))
-    assert (peer.updates, peer.connects, link.idle_count) == (1, 1, 0)
+            await checkout.send_update(client.sign(UPDATE))
+    assert (peer.update_count, peer.connect_count, client.idle_count) == (1, 1, 0)
 
 
 async def test_update_that_times_out_has_unknown_outcome(peer: Peer) -> None:
-    peer.behave = keep_silent
-    link = peer.link()
-    began = trio.current_time()
-    async with link.checkout() as checkout:
+    peer.handler = never_respond
+    client = peer.make_client()
+    start_time = trio.current_time()
+    async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match=r"after 10 s.*will be read again"):
-            await checkout.send_update(link.sign(UPDATE))
-    assert trio.current_time() - began == pytest.approx(UPDATE_S_MAX)
-    assert (peer.updates, link.idle_count) == (1, 0)
+            await checkout.send_update(client.sign(UPDATE))
+    assert trio.current_time() - start_time == pytest.approx(UPDATE_S_MAX)
+    assert (peer.update_count, client.idle_count) == (1, 0)
 
 
 async def test_query_without_response_times_out(peer: Peer) -> None:
-    peer.behave = keep_silent
-    link = peer.link()
-    began = trio.current_time()
+    peer.handler = never_respond
+    client = peer.make_client()
+    start_time = trio.current_time()
     with pytest.raises(ProviderTemporary, match="timed out after 5 s"):
-        await link.query(ASK)
-    assert trio.current_time() - began == pytest.approx(ANSWER_S_MAX)
-    assert link.idle_count == 0
+        await client.query(SOA_QUERY)
+    assert trio.current_time() - start_time == pytest.approx(RESPONSE_S_MAX)
+    assert client.idle_count == 0
 
 
 @pytest.mark.parametrize("method", ["ask", "send"])
 async def test_connection_of_a_cancelled_query_is_discarded(peer: Peer, method: str) -> None:
-    link = peer.link()
-    await link.query(ASK)
-    peer.behave = keep_silent
+    client = peer.make_client()
+    await client.query(SOA_QUERY)
+    peer.handler = never_respond
     with trio.move_on_after(1) as scope:
-        async with link.checkout() as checkout:
+        async with client.checkout() as checkout:
             if method == "ask":
-                await checkout.query(ASK)
+                await checkout.query(SOA_QUERY)
             else:
-                await checkout.send_update(link.sign(UPDATE))
+                await checkout.send_update(client.sign(UPDATE))
     assert scope.cancelled_caught
-    assert link.idle_count == 0
-    peer.behave = answer
-    await link.query(ASK)
-    assert peer.connects == 2
-    await link.aclose()
+    assert client.idle_count == 0
+    peer.handler = respond
+    await client.query(SOA_QUERY)
+    assert peer.connect_count == 2
+    await client.aclose()
 
 
 async def test_leftover_data_is_not_mistaken_for_the_next_response(peer: Peer) -> None:
-    peer.behave = answer_twice
-    link = peer.link()
+    peer.handler = respond_twice
+    client = peer.make_client()
     for _ in range(3):
-        await link.query(ASK)
-    assert (peer.connects, link.idle_count) == (3, 0)
+        await client.query(SOA_QUERY)
+    assert (peer.connect_count, client.idle_count) == (3, 0)
 
 
-LIES: list[Behave] = [
+MISMATCHED_RESPONDERS: list[MessageHandler] = [
     respond_with(id_change=1),
     respond_with(flags=0),
 ]
 
 
-@pytest.mark.parametrize("behave", LIES, ids=["another id", "no response"])
+@pytest.mark.parametrize("handler", MISMATCHED_RESPONDERS, ids=["another id", "no response"])
 async def test_response_that_does_not_match_the_request_is_discarded(
-    peer: Peer, behave: Behave
+    peer: Peer, handler: MessageHandler
 ) -> None:
-    peer.behave = behave
-    link = peer.link()
+    peer.handler = handler
+    client = peer.make_client()
     with pytest.raises(ProviderTemporary, match="response does not match the request"):
-        await link.query(ASK)
-    async with link.checkout() as checkout:
+        await client.query(SOA_QUERY)
+    async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="response does not match the request"):
-            await checkout.send_update(link.sign(UPDATE))
-    assert (link.idle_count, peer.updates) == (0, 1)
+            await checkout.send_update(client.sign(UPDATE))
+    assert (client.idle_count, peer.update_count) == (0, 1)
 
 
-async def raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
     await stream.send_all(len(data).to_bytes(2, "big") + data)
 
 
 @pytest.mark.parametrize("data", [b"", b"x", b"\0" * 12, b"\xff" * 300])
 async def test_malformed_response_is_discarded(peer: Peer, data: bytes) -> None:
-    peer.behave = partial(raw, data)
-    link = peer.link()
+    peer.handler = partial(respond_raw, data)
+    client = peer.make_client()
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
-        await link.query(ASK)
-    async with link.checkout() as checkout:
+        await client.query(SOA_QUERY)
+    async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown):
-            await checkout.send_update(link.sign(UPDATE))
+            await checkout.send_update(client.sign(UPDATE))
 
 
-async def unsigned(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_unsigned(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, rcode=dns.rcode.REFUSED))
 
 
-async def of_nsd(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+async def respond_like_nsd(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
     await stream.send_all(response(wire, rcode=dns.rcode.NOTIMP))
 
 
 async def signed_for_another_request(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-    await stream.send_all(response(peer.seen[0], KEY, id_change=wire_id(wire, peer.seen[0])))
+    await stream.send_all(
+        response(peer.requests[0], KEY, id_change=id_difference(wire, peer.requests[0]))
+    )
 
 
-def wire_id(wire: bytes, other: bytes) -> int:
-    return int.from_bytes(wire[:2], "big") - int.from_bytes(other[:2], "big")
+def id_difference(wire: bytes, other_wire: bytes) -> int:
+    return int.from_bytes(wire[:2], "big") - int.from_bytes(other_wire[:2], "big")
 
 
 async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: Peer) -> None:
-    async def of_powerdns(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def respond_like_powerdns(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         await stream.send_all(response(wire, rcode=dns.rcode.NOTAUTH))
 
-    link, peer.behave = peer.link(KEY), of_powerdns
+    client, peer.handler = peer.make_client(KEY), respond_like_powerdns
     with pytest.raises(ProviderRefusal, match="an unknown key or a wrong secret"):
-        await link.query(ASK)
+        await client.query(SOA_QUERY)
 
 
 async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> None:
-    link, peer.key = peer.link(KEY), KEY
-    assert (await link.query(ASK)).signed_at
-    for behave, why in (
-        (unsigned, r"not signed \(rcode REFUSED"),
-        (of_nsd, r"rcode NOTIMP: .* provider = .file"),
+    client, peer.key = peer.make_client(KEY), KEY
+    assert (await client.query(SOA_QUERY)).signed_at
+    for handler, reason in (
+        (respond_unsigned, r"not signed \(rcode REFUSED"),
+        (respond_like_nsd, r"rcode NOTIMP: .* provider = .file"),
         (signed_for_another_request, "fails to verify|does not match the request"),
     ):
-        peer.behave = behave
-        with pytest.raises(ProviderTemporary, match=why):
-            await link.query(ASK)
-        async with link.checkout() as checkout:
-            with pytest.raises(OutcomeUnknown, match=why):
-                await checkout.send_update(link.sign(UPDATE))
-    assert link.idle_count == 0
+        peer.handler = handler
+        with pytest.raises(ProviderTemporary, match=reason):
+            await client.query(SOA_QUERY)
+        async with client.checkout() as checkout:
+            with pytest.raises(OutcomeUnknown, match=reason):
+                await checkout.send_update(client.sign(UPDATE))
+    assert client.idle_count == 0
 
 
 async def test_response_signed_with_another_secret_is_discarded(peer: Peer) -> None:
-    async def forge(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        await stream.send_all(response(wire, KEY, signed_by=OTHER))
+    async def respond_forged(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        await stream.send_all(response(wire, KEY, signed_by=OTHER_KEY))
 
-    peer.behave = forge
+    peer.handler = respond_forged
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
-        await peer.link(KEY).query(ASK)
+        await peer.make_client(KEY).query(SOA_QUERY)
 
 
 async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> None:
     """That refusal carries no signature, so it proves nothing about what was sent before."""
-    link, peer.key = peer.link(KEY), KEY
-    peer.behave = respond_with(tsig_error=dns.rcode.BADKEY)
+    client, peer.key = peer.make_client(KEY), KEY
+    peer.handler = respond_with(tsig_error=dns.rcode.BADKEY)
     with pytest.raises(ProviderRefusal, match="has no key of that name"):
-        await link.query(ASK)
-    async with link.checkout() as checkout:
+        await client.query(SOA_QUERY)
+    async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="has no key of that name"):
-            await checkout.send_update(link.sign(UPDATE))
+            await checkout.send_update(client.sign(UPDATE))
 
 
 async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> None:
@@ -279,29 +281,29 @@ async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> No
         await trio.sleep_forever()
         raise AssertionError
 
-    link = DnsServerClient(PrimaryServer(HOST, PORT, None), connect=connect)
-    began = trio.current_time()
+    client = DnsServerClient(PrimaryServer(HOST, PORT, None), connect=connect)
+    start_time = trio.current_time()
     with pytest.raises(ProviderTemporary, match=r"ns\.test:53 cannot be reached.*after 3 s"):
-        await link.query(ASK)
-    assert trio.current_time() - began == pytest.approx(CONNECT_S_MAX)
+        await client.query(SOA_QUERY)
+    assert trio.current_time() - start_time == pytest.approx(CONNECT_S_MAX)
 
 
 async def test_a_closed_port_is_unreachable() -> None:
     with pytest.raises(
         ProviderTemporary, match=r"connection refused\); check that named is running"
     ):
-        await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(ASK)
+        await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(SOA_QUERY)
 
 
 async def test_a_restart_of_named_between_requests_is_not_noticed(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    link = DnsServerClient(PrimaryServer(*server.address, KEY))
-    first = await link.query(ASK)
-    assert link.idle_count == 1
+    client = DnsServerClient(PrimaryServer(*server.address, KEY))
+    first_response = await client.query(SOA_QUERY)
+    assert client.idle_count == 1
     await trio.to_thread.run_sync(server.stop)
     await trio.to_thread.run_sync(server.start)
-    assert (await link.query(ASK)).answer == first.answer
+    assert (await client.query(SOA_QUERY)).answer == first_response.answer
     await trio.to_thread.run_sync(server.stop)
     with pytest.raises(ProviderTemporary, match="cannot be reached"):
-        await link.query(ASK)
-    assert link.idle_count == 0
+        await client.query(SOA_QUERY)
+    assert client.idle_count == 0

@@ -28,12 +28,12 @@ from dnslb.providers.bind.update_messages import DynamicUpdate
 from dnslb.providers.common import marker
 from tests.providers.bind.harness import (
     API,
-    NEXT,
+    NEXT_TOKEN,
     TOKEN,
     WWW,
     ZONE,
     FrozenClock,
-    a,
+    address_rrset,
     change,
     fence_of,
     provider_on,
@@ -44,16 +44,16 @@ from tests.providers.bind.scripted_server import Peer
 from tests.system.servers.named import KEY, POLICY, Named, NamedZone, StartNamed
 
 MARKER = f"_dnslb.{ZONE}"
-FOREIGN = FencingToken("theirs", 9, 9, "their-nonce")
+FOREIGN_TOKEN = FencingToken("theirs", 9, 9, "their-nonce")
 
 
 async def markers(server: Named) -> list[str]:
     """Return the records at the marker's name, of any type except signatures."""
-    found = (line for line in await records(server) if line.startswith(f"{MARKER}. "))
-    return [" ".join(line.split()[3:]) for line in found if " RRSIG " not in line]
+    marker_lines = (line for line in await records(server) if line.startswith(f"{MARKER}. "))
+    return [" ".join(line.split()[3:]) for line in marker_lines if " RRSIG " not in line]
 
 
-async def ask(server: Named, wire: bytes) -> bytes:
+async def query_server(server: Named, wire: bytes) -> bytes:
     """Return the server's length-prefixed response."""
     async with await trio.open_tcp_stream(*server.address) as upstream:
         await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
@@ -61,7 +61,7 @@ async def ask(server: Named, wire: bytes) -> bytes:
 
 
 async def forward(server: Named, stream: trio.abc.Stream, wire: bytes) -> None:
-    await stream.send_all(await ask(server, wire))
+    await stream.send_all(await query_server(server, wire))
 
 
 def is_change(wire: bytes) -> bool:
@@ -69,182 +69,188 @@ def is_change(wire: bytes) -> bool:
     return wire[2] >> 3 & 15 == 5 and wire[8:10] != b"\0\0"
 
 
-def shown(token: FencingToken) -> list[str]:
+def marker_records_for(token: FencingToken) -> list[str]:
     return [f'TXT "{marker.format_marker(token)}"']
 
 
 async def test_a_marker_is_taken_read_and_reset(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
-    before = await records(server)
+    records_before = await records(server)
     async with provider_on(server) as provider:
         fence = fence_of(provider)
         assert await fence.read(ZONE) is None
         await fence.take(ZONE, TOKEN)
-        assert await markers(server) == shown(TOKEN)
+        assert await markers(server) == marker_records_for(TOKEN)
         assert await fence.read(ZONE) == TOKEN
         await fence.reset(ZONE)
         await fence.reset(ZONE)
         assert await fence.read(ZONE) is None
-    assert await records(server) == before
+    assert await records(server) == records_before
 
 
 async def test_marker_already_owned_is_not_rewritten(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    async with provider_on(server, takes=TOKEN) as provider:
+    async with provider_on(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
         await fence_of(provider).take(ZONE, TOKEN)
         assert server.serial(ZONE) == serial
 
 
 SUCCESSIONS = [
-    (TOKEN, NEXT, True),
+    (TOKEN, NEXT_TOKEN, True),
     (TOKEN, TOKEN._replace(epoch=2, term=0), True),
     (TOKEN, TOKEN._replace(nonce="another"), False),
-    (NEXT, TOKEN, False),
-    (TOKEN._replace(epoch=2, term=0), NEXT, False),
+    (NEXT_TOKEN, TOKEN, False),
+    (TOKEN._replace(epoch=2, term=0), NEXT_TOKEN, False),
     (TOKEN._replace(term=0), TOKEN._replace(term=0, nonce="next run"), True),
 ]
 
 
-@pytest.mark.parametrize(("held", "token", "follows"), SUCCESSIONS)
+@pytest.mark.parametrize(("stored_token", "token", "is_newer"), SUCCESSIONS)
 async def test_marker_is_replaced_only_by_a_newer_token(
-    named: StartNamed, held: FencingToken, token: FencingToken, follows: bool
+    named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool
 ) -> None:
     server = named(NamedZone(ZONE))
-    async with provider_on(server, takes=held) as provider:
-        if follows:
+    async with provider_on(server, fence_token=stored_token) as provider:
+        if is_newer:
             await fence_of(provider).take(ZONE, token)
         else:
             with pytest.raises(FenceLost):
                 await fence_of(provider).take(ZONE, token)
-        assert await markers(server) == shown(token if follows else held)
+        assert await markers(server) == marker_records_for(token if is_newer else stored_token)
 
 
 async def test_foreign_owner_is_refused_unless_named_in_takeover(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
-    async with provider_on(server, takes=FOREIGN) as provider:
+    async with provider_on(server, fence_token=FOREIGN_TOKEN) as provider:
         fence = fence_of(provider)
-        for over in (None, "others", "tests"):
+        for previous_owner in (None, "others", "tests"):
             with pytest.raises(ProviderRefusal, match=r"'theirs'.*dnslb adopt example\.org"):
-                await fence.take(ZONE, TOKEN, Takeover(over=over))
+                await fence.take(ZONE, TOKEN, Takeover(previous_owner=previous_owner))
         with pytest.raises(ProviderRefusal, match="'theirs'"):
-            await write(provider, a(WWW, "192.0.2.2"))
-        assert await markers(server) == shown(FOREIGN)
-        await fence.take(ZONE, TOKEN, Takeover(over="theirs"))
-        assert await markers(server) == shown(TOKEN)
-        await write(provider, a(WWW, "192.0.2.2"))
+            await write(provider, address_rrset(WWW, "192.0.2.2"))
+        assert await markers(server) == marker_records_for(FOREIGN_TOKEN)
+        await fence.take(ZONE, TOKEN, Takeover(previous_owner="theirs"))
+        assert await markers(server) == marker_records_for(TOKEN)
+        await write(provider, address_rrset(WWW, "192.0.2.2"))
 
 
-@pytest.mark.parametrize("held", [None, TOKEN])
+@pytest.mark.parametrize("stored_token", [None, TOKEN])
 async def test_exactly_one_of_many_concurrent_takes_succeeds(
-    named: StartNamed, held: FencingToken | None
+    named: StartNamed, stored_token: FencingToken | None
 ) -> None:
     server = named(NamedZone(ZONE))
-    tokens = [NEXT._replace(nonce=f"n{i}") for i in range(8)]
-    won = []
+    tokens = [NEXT_TOKEN._replace(nonce=f"n{i}") for i in range(8)]
+    winning_tokens = []
 
-    async def take(token: FencingToken) -> None:
+    async def take_marker(token: FencingToken) -> None:
         async with provider_on(server) as provider:
             try:
                 await fence_of(provider).take(ZONE, token)
             except FenceLost:
                 return
-            won.append(token)
+            winning_tokens.append(token)
 
-    if held is not None:
-        async with provider_on(server, takes=held):
+    if stored_token is not None:
+        async with provider_on(server, fence_token=stored_token):
             pass
     async with trio.open_nursery() as nursery:
         for token in tokens:
-            nursery.start_soon(take, token)
-    assert len(won) == 1
-    assert await markers(server) == shown(won[0])
+            nursery.start_soon(take_marker, token)
+    assert len(winning_tokens) == 1
+    assert await markers(server) == marker_records_for(winning_tokens[0])
 
 
-Deed = Callable[[], Awaitable[None]]
+AsyncAction = Callable[[], Awaitable[None]]
 
 
-def gatecrash(fence: Fence, deed: Deed, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run ``deed`` between the fence's read and its write."""
+def inject_before_write(fence: Fence, action: AsyncAction, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run ``action`` between the fence's read and its write."""
     assert isinstance(fence, Rfc2136Fence)
 
-    async def not_at_once(*_: object) -> None:
+    async def skip_fast_path(*_: object) -> None:
         return None
 
-    monkeypatch.setattr(fence, "_take_fast_path", not_at_once)
-    carry_out = fence._try_update
+    monkeypatch.setattr(fence, "_take_fast_path", skip_fast_path)
+    real_try_update = fence._try_update
 
-    async def late(zone: str, update: DynamicUpdate) -> bool:
-        await deed()
-        return await carry_out(zone, update)
+    async def delayed_update(zone: str, update: DynamicUpdate) -> bool:
+        await action()
+        return await real_try_update(zone, update)
 
-    monkeypatch.setattr(fence, "_try_update", late)
+    monkeypatch.setattr(fence, "_try_update", delayed_update)
 
 
 async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server = named(NamedZone(ZONE))
-    later = NEXT._replace(term=3)
-    async with provider_on(server, takes=TOKEN) as rival, provider_on(server) as provider:
-        fence, theirs = fence_of(provider), fence_of(rival)
-        with monkeypatch.context() as once:
-            gatecrash(fence, partial(theirs.take, ZONE, NEXT), once)
+    newest_token = NEXT_TOKEN._replace(term=3)
+    async with provider_on(server, fence_token=TOKEN) as rival, provider_on(server) as provider:
+        fence, rival_fence = fence_of(provider), fence_of(rival)
+        with monkeypatch.context() as patch:
+            inject_before_write(fence, partial(rival_fence.take, ZONE, NEXT_TOKEN), patch)
             with pytest.raises(FenceLost, match=r"acquired the ownership marker .* first"):
-                await fence.take(ZONE, later)
-        gatecrash(fence, partial(theirs.take, ZONE, later), monkeypatch)
+                await fence.take(ZONE, newest_token)
+        inject_before_write(fence, partial(rival_fence.take, ZONE, newest_token), monkeypatch)
         with pytest.raises(ProviderConflict, match="was not removed"):
             await fence.reset(ZONE)
-    assert await markers(server) == shown(later)
+    assert await markers(server) == marker_records_for(newest_token)
 
 
-@pytest.mark.parametrize("rival", [NEXT, NEXT._replace(term=5), FOREIGN])
+@pytest.mark.parametrize("rival_token", [NEXT_TOKEN, NEXT_TOKEN._replace(term=5), FOREIGN_TOKEN])
 async def test_marker_changed_between_query_and_update_is_reevaluated(
-    nursery: trio.Nursery, named: StartNamed, rival: FencingToken
+    nursery: trio.Nursery, named: StartNamed, rival_token: FencingToken
 ) -> None:
     """Another writer takes it between the query and the update, so the new marker is
     evaluated too.
     """
-    server, deeds = named(NamedZone(ZONE)), 0
+    server, rival_takes = named(NamedZone(ZONE)), 0
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        nonlocal deeds
-        if is_change(wire) and not deeds:
-            deeds += 1
-            await fence_of(theirs).take(ZONE, rival, Takeover(over=TOKEN.owner_id))
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        nonlocal rival_takes
+        if is_change(wire) and not rival_takes:
+            rival_takes += 1
+            await fence_of(rival_provider).take(
+                ZONE, rival_token, Takeover(previous_owner=TOKEN.owner_id)
+            )
         await forward(server, stream, wire)
 
-    later = NEXT._replace(term=3)
-    async with provider_on(server, owner_id=rival.owner_id, takes=TOKEN) as theirs:
-        link = Peer(nursery, behave).link(KEY)
-        fence = Rfc2136Fence(link, PrimaryZoneReader(link))
-        if rival == NEXT:
-            await fence.take(ZONE, later)
+    newest_token = NEXT_TOKEN._replace(term=3)
+    async with provider_on(
+        server, owner_id=rival_token.owner_id, fence_token=TOKEN
+    ) as rival_provider:
+        client = Peer(nursery, handler).make_client(KEY)
+        fence = Rfc2136Fence(client, PrimaryZoneReader(client))
+        if rival_token == NEXT_TOKEN:
+            await fence.take(ZONE, newest_token)
         else:
             with pytest.raises((FenceLost, ProviderRefusal)):
-                await fence.take(ZONE, later)
-        await link.aclose()
-    assert deeds == 1
-    assert await markers(server) == shown(later if rival == NEXT else rival)
+                await fence.take(ZONE, newest_token)
+        await client.aclose()
+    assert rival_takes == 1
+    assert await markers(server) == marker_records_for(
+        newest_token if rival_token == NEXT_TOKEN else rival_token
+    )
 
 
 async def test_a_marker_is_taken_in_two_exchanges(nursery: trio.Nursery, named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         await forward(server, stream, wire)
 
-    peer = Peer(nursery, behave)
-    link = peer.link(KEY)
-    for count, token in ((2, TOKEN), (4, NEXT)):
-        await Rfc2136Fence(link, PrimaryZoneReader(link)).take(ZONE, token)
-        assert len(peer.seen) == count
-        assert await markers(server) == shown(token)
-    await link.aclose()
+    peer = Peer(nursery, handler)
+    client = peer.make_client(KEY)
+    for count, token in ((2, TOKEN), (4, NEXT_TOKEN)):
+        await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, token)
+        assert len(peer.requests) == count
+        assert await markers(server) == marker_records_for(token)
+    await client.aclose()
 
 
-TAKE = Takeover(names=(API, WWW))
-BOTH = frozenset(TAKE.names)
+TAKEOVER = Takeover(names=(API, WWW))
+BOTH_NAMES = frozenset(TAKEOVER.names)
 
 
 async def test_records_are_read_along_with_the_marker(
@@ -253,24 +259,26 @@ async def test_records_are_read_along_with_the_marker(
     """They are used once, only for the requested names, and only while they are recent."""
     server = named(NamedZone(ZONE, "www A 192.0.2.1\nwww A 192.0.2.2\napi AAAA 2001:db8::1\n"))
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         await forward(server, stream, wire)
 
-    peer, clock = Peer(nursery, behave), FrozenClock()
+    peer, clock = Peer(nursery, handler), FrozenClock()
     provider = Rfc2136Provider(("ns.test", 53), KEY, "tests", clock=clock, connect=peer.connect)
-    for term, (names, later_s, is_kept) in enumerate(
-        ((BOTH, 0, True), (frozenset({WWW}), 0, False), (BOTH, 60, False))
+    for term, (names, delay_s, is_cached) in enumerate(
+        ((BOTH_NAMES, 0, True), (frozenset({WWW}), 0, False), (BOTH_NAMES, 60, False))
     ):
-        await fence_of(provider).take(ZONE, NEXT._replace(term=term + 1), TAKE)
-        count = len(peer.seen)
-        clock.mono += later_s
-        kept = await provider.read(ZONE, names)
+        await fence_of(provider).take(ZONE, NEXT_TOKEN._replace(term=term + 1), TAKEOVER)
+        count = len(peer.requests)
+        clock.mono += delay_s
+        first_reading = await provider.read(ZONE, names)
         # A kept reading needs only the permission probe.
-        assert (len(peer.seen) == count + 1) == is_kept
-        count = len(peer.seen)
-        assert await provider.read(ZONE, names) == kept
-        assert len(peer.seen) > count + 1
-        assert kept.rrsets[RRsetKey(WWW, "A")] == a(WWW, "192.0.2.1", "192.0.2.2")
+        assert (len(peer.requests) == count + 1) == is_cached
+        count = len(peer.requests)
+        assert await provider.read(ZONE, names) == first_reading
+        assert len(peer.requests) > count + 1
+        assert first_reading.rrsets[RRsetKey(WWW, "A")] == address_rrset(
+            WWW, "192.0.2.1", "192.0.2.2"
+        )
     await provider.aclose()
 
 
@@ -278,22 +286,22 @@ async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(named: Star
     """A wildcard covers one name, and the other is in another zone."""
     server = named(NamedZone(ZONE, "* A 192.0.2.7\n"), NamedZone(API, "@ A 192.0.2.8\n"))
     async with provider_on(server) as provider:
-        await fence_of(provider).take(ZONE, TOKEN, TAKE)
+        await fence_of(provider).take(ZONE, TOKEN, TAKEOVER)
         assert await fence_of(provider).read(ZONE) == TOKEN
-        reading = await provider.read(ZONE, BOTH)
+        reading = await provider.read(ZONE, BOTH_NAMES)
     assert not reading.rrsets
     assert reading.hidden == {API}
 
 
-NO_TOKENS = [
+INVALID_MARKERS = [
     ["v=spf1 -all"],
     [""],
     ["dnslb owner=tests epoch=1"],
-    [marker.format_marker(TOKEN), marker.format_marker(NEXT)],
+    [marker.format_marker(TOKEN), marker.format_marker(NEXT_TOKEN)],
 ]
 
 
-@pytest.mark.parametrize("texts", NO_TOKENS, ids=["foreign", "empty", "cut", "two"])
+@pytest.mark.parametrize("texts", INVALID_MARKERS, ids=["foreign", "empty", "cut", "two"])
 async def test_invalid_marker_is_not_treated_as_absent(named: StartNamed, texts: list[str]) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
 
@@ -301,21 +309,21 @@ async def test_invalid_marker_is_not_treated_as_absent(named: StartNamed, texts:
         update.add(f"{MARKER}.", 60, "TXT", *(f'"{text}"' for text in texts))
 
     await change(server, edit)
-    before = await records(server)
+    records_before = await records(server)
     async with provider_on(server) as provider:
         fence = fence_of(provider)
-        for work in (
+        for operation in (
             fence.read(ZONE),
             fence.take(ZONE, TOKEN),
-            fence.take(ZONE, TOKEN, Takeover(over="theirs")),
-            write(provider, a(WWW, "192.0.2.2")),
+            fence.take(ZONE, TOKEN, Takeover(previous_owner="theirs")),
+            write(provider, address_rrset(WWW, "192.0.2.2")),
         ):
             with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
-                await work
-        assert await records(server) == before
+                await operation
+        assert await records(server) == records_before
         await fence.reset(ZONE)
         await fence.take(ZONE, TOKEN)
-    assert await markers(server) == shown(TOKEN)
+    assert await markers(server) == marker_records_for(TOKEN)
 
 
 async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNamed) -> None:
@@ -352,7 +360,7 @@ async def test_marker_in_inline_signed_zone_is_never_read_stale(named: StartName
     server = named(NamedZone(ZONE, "", options))
     async with provider_on(server) as provider:
         for term in range(1, 30):
-            token = NEXT._replace(term=term)
+            token = NEXT_TOKEN._replace(term=term)
             await fence_of(provider).take(ZONE, token)
             assert await fence_of(provider).read(ZONE) == token
 
@@ -363,26 +371,26 @@ async def test_lost_response_to_marker_update_has_unknown_outcome(
     """named applies the marker's update, but its response is lost."""
     server = named(NamedZone(ZONE))
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        answer = await ask(server, wire)
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        response_wire = await query_server(server, wire)
         if is_change(wire):
             await stream.aclose()
         else:
-            await stream.send_all(answer)
+            await stream.send_all(response_wire)
 
-    link = Peer(nursery, behave).link(KEY)
+    client = Peer(nursery, handler).make_client(KEY)
     with pytest.raises(OutcomeUnknown, match="will be read again"):
-        await Rfc2136Fence(link, PrimaryZoneReader(link)).take(ZONE, TOKEN)
-    assert await markers(server) == shown(TOKEN)
+        await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, TOKEN)
+    assert await markers(server) == marker_records_for(TOKEN)
 
 
 async def test_unreachable_server_is_an_error_not_an_absent_marker(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    async with provider_on(server, takes=TOKEN) as provider:
+    async with provider_on(server, fence_token=TOKEN) as provider:
         await trio.to_thread.run_sync(server.stop)
-        for work in (fence_of(provider).read(ZONE), fence_of(provider).take(ZONE, NEXT)):
+        for operation in (fence_of(provider).read(ZONE), fence_of(provider).take(ZONE, NEXT_TOKEN)):
             with pytest.raises(ProviderTemporary, match="cannot be reached"):
-                await work
+                await operation
 
 
 def test_empty_or_overlong_owner_id_is_rejected_at_construction() -> None:
@@ -396,10 +404,10 @@ async def test_fence_operations_fail_for_a_zone_the_server_does_not_serve(
     named: StartNamed,
 ) -> None:
     async with provider_on(named(NamedZone(ZONE))) as provider:
-        for work in (
+        for operation in (
             fence_of(provider).read("example.net"),
             fence_of(provider).take("example.net", TOKEN),
             fence_of(provider).reset("example.net"),
         ):
             with pytest.raises(ProviderError, match=r"example\.net"):
-                await work
+                await operation

@@ -18,15 +18,15 @@ async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
     server = named(NamedZone(ZONE, f"{wildcard}\n"))
     server.rndc("freeze", ZONE)
     async with provider_on(server, ownership=False) as provider:
-        driven = await ControllerWithProvider(
+        harness = await ControllerWithProvider(
             provider, balancer(WWW, A, ttl=60), adopt_existing=False
         ).start()
-        held = driven.sim.held()
+        held_changes = harness.sim.held()
         server.rndc("thaw", ZONE)
-        await driven.feed(ZonesPossiblyChanged((ZONE,)))
-        await driven.wait(15)
-    assert not driven.writes
+        await harness.feed(ZonesPossiblyChanged((ZONE,)))
+        await harness.wait(15)
+    assert not harness.writes
     assert [
-        row.subject for row in driven.sim.status.attention if row.kind == "held-wildcard"
-    ] == held
-    assert len(held) == 1
+        alert.subject for alert in harness.sim.status.attention if alert.kind == "held-wildcard"
+    ] == held_changes
+    assert len(held_changes) == 1

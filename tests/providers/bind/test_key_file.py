@@ -18,7 +18,7 @@ from dnslb.providers.bind.primary_server import (
 from tests.programs import require_program
 
 SECRET = base64.b64encode(b"nobody may see this").decode()
-WRITTEN = f"""key "dnslb-key." {{
+BIND_KEY_TEXT = f"""key "dnslb-key." {{
 \talgorithm hmac-sha256;
 \tsecret "{SECRET}";
 }};
@@ -26,7 +26,7 @@ WRITTEN = f"""key "dnslb-key." {{
 
 
 def test_key_is_read_as_tsig_keygen_writes_it() -> None:
-    assert parse_key(WRITTEN) == TsigKey("dnslb-key", "hmac-sha256", b"nobody may see this")
+    assert parse_key(BIND_KEY_TEXT) == TsigKey("dnslb-key", "hmac-sha256", b"nobody may see this")
 
 
 @pytest.mark.parametrize("algorithm", ["hmac-sha256", "hmac-sha384", "hmac-sha512"])
@@ -53,19 +53,19 @@ def test_comments_and_the_order_of_statements_do_not_matter() -> None:
 def test_key_may_be_between_other_statements() -> None:
     policy = "update-policy {\n\tgrant dnslb-key zonesub ANY;\n};\n"
     options = 'options { default-key "dnslb-key"; };\n'
-    assert parse_key(options + WRITTEN + policy) == parse_key(WRITTEN)
+    assert parse_key(options + BIND_KEY_TEXT + policy) == parse_key(BIND_KEY_TEXT)
 
 
 def test_slashes_within_a_secret_are_no_comment() -> None:
     secret = base64.b64encode(b"\xff\xff\xff\xff\xff\xff").decode()
     assert "//" in secret
-    assert parse_key(WRITTEN.replace(SECRET, secret)).secret == b"\xff" * 6
+    assert parse_key(BIND_KEY_TEXT.replace(SECRET, secret)).secret == b"\xff" * 6
 
 
 @pytest.mark.parametrize(
     ("old", "new", "expected"),
     [
-        (WRITTEN, "", "expected 'key NAME"),
+        (BIND_KEY_TEXT, "", "expected 'key NAME"),
         ("key ", "zone ", "expected 'key NAME"),
         ("};", "}", "does not end in '};'"),
         (f'secret "{SECRET}";', "", "no algorithm or no secret"),
@@ -77,7 +77,7 @@ def test_slashes_within_a_secret_are_no_comment() -> None:
         (f'{SECRET}"', SECRET, "unclosed quotation mark"),
         ("dnslb-key.", "dnslb key.", "is not a valid DNS name"),
         ("algorithm", "algorhythm", "exactly one key"),
-        (WRITTEN, WRITTEN + WRITTEN, "exactly one key"),
+        (BIND_KEY_TEXT, BIND_KEY_TEXT + BIND_KEY_TEXT, "exactly one key"),
         ("algorithm", "algorithm hmac-sha256; algorithm", "exactly one key"),
     ],
 )
@@ -85,18 +85,18 @@ def test_malformed_key_error_names_the_file_but_not_the_secret(
     old: str, new: str, expected: str, tmp_path: Path
 ) -> None:
     file = tmp_path / "tsig.key"
-    file.write_text(WRITTEN.replace(old, new))
-    with pytest.raises(ConfigError) as caught:
+    file.write_text(BIND_KEY_TEXT.replace(old, new))
+    with pytest.raises(ConfigError) as exc_info:
         load_key(file)
-    sentence = str(caught.value)
+    sentence = str(exc_info.value)
     assert expected in sentence
     assert str(file) in sentence
     assert "\n" not in sentence
     assert SECRET[:8] not in sentence
-    chain: BaseException | None = caught.value
-    while chain is not None:
-        assert SECRET[:8] not in str(chain)
-        chain = chain.__cause__
+    chained_error: BaseException | None = exc_info.value
+    while chained_error is not None:
+        assert SECRET[:8] not in str(chained_error)
+        chained_error = chained_error.__cause__
 
 
 def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
@@ -104,26 +104,26 @@ def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
         load_key(tmp_path / "missing")
     with pytest.raises(ConfigError, match="directory"):
         load_key(tmp_path)
-    large, binary = tmp_path / "large", tmp_path / "binary"
-    large.write_bytes(b" " * (FILE_BYTES_MAX + 1))
+    large_file, binary_file = tmp_path / "large", tmp_path / "binary"
+    large_file.write_bytes(b" " * (FILE_BYTES_MAX + 1))
     with pytest.raises(ConfigError, match="larger than"):
-        load_key(large)
-    binary.write_bytes(b"\xff\x00")
+        load_key(large_file)
+    binary_file.write_bytes(b"\xff\x00")
     with pytest.raises(ConfigError, match="expected 'key NAME"):
-        load_key(binary)
+        load_key(binary_file)
 
 
 def test_comments_may_be_in_any_encoding(tmp_path: Path) -> None:
     file = tmp_path / "tsig.key"
-    file.write_bytes(f"# der Schl\xfcssel\n{WRITTEN}".encode("latin-1"))
+    file.write_bytes(f"# der Schl\xfcssel\n{BIND_KEY_TEXT}".encode("latin-1"))
     assert load_key(file).name == "dnslb-key"
 
 
 def test_secret_is_in_no_repr() -> None:
-    assert "nobody" not in repr(parse_key(WRITTEN))
+    assert "nobody" not in repr(parse_key(BIND_KEY_TEXT))
 
 
-KNOT = f"""\
+KNOT_KEY_TEXT = f"""\
 server:
     listen: 127.0.0.1@53
 key:
@@ -141,12 +141,12 @@ acl:
 
 def test_key_in_knot_format_is_loaded(tmp_path: Path) -> None:
     path = tmp_path / "knot.conf"
-    path.write_text(KNOT)
+    path.write_text(KNOT_KEY_TEXT)
     assert load_key(path) == TsigKey("dnslb-key", "hmac-sha512", b"nobody may see this")
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "message"),
     [
         ("acl:", "key:\n  - id: other\nacl:", "expected exactly one key"),
         ("    algorithm: hmac-sha512\n", "", "expected exactly one key"),
@@ -154,10 +154,10 @@ def test_key_in_knot_format_is_loaded(tmp_path: Path) -> None:
     ],
 )
 def test_invalid_knot_key_is_rejected_without_showing_the_secret(
-    tmp_path: Path, old: str, new: str, told: str
+    tmp_path: Path, old: str, new: str, message: str
 ) -> None:
     path = tmp_path / "knot.conf"
-    path.write_text(KNOT.replace(old, new))
-    with pytest.raises(ConfigError, match=told) as raised:
+    path.write_text(KNOT_KEY_TEXT.replace(old, new))
+    with pytest.raises(ConfigError, match=message) as exc_info:
         load_key(path)
-    assert SECRET not in str(raised.value)
+    assert SECRET not in str(exc_info.value)

@@ -17,49 +17,51 @@ from tests.providers.bind.scripted_server import HOST, PORT, Peer, response
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
-NAMES = [f"n{number}.{ZONE}" for number in range(450)]
-ALL = 'update-policy { grant "dnslb-key." zonesub A AAAA TXT; };'
-BUT_ONE = (
+NAMES = [f"n{i}.{ZONE}" for i in range(450)]
+GRANT_ALL = 'update-policy { grant "dnslb-key." zonesub A AAAA TXT; };'
+GRANT_ALL_BUT_ONE = (
     'update-policy { deny "dnslb-key." name n321.%(zone)s.; '
     'grant "dnslb-key." zonesub A AAAA TXT; };'
 )
 
 
 async def test_permission_check_of_hundreds_of_names_changes_nothing(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "n7 A 192.0.2.7\n", ALL))
-    before = server.serial(ZONE), server.records(ZONE)
+    server = named(NamedZone(ZONE, "n7 A 192.0.2.7\n", GRANT_ALL))
+    zone_before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     sentence = await provider.rehearse(ZONE, NAMES)
     assert sentence == (
         "the server allows the key 'dnslb-key' to update the records of 450 names and the "
         "ownership marker"
     )
-    assert (server.serial(ZONE), server.records(ZONE)) == before
+    assert (server.serial(ZONE), server.records(ZONE)) == zone_before
     await provider.aclose()
 
 
 async def test_failover_interrupts_the_search_for_denied_names_once(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "", BUT_ONE))
+    server = named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
     provider, turn = Rfc2136Provider(server.address, KEY, "tests"), Turn()
     names = frozenset(NAMES[320:324])
     keys = frozenset(RRsetKey(name, "A") for name in names)
     turn.rank = Rank.FAILOVER
     CURRENT_TURN.set(turn)
-    first, second, third = [await provider.read(ZONE, names, configured=keys) for _ in range(3)]
-    assert not first.blockers
-    assert [*second.blockers] == [*third.blockers] == [RRsetKey(NAMES[321], "A")]
+    first_read, second_read, third_read = [
+        await provider.read(ZONE, names, configured=keys) for _ in range(3)
+    ]
+    assert not first_read.blockers
+    assert [*second_read.blockers] == [*third_read.blockers] == [RRsetKey(NAMES[321], "A")]
     await provider.aclose()
 
 
 async def test_the_one_name_that_is_denied_is_found(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "", BUT_ONE))
-    before = server.serial(ZONE)
+    server = named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
+    serial_before = server.serial(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     with pytest.raises(
         ProviderRefusal, match=r"^the server .* does not allow .* to update n321\.example\.org "
     ):
         await provider.rehearse(ZONE, NAMES)
-    assert server.serial(ZONE) == before
+    assert server.serial(ZONE) == serial_before
     await provider.aclose()
 
 
@@ -68,19 +70,23 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
 ) -> None:
     """A server that ignores prerequisites changes nothing either, and is found out."""
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         await stream.send_all(response(wire))
 
-    peer = Peer(nursery, behave)
+    peer = Peer(nursery, handler)
     provider = Rfc2136Provider((HOST, PORT), None, "tests", connect=peer.connect)
     with pytest.raises(ProviderError, match="not safe to use"):
         await provider.rehearse(ZONE, NAMES[:3])
-    assert peer.updates
-    for wire in peer.seen:
+    assert peer.update_count
+    for wire in peer.requests:
         update = dns.message.from_wire(wire)
         assert isinstance(update, dns.update.UpdateMessage)
-        (claim,) = update.prerequisite
-        assert (claim.name.to_text(), claim.rdtype, claim.deleting) == (f"{ZONE}.", 6, 254)
+        (prerequisite,) = update.prerequisite
+        assert (prerequisite.name.to_text(), prerequisite.rdtype, prerequisite.deleting) == (
+            f"{ZONE}.",
+            6,
+            254,
+        )
         # Each names one record to be removed; nothing is added, no RRset goes as a whole.
         assert {rrset.deleting for rrset in update.update} == {254}
     await provider.aclose()
@@ -88,17 +94,18 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
 
 async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None:
     """The key may write the marker in each zone, so taking it would reveal nothing."""
-    marker_only = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
-    records = "".join(f"n{number} A 192.0.2.7\n" for number in range(450))
+    marker_policy = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
+    records = "".join(f"n{i} A 192.0.2.7\n" for i in range(450))
     server = named(
-        NamedZone(ZONE, records, BUT_ONE), NamedZone("example.net", records, marker_only)
+        NamedZone(ZONE, records, GRANT_ALL_BUT_ONE),
+        NamedZone("example.net", records, marker_policy),
     )
-    before = server.serial(ZONE), server.records(ZONE)
+    zone_before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
     assert list(blockers) == [(f"n321.{ZONE}", "A")]
     assert f'grant "dnslb-key." name n321.{ZONE}. A AAAA;' in blockers[f"n321.{ZONE}", "A"].fix
-    assert (server.serial(ZONE), server.records(ZONE)) == before
+    assert (server.serial(ZONE), server.records(ZONE)) == zone_before
 
     names = frozenset(name.replace(ZONE, "example.net") for name in NAMES)
     # The search is limited, since the server logs each refusal.
@@ -117,12 +124,12 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
     named: StartNamed, nursery: trio.Nursery
 ) -> None:
     """Knot 3.2 responds with BADKEY to an update that its ACL denies for one name."""
-    server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", ALL))
+    server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", GRANT_ALL))
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         message = dns.message.from_wire(wire, keyring=False)
-        changed = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
-        if any(rrset.name.labels[0] == b"n1" for rrset in changed):
+        update_section = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
+        if any(rrset.name.labels[0] == b"n1" for rrset in update_section):
             await stream.send_all(response(wire, KEY, tsig_error=dns.rcode.BADKEY))
             return
         async with await trio.open_tcp_stream(*server.address) as upstream:
@@ -132,7 +139,7 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
                 data += await upstream.receive_some()
         await stream.send_all(data)
 
-    provider = Rfc2136Provider((HOST, PORT), KEY, "tests", connect=Peer(nursery, behave).connect)
+    provider = Rfc2136Provider((HOST, PORT), KEY, "tests", connect=Peer(nursery, handler).connect)
     reading = await provider.read(ZONE, frozenset(NAMES[:2]))
     assert list(reading.blockers) == [(NAMES[1], "A")]
     await provider.aclose()

@@ -20,7 +20,15 @@ from dnslb.model.dns.records import Plan, RRset, RRsetKey, ZoneReading
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.provider import PreparedUpdate, Rfc2136Provider
-from tests.providers.bind.harness import ZONE, a, change, fence_of, plan, provider_on, records
+from tests.providers.bind.harness import (
+    ZONE,
+    address_rrset,
+    change,
+    fence_of,
+    plan,
+    provider_on,
+    records,
+)
 from tests.system.servers.named import Named, NamedZone, StartNamed
 
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(6))
@@ -34,115 +42,127 @@ class Run:
 
     rng: random.Random
     server: Named
-    old: Rfc2136Provider
-    new: Rfc2136Provider
-    stranger: Rfc2136Provider
+    old_leader: Rfc2136Provider
+    new_leader: Rfc2136Provider
+    foreign_owner: Rfc2136Provider
     token: FencingToken
 
-    async def go(self) -> FencingToken | None:
+    async def execute(self) -> FencingToken | None:
         """The token that is held in the end; None when the marker was removed."""
         stop: Stop = self.rng.choice(["planned", "prepared", "prepared", "sending"])
         rival: Rival = self.rng.choice(
             ["successor", "successor", "next epoch", "stranger", "reset"]
         )
-        reading = await self.old.read(ZONE, frozenset(NAMES))
-        stale = self.draw_plan(reading)
+        reading = await self.old_leader.read(ZONE, frozenset(NAMES))
+        stale_plan = self.random_plan(reading)
         if stop == "sending":
-            return await self.race(stale)
-        prepared = await self.old.prepare(stale, self.token) if stop == "prepared" else None
-        held = await self.depose(rival)
-        await self.edit(reading, stale)
-        before, serial = await records(self.server), self.server.serial(ZONE)
+            return await self.race(stale_plan)
+        prepared_write = (
+            await self.old_leader.prepare(stale_plan, self.token) if stop == "prepared" else None
+        )
+        stored_token = await self.depose(rival)
+        await self.edit(reading, stale_plan)
+        records_before, serial = await records(self.server), self.server.serial(ZONE)
         kind = ProviderRefusal if rival == "stranger" else FenceLost
         with pytest.raises(kind):
-            await self.resume(stale, prepared)
-        assert await records(self.server) == before
+            await self.resume(stale_plan, prepared_write)
+        assert await records(self.server) == records_before
         assert self.server.serial(ZONE) == serial
-        return held
+        return stored_token
 
-    async def resume(self, stale: Plan, prepared: PreparedUpdate | None) -> None:
-        prepared = prepared or await self.old.prepare(stale, self.token)
+    async def resume(self, stale_plan: Plan, prepared_write: PreparedUpdate | None) -> None:
+        prepared_write = prepared_write or await self.old_leader.prepare(stale_plan, self.token)
         try:
-            await prepared.send()
+            await prepared_write.send()
         finally:
-            await prepared.aclose()
+            await prepared_write.aclose()
 
-    async def race(self, stale: Plan) -> FencingToken:
+    async def race(self, stale_plan: Plan) -> FencingToken:
         """Write and take over at the same instant.
 
         The write is applied only if it comes first, and what the new holder reads does not change
         afterwards.
         """
-        prepared = await self.old.prepare(stale, self.token)
-        held, done = self.successor, False
+        prepared_write = await self.old_leader.prepare(stale_plan, self.token)
+        new_token, was_written = self.successor, False
 
         async def send() -> None:
-            nonlocal done
+            nonlocal was_written
             try:
-                await prepared.send()
-                done = True
+                await prepared_write.send()
+                was_written = True
             except FenceLost:
                 pass
 
-        async def take() -> ZoneReading:
-            await fence_of(self.new).take(ZONE, held)
-            return await self.new.read(ZONE, frozenset(NAMES))
+        async def take_and_read() -> ZoneReading:
+            await fence_of(self.new_leader).take(ZONE, new_token)
+            return await self.new_leader.read(ZONE, frozenset(NAMES))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send)
             for _ in range(self.rng.randrange(4)):
                 await trio.lowlevel.checkpoint()
-            seen = await take()
-        await prepared.aclose()
-        assert await self.new.read(ZONE, frozenset(NAMES)) == seen
-        for planned in stale.changes:
-            stands = seen.rrsets.get(planned.key)
-            assert stands == (planned.after if done else planned.before)
-        return held
+            reading = await take_and_read()
+        await prepared_write.aclose()
+        assert await self.new_leader.read(ZONE, frozenset(NAMES)) == reading
+        for planned_change in stale_plan.changes:
+            current_rrset = reading.rrsets.get(planned_change.key)
+            assert current_rrset == (planned_change.after if was_written else planned_change.before)
+        return new_token
 
     async def depose(self, rival: Rival) -> FencingToken | None:
-        held = self.successor
+        new_token = self.successor
         if rival == "reset":
-            await fence_of(self.new).reset(ZONE)
+            await fence_of(self.new_leader).reset(ZONE)
             return None
         if rival == "stranger":
-            held = held._replace(owner_id="x")
-            await fence_of(self.stranger).take(ZONE, held, Takeover(over="tests"))
-            return held
+            new_token = new_token._replace(owner_id="x")
+            await fence_of(self.foreign_owner).take(
+                ZONE, new_token, Takeover(previous_owner="tests")
+            )
+            return new_token
         if rival == "next epoch":
-            held = held._replace(epoch=held.epoch + 1, term=0)
-        await fence_of(self.new).take(ZONE, held)
-        return held
+            new_token = new_token._replace(epoch=new_token.epoch + 1, term=0)
+        await fence_of(self.new_leader).take(ZONE, new_token)
+        return new_token
 
     @property
     def successor(self) -> FencingToken:
         token = self.token
         return token._replace(term=token.term + 1, nonce=f"{self.rng.getrandbits(32):08x}")
 
-    async def edit(self, reading: ZoneReading, stale: Plan) -> None:
+    async def edit(self, reading: ZoneReading, stale_plan: Plan) -> None:
         """The new holder may write before the old one resumes: the same, something else, or what
         makes the old one's RRset prerequisites true or false."""
-        for planned in stale.changes:
+        for planned_change in stale_plan.changes:
             choice = self.rng.choice(["leave", "leave", "their plan", "other"])
             if choice != "leave":
-                rrset = planned.after if choice == "their plan" else self.draw(planned.key)
-                await change(self.server, edit_of(planned.key, rrset))
+                rrset = (
+                    planned_change.after
+                    if choice == "their plan"
+                    else self.random_rrset(planned_change.key)
+                )
+                await change(self.server, edit_of(planned_change.key, rrset))
 
-    def draw_plan(self, reading: ZoneReading) -> Plan:
+    def random_plan(self, reading: ZoneReading) -> Plan:
         names = self.rng.sample(NAMES, self.rng.randint(1, len(NAMES)))
         keys = [RRsetKey(name, self.rng.choice(["A", "AAAA"])) for name in names]
-        wanted = {key: self.draw(key) for key in keys}
-        same = {key for key in keys if reading.rrsets.get(key) == wanted[key]}
-        gone = tuple(k for k in keys if k in reading.rrsets and self.rng.random() < 0.2)
-        after = [rrset for key, rrset in wanted.items() if key not in gone and key not in same]
-        if not after and not gone:
-            return self.draw_plan(reading)
-        return plan(reading, *after, gone=gone)
+        desired_rrsets = {key: self.random_rrset(key) for key in keys}
+        unchanged_keys = {key for key in keys if reading.rrsets.get(key) == desired_rrsets[key]}
+        deleted_keys = tuple(k for k in keys if k in reading.rrsets and self.rng.random() < 0.2)
+        new_rrsets = [
+            rrset
+            for key, rrset in desired_rrsets.items()
+            if key not in deleted_keys and key not in unchanged_keys
+        ]
+        if not new_rrsets and not deleted_keys:
+            return self.random_plan(reading)
+        return plan(reading, *new_rrsets, deleted_keys=deleted_keys)
 
-    def draw(self, key: RRsetKey) -> RRset:
+    def random_rrset(self, key: RRsetKey) -> RRset:
         prefix = "192.0.2." if key.rtype == "A" else "2001:db8::"
         values = self.rng.sample(range(1, 10), self.rng.randint(1, 4))
-        return a(key.name, *(f"{prefix}{value}" for value in values))
+        return address_rrset(key.name, *(f"{prefix}{value}" for value in values))
 
 
 def edit_of(key: RRsetKey, rrset: RRset | None) -> Callable[[dns.update.UpdateMessage], None]:
@@ -154,28 +174,28 @@ def edit_of(key: RRsetKey, rrset: RRset | None) -> Callable[[dns.update.UpdateMe
     return edit
 
 
-@pytest.mark.parametrize("hurried", [False, True], ids=["rehearsed", "hurried"])
+@pytest.mark.parametrize("skips_dry_run", [False, True], ids=["rehearsed", "hurried"])
 @pytest.mark.parametrize(
     "runs",
     [20, pytest.param(300, marks=pytest.mark.long), pytest.param(1000, marks=pytest.mark.soak)],
 )
 async def test_a_deposed_writer_changes_nothing(
-    named: StartNamed, runs: int, hurried: bool, monkeypatch: pytest.MonkeyPatch
+    named: StartNamed, runs: int, skips_dry_run: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if hurried else 0.0)
+    monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if skips_dry_run else 0.0)
     server = named(NamedZone(ZONE, "n0 A 192.0.2.1\nn1 AAAA 2001:db8::1\n"))
     token = FencingToken("tests", 1, 1, "first")
     async with (
-        provider_on(server) as old,
-        provider_on(server) as new,
-        provider_on(server, owner_id="x") as stranger,
+        provider_on(server) as old_leader,
+        provider_on(server) as new_leader,
+        provider_on(server, owner_id="x") as foreign_owner,
     ):
         for seed in range(runs):
-            await fence_of(old).reset(ZONE)
-            await fence_of(old).take(ZONE, token)
-            run = Run(random.Random(seed), server, old, new, stranger, token)
+            await fence_of(old_leader).reset(ZONE)
+            await fence_of(old_leader).take(ZONE, token)
+            run = Run(random.Random(seed), server, old_leader, new_leader, foreign_owner, token)
             try:
-                assert await run.go() == await fence_of(new).read(ZONE)
+                assert await run.execute() == await fence_of(new_leader).read(ZONE)
             except BaseException as e:
                 e.add_note(f"in the run of seed {seed}")
                 raise

@@ -13,11 +13,11 @@ from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
 from dnslb.providers.bind.reader import PrimaryZoneReader
-from tests.providers.bind.harness import TOKEN, a, change, fence_of, plan, provider_on
-from tests.system.servers.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed
+from tests.providers.bind.harness import TOKEN, address_rrset, change, fence_of, plan, provider_on
+from tests.system.servers.named import ADMIN_KEY, KEY, POLICY, Named, NamedZone, StartNamed
 
 ZONE = "example.org"
-WWW, GHOST, BELOW = f"www.{ZONE}", f"ghost.{ZONE}", f"a.cut.{ZONE}"
+WWW, ABSENT_NAME, DELEGATED_NAME = f"www.{ZONE}", f"ghost.{ZONE}", f"a.cut.{ZONE}"
 RECORDS = """\
 www A 192.0.2.1
 * A 192.0.2.66
@@ -30,7 +30,7 @@ old DNAME new.example.net.
 
 async def test_wildcard_is_not_taken_for_records_of_a_name(named: StartNamed) -> None:
     provider = provider_of(named(NamedZone(ZONE, RECORDS)))
-    reading = await provider.read(ZONE, frozenset({WWW, GHOST, f"x.alias.{ZONE}"}))
+    reading = await provider.read(ZONE, frozenset({WWW, ABSENT_NAME, f"x.alias.{ZONE}"}))
     await provider.aclose()
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
     assert dict(reading.cnames) == {}
@@ -61,54 +61,63 @@ async def test_name_below_a_dname_is_shown_as_an_alias(named: StartNamed) -> Non
 async def test_delegated_name_does_not_belong_to_the_zone(named: StartNamed) -> None:
     provider = provider_of(named(NamedZone(ZONE, RECORDS)))
     with pytest.raises(ProviderRefusal, match=f"cut.{ZONE} is delegated by an NS or DNAME"):
-        await provider.find_zone(BELOW)
+        await provider.find_zone(DELEGATED_NAME)
     await provider.aclose()
 
 
-CUT = "cut NS ns1.elsewhere.test.\na.cut A 192.0.2.5\n"
-SUB = "www.sub A 192.0.2.5\n"
+DELEGATION_RECORDS = "cut NS ns1.elsewhere.test.\na.cut A 192.0.2.5\n"
+SUBZONE_RECORDS = "www.sub A 192.0.2.5\n"
 
 
 @pytest.mark.parametrize("scan", [False, True], ids=["asked", "transferred"])
-@pytest.mark.parametrize("records", [CUT, CUT.replace("a.cut", "b.cut"), SUB + "sub NS x.test.\n"])
+@pytest.mark.parametrize(
+    "records",
+    [
+        DELEGATION_RECORDS,
+        DELEGATION_RECORDS.replace("a.cut", "b.cut"),
+        SUBZONE_RECORDS + "sub NS x.test.\n",
+    ],
+)
 async def test_name_moved_to_another_zone_does_not_block_other_names(
     named: StartNamed, records: str, scan: bool
 ) -> None:
     """BIND would accept an address for such a name, but never serve it."""
-    more = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if scan else ()
+    extra_names = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if scan else ()
     zones = [NamedZone(ZONE, "www A 192.0.2.1\n" + records)]
-    gone = BELOW
-    if records.startswith(SUB):
-        gone = f"www.sub.{ZONE}"
+    moved_name = DELEGATED_NAME
+    if records.startswith(SUBZONE_RECORDS):
+        moved_name = f"www.sub.{ZONE}"
         zones.append(NamedZone(f"sub.{ZONE}", "www A 192.0.2.7\n"))
     server = named(*zones)
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
-    reading = await provider.read(ZONE, frozenset({WWW, gone, *more}), scan=scan)
+    reading = await provider.read(ZONE, frozenset({WWW, moved_name, *extra_names}), scan=scan)
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
-    before = server.records(ZONE)
-    with pytest.raises(ProviderRefusal, match=gone.replace(".", r"\.")):
-        await provider.prepare(plan(reading, a(gone, "192.0.2.8")), TOKEN)
-    assert server.records(ZONE) == before
-    prepared = await provider.prepare(plan(reading, a(WWW, "192.0.2.8")), TOKEN)
-    await prepared.send()
-    await prepared.aclose()
+    records_before = server.records(ZONE)
+    with pytest.raises(ProviderRefusal, match=moved_name.replace(".", r"\.")):
+        await provider.prepare(plan(reading, address_rrset(moved_name, "192.0.2.8")), TOKEN)
+    assert server.records(ZONE) == records_before
+    prepared_write = await provider.prepare(plan(reading, address_rrset(WWW, "192.0.2.8")), TOKEN)
+    await prepared_write.send()
+    await prepared_write.aclose()
     assert (await provider.read(ZONE, frozenset({WWW}))).rrsets[RRsetKey(WWW, "A")].values
     await provider.aclose()
 
 
 async def test_name_is_writable_again_after_its_delegation_is_removed(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, CUT))
+    server = named(NamedZone(ZONE, DELEGATION_RECORDS))
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
-    await provider.read(ZONE, frozenset({BELOW}))
+    await provider.read(ZONE, frozenset({DELEGATED_NAME}))
     await change(server, lambda update: update.delete(f"cut.{ZONE}."))
-    reading = await provider.read(ZONE, frozenset({BELOW}))
-    prepared = await provider.prepare(plan(reading, a(BELOW, "192.0.2.8")), TOKEN)
-    await prepared.send()
-    await prepared.aclose()
-    stands = (await provider.read(ZONE, frozenset({BELOW}))).rrsets
-    assert stands[RRsetKey(BELOW, "A")].values == ("192.0.2.8",)
+    reading = await provider.read(ZONE, frozenset({DELEGATED_NAME}))
+    prepared_write = await provider.prepare(
+        plan(reading, address_rrset(DELEGATED_NAME, "192.0.2.8")), TOKEN
+    )
+    await prepared_write.send()
+    await prepared_write.aclose()
+    current_rrsets = (await provider.read(ZONE, frozenset({DELEGATED_NAME}))).rrsets
+    assert current_rrsets[RRsetKey(DELEGATED_NAME, "A")].values == ("192.0.2.8",)
     await provider.aclose()
 
 
@@ -144,9 +153,9 @@ async def test_refused_query_is_an_error_not_a_missing_zone(named: StartNamed) -
 async def test_zone_that_is_not_loaded_is_an_error(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "www A not-an-address\n"))
     provider = provider_of(server)
-    for work in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
+    for operation in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
         with pytest.raises(ProviderTemporary, match="SERVFAIL"):
-            await work
+            await operation
     await provider.aclose()
 
 
@@ -159,7 +168,7 @@ async def test_frozen_zone_can_still_be_read(named: StartNamed) -> None:
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
 
 
-WILD = """\
+WILDCARD_RECORDS = """\
 @ A 192.0.2.66
 same A 192.0.2.66
 both A 192.0.2.66
@@ -172,7 +181,7 @@ real.alias CNAME elsewhere.example.net.
 *.loop CNAME gone.loop
 * TXT "not a marker"
 """
-WILD_NAMES = frozenset(
+WILDCARD_NAMES = frozenset(
     f"{label}.{ZONE}"
     for label in (
         *("www", "same", "both", "ent", "old", "mail", "real.alias", "*", "*.both", "a.old"),
@@ -182,42 +191,55 @@ WILD_NAMES = frozenset(
 
 
 @pytest.mark.parametrize("refusal", ["frozen", "static", "other key"])
-@pytest.mark.parametrize("transfer", [False, True])
+@pytest.mark.parametrize("uses_transfer", [False, True])
 async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
-    named: StartNamed, refusal: str, transfer: bool
+    named: StartNamed, refusal: str, uses_transfer: bool
 ) -> None:
     options = {"frozen": POLICY, "static": "", "other key": "allow-update { 192.0.2.9; };"}
-    servers = [named(NamedZone(ZONE, RECORDS + WILD, one)) for one in (POLICY, options[refusal])]
+    servers = [
+        named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS, policy))
+        for policy in (POLICY, options[refusal])
+    ]
     if refusal == "frozen":
         servers[1].rndc("freeze", ZONE)
-    assert len(WILD_NAMES) >= TRANSFER_NAMES_MIN
-    async with provider_on(servers[0]) as accepting, provider_on(servers[1]) as refusing:
-        for names in [WILD_NAMES] if transfer else [frozenset({one}) for one in WILD_NAMES]:
-            expected, found = await accepting.read(ZONE, names), await refusing.read(ZONE, names)
-            assert (found.rrsets, found.cnames) == (expected.rrsets, expected.cnames)
-            assert (found.wildcards, found.hidden) == (expected.wildcards, expected.hidden)
-        assert await fence_of(refusing).read(ZONE) is None
+    assert len(WILDCARD_NAMES) >= TRANSFER_NAMES_MIN
+    async with (
+        provider_on(servers[0]) as accepting_provider,
+        provider_on(servers[1]) as refusing_provider,
+    ):
+        for names in (
+            [WILDCARD_NAMES] if uses_transfer else [frozenset({name}) for name in WILDCARD_NAMES]
+        ):
+            expected, actual = (
+                await accepting_provider.read(ZONE, names),
+                await refusing_provider.read(ZONE, names),
+            )
+            assert (actual.rrsets, actual.cnames) == (expected.rrsets, expected.cnames)
+            assert (actual.wildcards, actual.hidden) == (expected.wildcards, expected.hidden)
+        assert await fence_of(refusing_provider).read(ZONE) is None
 
 
 async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zone(
     named: StartNamed,
 ) -> None:
-    server, same = named(NamedZone(ZONE, RECORDS + WILD)), f"same.{ZONE}"
+    server, identical_name = named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)), f"same.{ZONE}"
     server.rndc("freeze", ZONE)
     async with provider_on(server) as provider:
-        reading = await provider.read(ZONE, frozenset({same, GHOST}))
-    assert set(reading.rrsets) == {RRsetKey(same, "A")}
-    assert reading.wildcards == {GHOST: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
+        reading = await provider.read(ZONE, frozenset({identical_name, ABSENT_NAME}))
+    assert set(reading.rrsets) == {RRsetKey(identical_name, "A")}
+    assert reading.wildcards == {ABSENT_NAME: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
 
 
 async def test_frozen_zone_still_shows_cname_conflicts(named: StartNamed) -> None:
-    server, mail = named(NamedZone(ZONE, RECORDS + WILD)), f"mail.{ZONE}"
+    server, mail_name = named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)), f"mail.{ZONE}"
     server.rndc("freeze", ZONE)
-    names = frozenset({mail, GHOST, f"real.alias.{ZONE}"})
+    names = frozenset({mail_name, ABSENT_NAME, f"real.alias.{ZONE}"})
     keys = frozenset(RRsetKey(name, "CNAME") for name in names)
     async with provider_on(server) as provider:
         reading = await provider.read(ZONE, names, configured=keys)
-    assert {key.name for key, one in reading.blockers.items() if one.is_conflict} == {mail}
+    assert {key.name for key, blocker in reading.blockers.items() if blocker.is_conflict} == {
+        mail_name
+    }
 
 
 async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(named: StartNamed) -> None:
@@ -260,20 +282,24 @@ async def test_error_for_wrong_key_names_the_cause(
     named: StartNamed, key: TsigKey, error: type[ProviderError], sentence: str
 ) -> None:
     provider = Rfc2136Provider(named(NamedZone(ZONE)).address, key, "tests")
-    for work in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
+    for operation in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
         with pytest.raises(error, match=sentence):
-            await work
+            await operation
     await provider.aclose()
 
 
 async def test_many_names_share_few_connections(named: StartNamed) -> None:
     names = [f"n{i}.{ZONE}" for i in range(300)]
     server = named(NamedZone(ZONE, "".join(f"{n}. A 192.0.2.1\n" for n in names)))
-    link = DnsServerClient(PrimaryServer(*server.address, ADMIN))
-    observed = await PrimaryZoneReader(link).read_records(ZONE, dict.fromkeys(names, ("A", "AAAA")))
-    assert all(observed.records(name, "A").rdatas == (bytes([192, 0, 2, 1]),) for name in names)
-    assert 1 <= link.idle_count <= QUERIES_MAX
-    await link.aclose()
+    client = DnsServerClient(PrimaryServer(*server.address, ADMIN_KEY))
+    observed_records = await PrimaryZoneReader(client).read_records(
+        ZONE, dict.fromkeys(names, ("A", "AAAA"))
+    )
+    assert all(
+        observed_records.records(name, "A").rdatas == (bytes([192, 0, 2, 1]),) for name in names
+    )
+    assert 1 <= client.idle_count <= QUERIES_MAX
+    await client.aclose()
 
 
 def provider_of(server: Named) -> Rfc2136Provider:

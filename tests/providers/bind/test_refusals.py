@@ -23,13 +23,13 @@ from dnslb.providers.bind.primary_server import (
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
 from tests.providers.bind.harness import (
-    NEXT,
+    NEXT_TOKEN,
     TOKEN,
     WWW,
     ZONE,
     ShiftedClock,
-    a,
-    carry_out,
+    address_rrset,
+    apply_plan,
     fence_of,
     provider_on,
     records,
@@ -38,44 +38,46 @@ from tests.providers.bind.harness import (
 from tests.providers.bind.scripted_server import Peer, respond_with
 from tests.system.servers.named import HOST, KEY, POLICY, Named, NamedZone, StartNamed
 
-BEFORE, AFTER = a(WWW, "192.0.2.1"), a(WWW, "192.0.2.2")
+OLD_RRSET, NEW_RRSET = address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "192.0.2.2")
 WWW_RECORD = "www A 192.0.2.1\n"
 
 
-def blind_plan(zone: str = ZONE, after: RRset = AFTER, before: RRset | None = BEFORE) -> Plan:
+def make_plan(zone: str = ZONE, after: RRset = NEW_RRSET, before: RRset | None = OLD_RRSET) -> Plan:
     """Build a plan without reading the zone."""
     change = Change(after.key, before, after, "a test", "health")
     return Plan(zone, (change,), TOKEN.term)
 
 
 async def assert_refused(
-    server: Named, deed: Awaitable[object], kind: type[ProviderError], *parts: str
+    server: Named, operation: Awaitable[object], kind: type[ProviderError], *parts: str
 ) -> None:
-    before = await records(server)
-    with pytest.raises(kind) as caught:
-        await deed
-    sentence = str(caught.value)
+    records_before = await records(server)
+    with pytest.raises(kind) as exc_info:
+        await operation
+    sentence = str(exc_info.value)
     assert [part for part in parts if part not in sentence] == [], sentence
     assert f"{HOST}:{server.port}" in sentence
     assert not sentence.endswith("."), "the error is nested in other messages"
     assert "\n" not in sentence
-    assert await records(server) == before
+    assert await records(server) == records_before
 
 
 @pytest.fixture(params=["rehearsed", "hurried"])
 def manner(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """A write that is sent without a trial update fails with the same errors."""
-    hurried = request.param == "hurried"
-    monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if hurried else 0.0)
+    skips_dry_run = request.param == "hurried"
+    monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if skips_dry_run else 0.0)
 
 
 @pytest.mark.usefixtures("manner")
 async def test_update_to_unserved_zone_is_refused_with_server_hint(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     async with provider_on(server) as provider:
-        plan = blind_plan("example.net", a("www.example.net", "192.0.2.2"), None)
-        deed = carry_out(provider, plan)
-        await assert_refused(server, deed, ProviderRefusal, "example.net (NOTAUTH)", "bind-server")
+        plan = make_plan("example.net", address_rrset("www.example.net", "192.0.2.2"), None)
+        operation = apply_plan(provider, plan)
+        await assert_refused(
+            server, operation, ProviderRefusal, "example.net (NOTAUTH)", "bind-server"
+        )
 
 
 async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) -> None:
@@ -83,7 +85,7 @@ async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) ->
     async with provider_on(server, None, ownership=False) as provider:
         await assert_refused(
             server,
-            write(provider, AFTER),
+            write(provider, NEW_RRSET),
             ProviderRefusal,
             "an unsigned update",
             "bind-key-file",
@@ -92,9 +94,11 @@ async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) ->
 
 async def test_update_allowed_by_source_address_needs_no_key(named: StartNamed) -> None:
     options = f"allow-update {{ {HOST}; key admin-key.; }};"
-    async with provider_on(named(NamedZone(ZONE, WWW_RECORD, options)), None, takes=TOKEN) as it:
-        await write(it, AFTER)
-        assert (await it.read(ZONE, frozenset({WWW}))).rrsets == {AFTER.key: AFTER}
+    async with provider_on(
+        named(NamedZone(ZONE, WWW_RECORD, options)), None, fence_token=TOKEN
+    ) as provider:
+        await write(provider, NEW_RRSET)
+        assert (await provider.read(ZONE, frozenset({WWW}))).rrsets == {NEW_RRSET.key: NEW_RRSET}
 
 
 @pytest.mark.usefixtures("manner")
@@ -102,25 +106,25 @@ async def test_refusal_by_static_zone_suggests_an_update_policy(named: StartName
     server = named(NamedZone(ZONE, WWW_RECORD, ""))
     async with provider_on(server) as provider:
         policy = 'update-policy includes \'grant "dnslb-key." zonesub A AAAA;'
-        for deed in (carry_out(provider, blind_plan()), fence_of(provider).take(ZONE, TOKEN)):
-            await assert_refused(server, deed, ProviderRefusal, policy, "'dnslb-key'")
+        for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
+            await assert_refused(server, operation, ProviderRefusal, policy, "'dnslb-key'")
 
 
 @pytest.mark.usefixtures("manner")
 async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: StartNamed) -> None:
     options = POLICY.replace("zonesub A AAAA", f"name api.{ZONE} A AAAA")
     server = named(NamedZone(ZONE, WWW_RECORD, options))
-    async with provider_on(server, takes=TOKEN) as provider:
+    async with provider_on(server, fence_token=TOKEN) as provider:
         await assert_refused(
             server,
-            write(provider, AFTER),
+            write(provider, NEW_RRSET),
             ProviderRefusal,
             f"does not allow the key 'dnslb-key' to update {WWW}",
             "update-policy",
         )
-        right = f"add 'grant \"dnslb-key.\" name {WWW}. A AAAA;' to the update-policy"
-        await assert_refused(server, write(provider, AFTER), ProviderRefusal, right)
-        await write(provider, a(f"api.{ZONE}", "192.0.2.1"))
+        grant_hint = f"add 'grant \"dnslb-key.\" name {WWW}. A AAAA;' to the update-policy"
+        await assert_refused(server, write(provider, NEW_RRSET), ProviderRefusal, grant_hint)
+        await write(provider, address_rrset(f"api.{ZONE}", "192.0.2.1"))
 
 
 @pytest.mark.usefixtures("manner")
@@ -129,70 +133,81 @@ async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
     named: StartNamed, ignores: bool
 ) -> None:
     options = POLICY + (" check-names ignore;" if ignores else "")
-    server, odd = named(NamedZone(ZONE, WWW_RECORD, options)), a(f"my_app.{ZONE}", "192.0.2.1")
-    async with provider_on(server, takes=TOKEN) as provider:
+    server, invalid_rrset = (
+        named(NamedZone(ZONE, WWW_RECORD, options)),
+        address_rrset(f"my_app.{ZONE}", "192.0.2.1"),
+    )
+    async with provider_on(server, fence_token=TOKEN) as provider:
         if ignores:
-            await write(provider, odd)
+            await write(provider, invalid_rrset)
             return
         await assert_refused(
-            server, write(provider, odd), ProviderRefusal, "allows the key", "'check-names ignore;'"
+            server,
+            write(provider, invalid_rrset),
+            ProviderRefusal,
+            "allows the key",
+            "'check-names ignore;'",
         )
 
 
 @pytest.mark.usefixtures("manner")
 async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(named: StartNamed) -> None:
-    odd = a(f"my_app.{ZONE}", "192.0.2.1")
-    options = POLICY.replace("zonesub A AAAA", f"name {odd.key.name} A AAAA")
+    invalid_rrset = address_rrset(f"my_app.{ZONE}", "192.0.2.1")
+    options = POLICY.replace("zonesub A AAAA", f"name {invalid_rrset.key.name} A AAAA")
     server = named(NamedZone(ZONE, "", f"{options} check-names ignore;"))
-    async with provider_on(server, takes=TOKEN) as provider:
-        deed = write(provider, odd, a(WWW, "192.0.2.1"))
-        await assert_refused(server, deed, ProviderRefusal, f"name {WWW}. A AAAA;")
+    async with provider_on(server, fence_token=TOKEN) as provider:
+        operation = write(provider, invalid_rrset, address_rrset(WWW, "192.0.2.1"))
+        await assert_refused(server, operation, ProviderRefusal, f"name {WWW}. A AAAA;")
 
 
 @pytest.mark.usefixtures("manner")
 async def test_refusal_by_frozen_zone_suggests_rndc_thaw(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, takes=TOKEN) as provider:
+    async with provider_on(server, fence_token=TOKEN) as provider:
         server.rndc("freeze", ZONE)
-        for deed in (write(provider, AFTER), fence_of(provider).take(ZONE, NEXT)):
-            await assert_refused(server, deed, ProviderRefusal, f"'rndc thaw {ZONE}'")
+        for operation in (write(provider, NEW_RRSET), fence_of(provider).take(ZONE, NEXT_TOKEN)):
+            await assert_refused(server, operation, ProviderRefusal, f"'rndc thaw {ZONE}'")
         server.rndc("thaw", ZONE)
-        await write(provider, AFTER)
+        await write(provider, NEW_RRSET)
 
 
 async def test_zone_frozen_after_prepare_suggests_rndc_thaw(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, takes=TOKEN) as provider:
-        prepared = await provider.prepare(blind_plan(), TOKEN)
+    async with provider_on(server, fence_token=TOKEN) as provider:
+        prepared_write = await provider.prepare(make_plan(), TOKEN)
         server.rndc("freeze", ZONE)
-        await assert_refused(server, prepared.send(), ProviderRefusal, f"'rndc thaw {ZONE}'")
-        await prepared.aclose()
+        await assert_refused(server, prepared_write.send(), ProviderRefusal, f"'rndc thaw {ZONE}'")
+        await prepared_write.aclose()
 
 
 @pytest.mark.usefixtures("manner")
 async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: StartNamed) -> None:
     """It is a refusal, so that the name is quarantined and the others in its zone continue."""
     server = named(NamedZone(ZONE, WWW_RECORD))
-    many = a(WWW, *(f"10.0.0.{i}" for i in range(101)))
-    async with provider_on(server, takes=TOKEN) as provider:
+    oversized_rrset = address_rrset(WWW, *(f"10.0.0.{i}" for i in range(101)))
+    async with provider_on(server, fence_token=TOKEN) as provider:
         await assert_refused(
-            server, write(provider, many), ProviderRefusal, "SERVFAIL", "max-records-per-type"
+            server,
+            write(provider, oversized_rrset),
+            ProviderRefusal,
+            "SERVFAIL",
+            "max-records-per-type",
         )
-        await write(provider, a(WWW, *many.values[:100]))
+        await write(provider, address_rrset(WWW, *oversized_rrset.values[:100]))
 
 
 @pytest.mark.usefixtures("manner")
 async def test_notzone_error_reports_that_the_name_is_outside_the_zone(named: StartNamed) -> None:
     """No plan can contain such a name today, but a changed zone cut could cause this error."""
     server = named(NamedZone(ZONE))
-    link = DnsServerClient(PrimaryServer(*server.address, KEY))
+    client = DnsServerClient(PrimaryServer(*server.address, KEY))
     update = DynamicUpdate(ZONE)
     update.replace("www.example.net", "A", 60, [address_rdata("192.0.2.1")])
-    async with link.checkout() as checkout:
-        rcode = (await checkout.send_update(link.sign(update.to_wire))).rcode
-    await link.aclose()
+    async with client.checkout() as checkout:
+        rcode = (await checkout.send_update(client.sign(update.to_wire))).rcode
+    await client.aclose()
     assert rcode == dns.rcode.NOTZONE
-    error = update_error(link.server, ZONE, rcode, marked=True)
+    error = update_error(client.server, ZONE, rcode, uses_marker=True)
     assert "is outside example.org (NOTZONE)" in str(error)
 
 
@@ -215,8 +230,8 @@ async def test_update_to_a_secondary_is_refused(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "", options, kind="secondary"))
     async with provider_on(server) as provider:
         await wait_served(provider)
-        for deed in (carry_out(provider, blind_plan()), fence_of(provider).take(ZONE, TOKEN)):
-            await assert_refused(server, deed, ProviderRefusal, "not a secondary")
+        for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
+            await assert_refused(server, operation, ProviderRefusal, "not a secondary")
 
 
 async def test_update_through_a_forwarding_secondary_succeeds(named: StartNamed) -> None:
@@ -226,20 +241,20 @@ async def test_update_through_a_forwarding_secondary_succeeds(named: StartNamed)
         " allow-update-forwarding { any; };"
     )
     server = named(NamedZone(ZONE, "", options, kind="secondary"))
-    async with provider_on(server) as provider, provider_on(primary, takes=TOKEN):
+    async with provider_on(server) as provider, provider_on(primary, fence_token=TOKEN):
         await wait_served(provider)
-        await carry_out(provider, blind_plan())
+        await apply_plan(provider, make_plan())
     assert "192.0.2.2" in " ".join(await records(primary))
 
 
 # ----------------------------------------------------------------------------- keys and clocks
 
-Act = Callable[[Rfc2136Provider], Awaitable[object]]
-ACTS: dict[str, Act] = {
+Operation = Callable[[Rfc2136Provider], Awaitable[object]]
+OPERATIONS: dict[str, Operation] = {
     "find": lambda provider: provider.find_zone(WWW),
     "read": lambda provider: provider.read(ZONE, frozenset({WWW})),
-    "fence": lambda provider: fence_of(provider).take(ZONE, NEXT),
-    "write": lambda provider: carry_out(provider, blind_plan()),
+    "fence": lambda provider: fence_of(provider).take(ZONE, NEXT_TOKEN),
+    "write": lambda provider: apply_plan(provider, make_plan()),
 }
 KEYS = [
     (TsigKey("nobody", "hmac-sha256", KEY.secret), "rejected the TSIG key 'nobody' (BADKEY)"),
@@ -251,25 +266,25 @@ KEYS = [
 ]
 
 
-@pytest.mark.parametrize("act", ACTS.values(), ids=ACTS)
+@pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
 @pytest.mark.parametrize(("key", "sentence"), KEYS, ids=["name", "algorithm", "secret"])
 async def test_wrong_key_is_refused_with_its_cause(
-    named: StartNamed, key: TsigKey, sentence: str, act: Act
+    named: StartNamed, key: TsigKey, sentence: str, operation: Operation
 ) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, key) as provider:
-        await assert_refused(server, act(provider), ProviderRefusal, sentence, "same")
+        await assert_refused(server, operation(provider), ProviderRefusal, sentence, "same")
 
 
-@pytest.mark.parametrize("act", ACTS.values(), ids=ACTS)
-@pytest.mark.parametrize("wall", [-400.0, 400.0])
+@pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
+@pytest.mark.parametrize("skew_s", [-400.0, 400.0])
 async def test_clock_skew_is_a_temporary_error_that_suggests_ntp(
-    named: StartNamed, wall: float, act: Act
+    named: StartNamed, skew_s: float, operation: Operation
 ) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, clock=ShiftedClock(wall=wall)) as provider:
+    async with provider_on(server, clock=ShiftedClock(wall_offset_s=skew_s)) as provider:
         await assert_refused(
-            server, act(provider), ProviderTemporary, "differ by more than 300 s", "NTP"
+            server, operation(provider), ProviderTemporary, "differ by more than 300 s", "NTP"
         )
 
 
@@ -277,13 +292,13 @@ async def test_clock_jump_after_prepare_fails_only_later_requests(named: StartNa
     """A request that was signed before the jump is accepted; later ones are not."""
     server = named(NamedZone(ZONE, WWW_RECORD))
     clock = ShiftedClock()
-    async with provider_on(server, takes=TOKEN, clock=clock) as provider:
-        prepared = await provider.prepare(blind_plan(), TOKEN)
+    async with provider_on(server, fence_token=TOKEN, clock=clock) as provider:
+        prepared_write = await provider.prepare(make_plan(), TOKEN)
         clock.wall = 9999.0
-        await prepared.send()
-        await prepared.aclose()
+        await prepared_write.send()
+        await prepared_write.aclose()
         with pytest.raises(ProviderTemporary, match="BADTIME"):
-            await write(provider, BEFORE)
+            await write(provider, OLD_RRSET)
 
 
 # ---------------------------------------------------------------------------- every rcode there is
@@ -297,8 +312,8 @@ def test_error_for_every_rcode_names_the_server_and_zone(rcode: dns.rcode.Rcode)
         for error in (
             query_error(server, ZONE, rcode),
             transfer_error(server, ZONE, rcode),
-            update_error(server, ZONE, rcode, marked=True),
-            update_error(server, ZONE, rcode, marked=False, rehearsed=True),
+            update_error(server, ZONE, rcode, uses_marker=True),
+            update_error(server, ZONE, rcode, uses_marker=False, rehearsed=True),
         ):
             assert isinstance(error, ProviderRefusal | ProviderTemporary)
             assert str(server) in str(error)
@@ -312,32 +327,32 @@ async def test_error_rcode_is_never_treated_as_success_or_empty_result(
     peer = Peer(nursery, respond_with(rcode=rcode))
     server = ("ns.test", 53)
     provider = Rfc2136Provider(server, None, "tests", ownership=False, connect=peer.connect)
-    acts: list[Awaitable[object]] = [
+    operations: list[Awaitable[object]] = [
         provider.read(ZONE, frozenset({WWW})),
-        carry_out(provider, blind_plan()),
+        apply_plan(provider, make_plan()),
     ]
     if rcode != dns.rcode.REFUSED:  # which also reports that there is no such zone
-        acts.append(provider.find_zone(WWW))
-    for act in acts:
+        operations.append(provider.find_zone(WWW))
+    for operation in operations:
         with pytest.raises(ProviderError):
-            await act
+            await operation
     await provider.aclose()
 
 
 async def test_lost_update_response_has_unknown_outcome(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    silent = respond_with(rcode=dns.rcode.NOERROR)
+    respond_noerror = respond_with(rcode=dns.rcode.NOERROR)
 
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         if wire[8:10] == b"\0\0":  # no changes: the rehearsal
-            await silent(peer, stream, wire)
+            await respond_noerror(peer, stream, wire)
 
-    peer = Peer(nursery, behave)
+    peer = Peer(nursery, handler)
     provider = Rfc2136Provider(
         ("ns.test", 53), None, "tests", ownership=False, connect=peer.connect
     )
     with pytest.raises(OutcomeUnknown, match="will be read again"):
-        await carry_out(provider, blind_plan())
-    assert peer.updates == 2
+        await apply_plan(provider, make_plan())
+    assert peer.update_count == 2
     await provider.aclose()

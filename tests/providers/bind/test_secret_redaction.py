@@ -15,45 +15,69 @@ from dnslb.net.dns.wire import query, sign
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey, parse_key
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.providers.bind.harness import NEXT, TOKEN, WWW, ZONE, a, fence_of, provider_on, write
-from tests.providers.bind.scripted_server import Behave, Peer, close, keep_silent, respond_with
+from tests.providers.bind.harness import (
+    NEXT_TOKEN,
+    TOKEN,
+    WWW,
+    ZONE,
+    address_rrset,
+    fence_of,
+    provider_on,
+    write,
+)
+from tests.providers.bind.scripted_server import (
+    MessageHandler,
+    Peer,
+    close,
+    never_respond,
+    respond_with,
+)
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
 SECRET = b"\xfbquite-secret\xff"
 ALGORITHM = "hmac-sha256"
-WRONG = TsigKey("dnslb-key", ALGORITHM, SECRET)
+WRONG_KEY = TsigKey("dnslb-key", ALGORITHM, SECRET)
 
 
-def assert_silent(text: str, secret: bytes = SECRET) -> None:
+def assert_no_secret(text: str, secret: bytes = SECRET) -> None:
     """Assert that the text contains the secret in none of its encodings."""
-    forms = [base64.b64encode(secret).decode(), repr(secret)[2:-1], secret.hex()]
-    forms += [form[:8] for form in forms]
-    assert [form for form in forms if form in text] == []
+    encodings = [base64.b64encode(secret).decode(), repr(secret)[2:-1], secret.hex()]
+    encodings += [encoding[:8] for encoding in encodings]
+    assert [encoding for encoding in encodings if encoding in text] == []
 
 
-def shown(error: BaseException) -> str:
+def format_traceback(error: BaseException) -> str:
     """Return a full traceback, with the values of all variables."""
-    told = traceback.TracebackException.from_exception(error, capture_locals=True)
-    return "".join(told.format())
+    trace = traceback.TracebackException.from_exception(error, capture_locals=True)
+    return "".join(trace.format())
 
 
 def test_secret_is_absent_from_reprs() -> None:
-    server = PrimaryServer("ns.test", 53, WRONG)
-    link = DnsServerClient(server)
-    provider = Rfc2136Provider(("ns.test", 53), WRONG, "tests")
-    parsed = parse_key(
+    server = PrimaryServer("ns.test", 53, WRONG_KEY)
+    client = DnsServerClient(server)
+    provider = Rfc2136Provider(("ns.test", 53), WRONG_KEY, "tests")
+    parsed_key = parse_key(
         f'key dnslb-key {{ algorithm {ALGORITHM}; secret "{base64.b64encode(SECRET).decode()}"; }};'
     )
-    assert parsed == WRONG
-    values = (WRONG, parsed, WRONG.signer, server, link, provider, vars(link), vars(provider))
+    assert parsed_key == WRONG_KEY
+    values = (
+        WRONG_KEY,
+        parsed_key,
+        WRONG_KEY.signer,
+        server,
+        client,
+        provider,
+        vars(client),
+        vars(provider),
+    )
     for value in values:
-        assert_silent(f"{value!r} {value!s} {value}")
+        assert_no_secret(f"{value!r} {value!s} {value}")
 
 
 def test_secret_is_absent_from_requests() -> None:
-    request = sign(query(ZONE, "SOA", 7), WRONG.signer, 0.0)
+    request = sign(query(ZONE, "SOA", 7), WRONG_KEY.signer, 0.0)
     assert SECRET not in request.wire
-    assert_silent(repr(request))
+    assert_no_secret(repr(request))
 
 
 async def test_secret_is_absent_from_errors_and_logs(
@@ -62,30 +86,30 @@ async def test_secret_is_absent_from_errors_and_logs(
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults="")
     names = frozenset(f"n{i}.{ZONE}" for i in range(50))
     caplog.set_level(logging.DEBUG)
-    for key in (WRONG, TsigKey("nobody", ALGORITHM, SECRET), KEY):
+    for key in (WRONG_KEY, TsigKey("nobody", ALGORITHM, SECRET), KEY):
         async with provider_on(server, key) as provider:
-            acts = [
+            operations = [
                 provider.find_zone(WWW),
                 provider.read(ZONE, names, scan=True),
                 fence_of(provider).take(ZONE, TOKEN),
-                fence_of(provider).take(ZONE, NEXT._replace(owner_id="others")),
-                write(provider, a(WWW, "192.0.2.2"), token=NEXT),
+                fence_of(provider).take(ZONE, NEXT_TOKEN._replace(owner_id="others")),
+                write(provider, address_rrset(WWW, "192.0.2.2"), token=NEXT_TOKEN),
             ]
-            for act in acts:
+            for operation in operations:
                 try:
-                    await act
+                    await operation
                 except ProviderError as error:
-                    assert_silent(shown(error), key.secret)
+                    assert_no_secret(format_traceback(error), key.secret)
     assert "allow-transfer" in caplog.text
     for secret in (SECRET, KEY.secret):
-        assert_silent(caplog.text, secret)
+        assert_no_secret(caplog.text, secret)
 
 
 @pytest.mark.parametrize(
-    "behave",
+    "handler",
     [
         close,
-        keep_silent,
+        never_respond,
         respond_with(id_change=1),
         respond_with(signed_by=KEY),
         respond_with(tsig_error=17),
@@ -93,15 +117,15 @@ async def test_secret_is_absent_from_errors_and_logs(
     ids=["close", "silent", "id", "signature", "key"],
 )
 async def test_secret_is_absent_from_errors_of_failed_exchanges(
-    mock_time: None, nursery: trio.Nursery, behave: Behave
+    mock_time: None, nursery: trio.Nursery, handler: MessageHandler
 ) -> None:
-    peer = Peer(nursery, behave, WRONG)
-    link = peer.link(WRONG)
-    async with link.checkout() as checkout:
-        with pytest.raises(ProviderError) as asked:
+    peer = Peer(nursery, handler, WRONG_KEY)
+    client = peer.make_client(WRONG_KEY)
+    async with client.checkout() as checkout:
+        with pytest.raises(ProviderError) as query_error:
             await checkout.query(partial(query, ZONE, "SOA"))
-    async with link.checkout() as checkout:
-        with pytest.raises(ProviderError) as sent:
-            await checkout.send_update(link.sign(partial(query, ZONE, "SOA")))
-    for error in (asked.value, sent.value):
-        assert_silent(shown(error))
+    async with client.checkout() as checkout:
+        with pytest.raises(ProviderError) as update_error:
+            await checkout.send_update(client.sign(partial(query, ZONE, "SOA")))
+    for error in (query_error.value, update_error.value):
+        assert_no_secret(format_traceback(error))

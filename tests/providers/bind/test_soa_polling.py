@@ -38,7 +38,7 @@ from tests.providers.bind.harness import (
     WWW,
     ZONE,
     FrozenClock,
-    a,
+    address_rrset,
     change,
     fence_of,
     provider_on,
@@ -49,87 +49,87 @@ from tests.system.servers.named import NamedZone, StartNamed
 APEX = encode_name(ZONE)
 
 
-class News:
+class FakeZoneListener:
     """Implements `dnslb.ports.ZoneChangeListener`."""
 
     def __init__(self) -> None:
-        self.told: list[str] = []
+        self.changed_zones: list[str] = []
         self.rounds = 0
-        self.silence: ProviderError | None = None
+        self.outage_error: ProviderError | None = None
 
     def zones(self) -> list[str]:
         self.rounds += 1
         return [ZONE]
 
     def report_changed(self, zones: Collection[str]) -> None:
-        self.told += zones
+        self.changed_zones += zones
 
     def report_unresponsive(self, error: ProviderError | None) -> None:
-        self.silence = error
+        self.outage_error = error
 
-    async def several_rounds(self) -> list[str]:
+    async def collect_changes(self) -> list[str]:
         """Run several rounds, and return the notifications since the last call."""
-        end = self.rounds + 5
-        while self.rounds < end:  # noqa: ASYNC110  # the provider has no event
+        last_round = self.rounds + 5
+        while self.rounds < last_round:  # noqa: ASYNC110  # the provider has no event
             await trio.sleep(0.01)
-        told, self.told = self.told, []
-        return told
+        changed_zones, self.changed_zones = self.changed_zones, []
+        return changed_zones
 
 
 @pytest.fixture
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("ROUND_S", "PAUSE_S_MAX", "SILENT_S"):
+    for name in ("ROUND_S", "PAUSE_S_MAX", "UNRESPONSIVE_S"):
         monkeypatch.setattr(watch_module, name, 0.02)
-    again = Backoff(first_s=0.02, max_s=0.02, jitter=0.0)
-    monkeypatch.setattr(watch_module, "_RETRY_BACKOFF", again)
+    backoff = Backoff(first_s=0.02, max_s=0.02, jitter=0.0)
+    monkeypatch.setattr(watch_module, "_RETRY_BACKOFF", backoff)
 
 
 @pytest.mark.usefixtures("quick")
 async def test_external_changes_are_reported_and_own_changes_are_not(named: StartNamed) -> None:
-    server, news = named(NamedZone(ZONE, "www A 192.0.2.1\n")), News()
+    server, listener = named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
 
     async def read(provider: Rfc2136Provider) -> None:
         await provider.read(ZONE, frozenset({WWW, API}))
 
-    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        await news.several_rounds()
+    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, listener)
+        await listener.collect_changes()
         await read(provider)
-        assert await news.several_rounds() == []
+        assert await listener.collect_changes() == []
 
-        await write(provider, a(WWW, "192.0.2.2"))
-        assert await news.several_rounds() == []
+        await write(provider, address_rrset(WWW, "192.0.2.2"))
+        assert await listener.collect_changes() == []
 
         await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
-        assert await news.several_rounds() == [ZONE]
+        assert await listener.collect_changes() == [ZONE]
         await read(provider)
-        assert await news.several_rounds() == []
+        assert await listener.collect_changes() == []
 
         # A new zone below this one hides a name that stands in it.
         await change(server, lambda update: update.add("api", 60, "NS", "ns1.example.net."))
-        assert ZONE in await news.several_rounds()
+        assert ZONE in await listener.collect_changes()
 
         # An update of ours does not hide a concurrent external one.
-        await write(provider, a(WWW, "192.0.2.3"))
+        await write(provider, address_rrset(WWW, "192.0.2.3"))
         await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.4"))
-        assert ZONE in await news.several_rounds()
+        assert ZONE in await listener.collect_changes()
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.usefixtures("quick")
 async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> None:
-    server, news = named(NamedZone(ZONE)), News()
+    server, listener = named(NamedZone(ZONE)), FakeZoneListener()
     conf = server.directory / "named.conf"
     text = conf.read_text()
-    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        await news.several_rounds()
+    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, listener)
+        await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}))
-        assert await news.several_rounds() == []
-        for changed in (text[: text.index('zone "')], text):
-            conf.write_text(changed)
+        assert await listener.collect_changes() == []
+        for config_text in (text[: text.index('zone "')], text):
+            conf.write_text(config_text)
             await trio.to_thread.run_sync(server.rndc, "reconfig")
-            assert ZONE in await news.several_rounds()
+            assert ZONE in await listener.collect_changes()
         nursery.cancel_scope.cancel()
 
 
@@ -140,105 +140,107 @@ async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
     """The state is then unknown, and an alert fires. Changes are reported when the server
     recovers.
     """
-    server, news = named(NamedZone(ZONE)), News()
-    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        await news.several_rounds()
+    server, listener = named(NamedZone(ZONE)), FakeZoneListener()
+    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, listener)
+        await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}))
-        assert news.silence is None
+        assert listener.outage_error is None
         server.stop()
-        assert await news.several_rounds() == []
-        assert news.silence is not None
-        assert news.silence.silent_server == f"127.0.0.1:{server.port}"
+        assert await listener.collect_changes() == []
+        assert listener.outage_error is not None
+        assert listener.outage_error.silent_server == f"127.0.0.1:{server.port}"
         server.start()
         await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
-        assert ZONE in await news.several_rounds()
-        assert news.silence is None
+        assert ZONE in await listener.collect_changes()
+        assert listener.outage_error is None
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.usefixtures("quick")
 async def test_external_change_is_reported_if_every_name_is_a_cname(named: StartNamed) -> None:
-    server, news = named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")), News()
-    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        await news.several_rounds()
+    server, listener = named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")), FakeZoneListener()
+    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, listener)
+        await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}), configured=frozenset({RRsetKey(WWW, "CNAME")}))
-        assert await news.several_rounds() == []
+        assert await listener.collect_changes() == []
         await change(server, lambda update: update.add("www", 60, "CNAME", "theirs.example."))
-        assert await news.several_rounds() == [ZONE]
+        assert await listener.collect_changes() == [ZONE]
         nursery.cancel_scope.cancel()
 
 
 @pytest.mark.usefixtures("quick")
 async def test_what_others_change_after_the_marker_was_taken_is_read(named: StartNamed) -> None:
-    server, news = named(NamedZone(ZONE, "www A 192.0.2.1\n")), News()
+    server, listener = named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
     async with provider_on(server, clock=FrozenClock()) as provider, trio.open_nursery() as nursery:
         await fence_of(provider).take(ZONE, TOKEN, Takeover(names=(API, WWW)))
-        nursery.start_soon(provider.watch, news)
-        await news.several_rounds()
+        nursery.start_soon(provider.watch, listener)
+        await listener.collect_changes()
         await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
-        await news.several_rounds()
+        await listener.collect_changes()
         reading = await provider.read(ZONE, frozenset({API, WWW}))
-        assert reading.rrsets == {RRsetKey(WWW, "A"): a(WWW, "192.0.2.9")}
+        assert reading.rrsets == {RRsetKey(WWW, "A"): address_rrset(WWW, "192.0.2.9")}
         nursery.cancel_scope.cancel()
 
 
 async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.Nursery) -> None:
-    asked_at = []
+    query_times = []
 
     async def connect(host: str, port: int) -> trio.abc.Stream:
-        asked_at.append(trio.current_time() - began)
+        query_times.append(trio.current_time() - start_time)
         raise ConnectionRefusedError
 
-    link = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
-    began = trio.current_time()
+    client = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
+    start_time = trio.current_time()
     for update in range(UPDATES_MAX // 2):
-        await link.updates.acquire_on_behalf_of(update)
-    nursery.start_soon(SoaPoller(link, Clock()).run, News())
+        await client.update_limiter.acquire_on_behalf_of(update)
+    nursery.start_soon(SoaPoller(client, Clock()).run, FakeZoneListener())
     await trio.sleep(1)
-    assert not asked_at
-    link.updates.release_on_behalf_of(0)
+    assert not query_times
+    client.update_limiter.release_on_behalf_of(0)
     await trio.sleep(0.2)
-    assert len(asked_at) == 1
+    assert len(query_times) == 1
 
 
 # ------------------------------------------------------------------------------ which are ours
 
 
-def noted(*steps: tuple[int, int, int]) -> list[bool]:
+def detect_changes(*steps: tuple[int, int, int]) -> list[bool]:
     """Return for each poll whether another writer changed the zone.
 
     A poll is (serial, our updates before the query, our updates at its response).
     """
-    zone, found = WatchedZone(APEX, (WWW,)), []
-    for serial, before, now in steps:
-        zone.record_poll(WWW, SoaPollResult(APEX, serial), before, now)
-        found.append(zone.records.waits)
-        zone.records.waits = False
-    return found
+    zone, change_flags = WatchedZone(APEX, (WWW,)), []
+    for serial, writes_before, now in steps:
+        zone.record_poll(WWW, SoaPollResult(APEX, serial), writes_before, now)
+        change_flags.append(zone.records.is_pending)
+        zone.records.is_pending = False
+    return change_flags
 
 
 def test_serial_change_not_explained_by_own_updates_is_external() -> None:
-    assert noted((7, 0, 0), (8, 1, 1), (10, 3, 3)) == [False, False, False]
-    assert noted((7, 0, 0), (9, 1, 1)) == [False, True]
-    assert noted((7, 0, 0), (7, 0, 1), (8, 1, 1)) == [False, False, False], "it came meanwhile"
-    assert noted((7, 0, 0), (6, 0, 0)) == [False, True], "an older file was put back"
-    assert noted((2**32 - 1, 0, 0), (0, 1, 1)) == [False, False], "serials wrap around"
+    assert detect_changes((7, 0, 0), (8, 1, 1), (10, 3, 3)) == [False, False, False]
+    assert detect_changes((7, 0, 0), (9, 1, 1)) == [False, True]
+    assert detect_changes((7, 0, 0), (7, 0, 1), (8, 1, 1)) == [False, False, False], (
+        "it came meanwhile"
+    )
+    assert detect_changes((7, 0, 0), (6, 0, 0)) == [False, True], "an older file was put back"
+    assert detect_changes((2**32 - 1, 0, 0), (0, 1, 1)) == [False, False], "serials wrap around"
 
 
 def test_update_without_serial_increase_does_not_mask_external_change() -> None:
     """It changed nothing, or the server signs later. By the second look the serial has had time."""
-    assert noted((7, 0, 0), (7, 1, 1), (7, 1, 1), (8, 1, 1))[-1]
+    assert detect_changes((7, 0, 0), (7, 1, 1), (7, 1, 1), (8, 1, 1))[-1]
 
 
 def test_constantly_changing_zone_is_reread_with_backoff() -> None:
-    zone, told = WatchedZone(APEX, (WWW,)), []
-    for at in range(600):
-        zone.record_poll(WWW, SoaPollResult(APEX, at), 0, 0)
-        if zone.needs_reread(float(at)):
-            told.append(at)
-    gaps = [after - before for before, after in itertools.pairwise(told)]
+    zone, report_times = WatchedZone(APEX, (WWW,)), []
+    for time_s in range(600):
+        zone.record_poll(WWW, SoaPollResult(APEX, time_s), 0, 0)
+        if zone.needs_reread(float(time_s)):
+            report_times.append(time_s)
+    gaps = [after - before for before, after in itertools.pairwise(report_times)]
     assert gaps[0] <= 2 * ROUND_S
     assert gaps == sorted(gaps)
     assert gaps[-1] <= PAUSE_S_MAX
@@ -247,7 +249,7 @@ def test_constantly_changing_zone_is_reread_with_backoff() -> None:
 # ----------------------------------------------------------------------------- parsing responses
 
 
-def answer(edit: Callable[[dns.message.Message], object], rcode: str = "NOERROR") -> bytes:
+def soa_response(edit: Callable[[dns.message.Message], object], rcode: str = "NOERROR") -> bytes:
     message = dns.message.make_response(dns.message.make_query(WWW, "SOA"))
     message.flags |= dns.flags.AA
     message.set_rcode(dns.rcode.from_text(rcode))
@@ -260,20 +262,25 @@ def soa(owner: str) -> dns.rrset.RRset:
 
 
 def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
-    inside = answer(lambda m: m.authority.append(soa(ZONE)), "NXDOMAIN")
-    assert parse_soa_response(inside) == SoaPollResult(APEX, 42)
-    assert parse_soa_response(answer(lambda m: m.answer.append(soa(WWW)))) == SoaPollResult(
+    nxdomain_response = soa_response(lambda m: m.authority.append(soa(ZONE)), "NXDOMAIN")
+    assert parse_soa_response(nxdomain_response) == SoaPollResult(APEX, 42)
+    assert parse_soa_response(soa_response(lambda m: m.answer.append(soa(WWW)))) == SoaPollResult(
         encode_name(WWW), 42
     )
     alias = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", "elsewhere.example.net.")
-    assert parse_soa_response(answer(lambda m: m.answer.append(alias))) == SoaPollResult()
-    cut = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
-    assert parse_soa_response(answer(lambda m: m.authority.append(cut))) == SoaPollResult()
-    assert parse_soa_response(answer(lambda m: None, "REFUSED")) == SoaPollResult(error="REFUSED")
+    assert parse_soa_response(soa_response(lambda m: m.answer.append(alias))) == SoaPollResult()
+    delegation = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
+    assert (
+        parse_soa_response(soa_response(lambda m: m.authority.append(delegation)))
+        == SoaPollResult()
+    )
+    assert parse_soa_response(soa_response(lambda m: None, "REFUSED")) == SoaPollResult(
+        error="REFUSED"
+    )
 
 
 @given(st.binary(max_size=80), st.integers(0, 80))
 def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
-    wire = answer(lambda m: m.authority.append(soa(ZONE)))
-    for bytes_ in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
-        assert isinstance(parse_soa_response(bytes_), SoaPollResult)
+    wire = soa_response(lambda m: m.authority.append(soa(ZONE)))
+    for payload in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
+        assert isinstance(parse_soa_response(payload), SoaPollResult)

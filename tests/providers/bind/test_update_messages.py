@@ -27,16 +27,18 @@ from tests.system.servers.named import dns_key
 ZONE = "example.org"
 LABELS = st.from_regex(r"[a-z0-9_]([a-z0-9_-]{0,20}[a-z0-9])?", fullmatch=True)
 NAMES = st.lists(LABELS, max_size=3).map(lambda labels: ".".join([*labels, ZONE]))
-V4 = st.ip_addresses(v=4).map(str)
-V6 = st.ip_addresses(v=6).map(str)
-SETS = st.lists(st.one_of(V4, V6), min_size=1, max_size=4, unique=True)
+IPV4_ADDRESSES = st.ip_addresses(v=4).map(str)
+IPV6_ADDRESSES = st.ip_addresses(v=6).map(str)
+ADDRESS_SETS = st.lists(
+    st.one_of(IPV4_ADDRESSES, IPV6_ADDRESSES), min_size=1, max_size=4, unique=True
+)
 
 
 def rtype_of(address: str) -> str:
     return "AAAA" if ":" in address else "A"
 
 
-def read(wire: bytes) -> dns.update.UpdateMessage:
+def parse_update(wire: bytes) -> dns.update.UpdateMessage:
     message = dns.message.from_wire(wire)
     assert isinstance(message, dns.update.UpdateMessage)
     return message
@@ -48,30 +50,32 @@ def test_query_does_not_request_recursion() -> None:
     assert str(message.question[0]) == "www.example.org. IN AAAA"
 
 
-@given(st.lists(st.tuples(NAMES, SETS, SETS), min_size=1, max_size=4))
+@given(st.lists(st.tuples(NAMES, ADDRESS_SETS, ADDRESS_SETS), min_size=1, max_size=4))
 def test_update_is_equivalent_to_the_one_dnspython_builds(
     changes: list[tuple[str, list[str], list[str]]],
 ) -> None:
-    ours, theirs = DynamicUpdate(ZONE), dns.update.UpdateMessage(ZONE, id=1)
+    update, reference_update = DynamicUpdate(ZONE), dns.update.UpdateMessage(ZONE, id=1)
     for name, before, after in changes:
-        old = [a for a in before if rtype_of(a) == rtype_of(before[0])]
-        new = [a for a in after if rtype_of(a) == rtype_of(after[0])]
-        ours.require(Prerequisite(name, rtype_of(old[0]), tuple(map(address_rdata, old))))
-        ours.require(Prerequisite(name, "CNAME"))
-        ours.replace(name, rtype_of(new[0]), 60, map(address_rdata, new))
-        theirs.present(f"{name}.", rtype_of(old[0]), *old)
-        theirs.absent(f"{name}.", "CNAME")
-        theirs.replace(f"{name}.", 60, rtype_of(new[0]), *new)
-    mine = read(ours.to_wire(1))
-    other = read(theirs.to_wire(max_size=65_535))
+        old_values = [a for a in before if rtype_of(a) == rtype_of(before[0])]
+        new_values = [a for a in after if rtype_of(a) == rtype_of(after[0])]
+        update.require(
+            Prerequisite(name, rtype_of(old_values[0]), tuple(map(address_rdata, old_values)))
+        )
+        update.require(Prerequisite(name, "CNAME"))
+        update.replace(name, rtype_of(new_values[0]), 60, map(address_rdata, new_values))
+        reference_update.present(f"{name}.", rtype_of(old_values[0]), *old_values)
+        reference_update.absent(f"{name}.", "CNAME")
+        reference_update.replace(f"{name}.", 60, rtype_of(new_values[0]), *new_values)
+    actual = parse_update(update.to_wire(1))
+    expected = parse_update(reference_update.to_wire(max_size=65_535))
     for section in range(3):
-        assert flat(mine, section) == flat(other, section)
-    rehearsal = read(ours.to_dry_run_wire(1))
-    assert flat(rehearsal, 1) == flat(mine, 1)
-    assert rehearsal.update == []
+        assert section_lines(actual, section) == section_lines(expected, section)
+    dry_run = parse_update(update.to_dry_run_wire(1))
+    assert section_lines(dry_run, 1) == section_lines(actual, 1)
+    assert dry_run.update == []
 
 
-def flat(message: dns.update.UpdateMessage, section: int) -> list[str]:
+def section_lines(message: dns.update.UpdateMessage, section: int) -> list[str]:
     return [
         f"{rrset.name} {rrset.ttl} {rrset.rdclass} {rrset.deleting} {rrset.rdtype} {rdata}"
         for rrset in message.sections[section]
@@ -83,10 +87,10 @@ def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
     update = DynamicUpdate(ZONE)
     update.delete_rrset("www.example.org", "A")
     update.replace("_dnslb.example.org", "TXT", 60, [text_rdata("a b;c")])
-    message = read(update.to_wire(7))
-    shown = [str(rrset) for rrset in message.update]
-    assert shown[0].endswith("ANY A")
-    assert shown[-1] == '_dnslb.example.org. 60 IN TXT "a b;c"'
+    message = parse_update(update.to_wire(7))
+    update_lines = [str(rrset) for rrset in message.update]
+    assert update_lines[0].endswith("ANY A")
+    assert update_lines[-1] == '_dnslb.example.org. 60 IN TXT "a b;c"'
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
@@ -110,15 +114,15 @@ def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:
     names = [f"{'n' * 50}{i}.{'m' * 60}.{ZONE}" for i in range(250)]
     for name in names:
         update.replace(name, "A", 60, [address_rdata("192.0.2.1")])
-    message = read(update.to_wire(1))
+    message = parse_update(update.to_wire(1))
     owners = {rrset.name.to_text(omit_final_dot=True) for rrset in message.update}
     assert owners == set(names)
 
 
 def test_oversized_update_raises_message_too_large() -> None:
     update = DynamicUpdate(ZONE)
-    fill = partial(update.replace, "www.example.org", "AAAA", 60)
-    fill(address_rdata(f"2001:db8::{i:x}") for i in range(2500))
+    replace_aaaa = partial(update.replace, "www.example.org", "AAAA", 60)
+    replace_aaaa(address_rdata(f"2001:db8::{i:x}") for i in range(2500))
     with pytest.raises(MessageTooLarge):
         update.to_wire(1)
     assert update.to_dry_run_wire(1)

@@ -24,14 +24,14 @@ from dnslb.providers.bind import provider as rfc2136
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import (
-    TRANSFER_AGAIN_S,
-    TRANSFER_BYTES_A_NAME,
+    TRANSFER_BYTES_PER_NAME,
     TRANSFER_NAMES_MIN,
+    TRANSFER_RETRY_S,
 )
 from dnslb.providers.bind.reader import ObservedRecords, TransferReader, read_by_axfr
 from tests.providers.bind.harness import WWW, ZONE, ShiftedClock, change, provider_on
 from tests.providers.bind.scripted_server import Peer
-from tests.system.servers.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed, dns_key
+from tests.system.servers.named import ADMIN_KEY, KEY, POLICY, Named, NamedZone, StartNamed, dns_key
 
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(3000))
 RECORDS = "".join(
@@ -40,190 +40,211 @@ RECORDS = "".join(
     for i in range(3000)
 )
 # Of the first thousand names: some twenty messages once it is signed.
-SMALLER = "".join(RECORDS.splitlines(keepends=True)[:5000])
-SMALL = "".join(RECORDS.splitlines(keepends=True)[:300])
-MORE = "WWW A 192.0.2.1\n* A 192.0.2.9\ncut NS ns1\na.cut A 192.0.2.4\n@ A 192.0.2.5\n@ MX 1 www\n"
-WANTED = {encode_name(name): name for name in NAMES}
+MEDIUM_ZONE = "".join(RECORDS.splitlines(keepends=True)[:5000])
+SMALL_ZONE = "".join(RECORDS.splitlines(keepends=True)[:300])
+EXTRA_RECORDS = (
+    "WWW A 192.0.2.1\n* A 192.0.2.9\ncut NS ns1\na.cut A 192.0.2.4\n@ A 192.0.2.5\n@ MX 1 www\n"
+)
+NAMES_BY_WIRE = {encode_name(name): name for name in NAMES}
 NO_TRANSFER = 'allow-transfer { key "admin-key."; };'
 
 
 async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> None:
     options = POLICY + " dnssec-policy default;"
-    server = named(NamedZone(ZONE, SMALLER + MORE, options))
-    aliased = [f"c{i}.{ZONE}" for i in range(1000)]
-    names = frozenset([*NAMES[:1000], *aliased, ZONE, WWW, f"*.{ZONE}"])
-    link = DnsServerClient(PrimaryServer(*server.address, KEY))
-    asked = asked_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
-    observed = await read_by_axfr(link, ZONE, asked)
-    whole = await trio.to_thread.run_sync(server.transfer, ZONE)
+    server = named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, options))
+    alias_names = [f"c{i}.{ZONE}" for i in range(1000)]
+    names = frozenset([*NAMES[:1000], *alias_names, ZONE, WWW, f"*.{ZONE}"])
+    client = DnsServerClient(PrimaryServer(*server.address, KEY))
+    types_by_name = query_types_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
+    observed_records = await read_by_axfr(client, ZONE, types_by_name)
+    full_zone = await trio.to_thread.run_sync(server.transfer, ZONE)
     rrsets, cnames = {}, {}
-    for owner, rdataset in whole.iterate_rdatasets():
+    for owner, rdataset in full_zone.iterate_rdatasets():
         name = owner.to_text(omit_final_dot=True).lower()
         if rdataset.rdtype == dns.rdatatype.CNAME and name in names:
             cnames[name] = rdataset[0].to_text().removesuffix(".").lower()
         if rdataset.rdtype in (dns.rdatatype.A, dns.rdatatype.AAAA) and name in names:
             rdatas = {rdata.to_wire() for rdata in rdataset}
             rrsets[name, dns.rdatatype.to_text(rdataset.rdtype)] = (rdataset.ttl, rdatas)
-    assert observed.found.keys() == {(name, t) for name in asked for t in asked[name]}
-    records = {key: observed.records(*key) for key in observed.found}
+    assert observed_records.found.keys() == {
+        (name, t) for name in types_by_name for t in types_by_name[name]
+    }
+    records = {key: observed_records.records(*key) for key in observed_records.found}
     assert {k: (r.ttl, set(r.rdatas)) for k, r in records.items() if r.rdatas} == rrsets
-    aliases = {name: alias.target for name in asked if (alias := observed.alias(name))}
+    aliases = {
+        name: alias.target for name in types_by_name if (alias := observed_records.alias(name))
+    }
     assert aliases == cnames
     assert len(rrsets) == 2 * 1000 + 3
     assert len(cnames) == 1000
-    assert [name for name in asked if observed.other_zone_message(name)] == [f"a.cut.{ZONE}"]
-    await link.aclose()
+    assert [name for name in types_by_name if observed_records.other_zone_message(name)] == [
+        f"a.cut.{ZONE}"
+    ]
+    await client.aclose()
 
 
-def asked_for(names: Iterable[str]) -> dict[str, tuple[str, ...]]:
+def query_types_for(names: Iterable[str]) -> dict[str, tuple[str, ...]]:
     return dict.fromkeys(names, ("A", "AAAA"))
 
 
 # ------------------------------------------------------------------------- damaged transfers
 
 
-class Recorded:
+class RecordedTransfer:
     """One transfer as it came: its request and its messages."""
 
     def __init__(self, request: DnsRequest, messages: list[bytes]) -> None:
         self.request, self.messages = request, messages
 
     def read(self, messages: Iterable[bytes]) -> TransferReader:
-        reader = TransferReader(ZONE, WANTED, self.request)
+        reader = TransferReader(ZONE, NAMES_BY_WIRE, self.request)
         for message in messages:
             for _ in reader.feed(message):
                 pass
         return reader
 
 
-async def record(server: Named, key: TsigKey | None = KEY) -> Recorded:
-    link = DnsServerClient(PrimaryServer(*server.address, key))
-    request = link.sign(partial(query, ZONE, "AXFR"))
-    connection = await link.connect()
+async def record(server: Named, key: TsigKey | None = KEY) -> RecordedTransfer:
+    client = DnsServerClient(PrimaryServer(*server.address, key))
+    request = client.sign(partial(query, ZONE, "AXFR"))
+    connection = await client.connect()
     await connection.send(request.wire, limit_s=5)
-    reader = TransferReader(ZONE, WANTED, request)
+    reader = TransferReader(ZONE, NAMES_BY_WIRE, request)
     messages = []
-    while not reader.done:
+    while not reader.is_done:
         messages.append(await connection.receive(5))
         list(reader.feed(messages[-1]))
     await connection.aclose()
-    return Recorded(request, messages)
+    return RecordedTransfer(request, messages)
 
 
 async def test_partial_transfer_is_never_accepted_as_complete(named: StartNamed) -> None:
-    recorded = await record(named(NamedZone(ZONE, SMALLER)))
-    messages = recorded.messages
+    transfer = await record(named(NamedZone(ZONE, MEDIUM_ZONE)))
+    messages = transfer.messages
     assert len(messages) > 3
-    assert recorded.read(messages).done
-    assert not recorded.read(messages[:-1]).done
-    lacking = [messages[:i] + messages[i + 1 :] for i in range(len(messages) - 1)]
-    swapped = [messages[0], messages[2], messages[1], *messages[3:]]
-    twice = [messages[0], *messages]
-    for damaged in (*lacking, swapped, twice, [*messages, messages[-1]]):
+    assert transfer.read(messages).is_done
+    assert not transfer.read(messages[:-1]).is_done
+    gapped_transfers = [messages[:i] + messages[i + 1 :] for i in range(len(messages) - 1)]
+    reordered_messages = [messages[0], messages[2], messages[1], *messages[3:]]
+    duplicated_messages = [messages[0], *messages]
+    for bad_messages in (
+        *gapped_transfers,
+        reordered_messages,
+        duplicated_messages,
+        [*messages, messages[-1]],
+    ):
         with pytest.raises(BadMessage):
-            recorded.read(damaged)
+            transfer.read(bad_messages)
 
 
 async def test_no_changed_byte_goes_unnoticed(named: StartNamed) -> None:
-    recorded = await record(named(NamedZone(ZONE, SMALL)))
+    transfer = await record(named(NamedZone(ZONE, SMALL_ZONE)))
     rng = random.Random(1)
     for _ in range(300):
-        at = rng.randrange(len(recorded.messages))
-        message = bytearray(recorded.messages[at])
+        index = rng.randrange(len(transfer.messages))
+        message = bytearray(transfer.messages[index])
         message[rng.randrange(len(message))] ^= 1 << rng.randrange(8)
-        damaged = [*recorded.messages[:at], bytes(message), *recorded.messages[at + 1 :]]
+        bad_messages = [*transfer.messages[:index], bytes(message), *transfer.messages[index + 1 :]]
         with pytest.raises(BadMessage):
-            recorded.read(damaged)
+            transfer.read(bad_messages)
 
 
 async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, RECORDS), zone_defaults="allow-transfer { any; };")
-    recorded = await record(server, key=None)
-    assert recorded.read(recorded.messages).done
-    recorded.request = replace(recorded.request, signer=KEY.signer)
+    transfer = await record(server, key=None)
+    assert transfer.read(transfer.messages).is_done
+    transfer.request = replace(transfer.request, signer=KEY.signer)
     with pytest.raises(BadMessage, match="the response is not signed"):
-        recorded.read(recorded.messages)
+        transfer.read(transfer.messages)
 
 
 async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed) -> None:
-    recorded = await record(named(NamedZone(ZONE, SMALLER)))
-    *before, last = recorded.messages
-    bare = last[:10] + b"\0\0" + last[12 : last.rindex(b"\x09dnslb-key\0")]
+    transfer = await record(named(NamedZone(ZONE, MEDIUM_ZONE)))
+    *earlier_messages, last_message = transfer.messages
+    unsigned_message = (
+        last_message[:10] + b"\0\0" + last_message[12 : last_message.rindex(b"\x09dnslb-key\0")]
+    )
     with pytest.raises(BadMessage, match="last message of the response is not signed"):
-        recorded.read([*before, bare])
+        transfer.read([*earlier_messages, unsigned_message])
 
 
-def made(
-    *sections: list[str], request: DnsRequest, signed: Collection[int] = frozenset()
+def make_messages(
+    *sections: list[str], request: DnsRequest, signed_indexes: Collection[int] = frozenset()
 ) -> list[bytes]:
-    """Messages with these records. ``signed``: numbers of those with a signature, which is then
+    """Messages with these records. ``signed_indexes``: numbers of those with a signature, which is then
     also about the messages before it (RFC 8945 5.3.1)."""
     messages = []
     context: Any = None
-    for number, lines in enumerate(sections):
+    for index, lines in enumerate(sections):
         message = dns.message.Message(id=request.id)
         message.flags = dns.flags.QR
         for line in lines:
             name, rest = line.split(" ", 1)
             rtype, data = rest.split(" ", 1)
             message.answer.append(dns.rrset.from_text(name, 60, "IN", rtype, data))
-        if number in signed:
+        if index in signed_indexes:
             message.use_tsig(dns_key(KEY))
             message.request_mac = request.mac
         messages.append(message.to_wire(multi=True, tsig_ctx=context))
-        if number in signed:
+        if index in signed_indexes:
             context = message.tsig_ctx
         elif context is not None:
             context.update(messages[-1])
     return messages
 
 
-SOA, LATER = (f"{ZONE}. SOA ns1.{ZONE}. host.{ZONE}. {n} 1 1 1 1" for n in (1, 2))
+SOA, NEWER_SOA = (f"{ZONE}. SOA ns1.{ZONE}. host.{ZONE}. {n} 1 1 1 1" for n in (1, 2))
 HOST = f"n1.{ZONE}. A 192.0.2.1"
 
 
 @pytest.mark.parametrize(
-    ("sections", "why"),
+    ("sections", "reason"),
     [
         ([[HOST], [SOA]], "did not begin with the SOA"),
-        ([[SOA, HOST, LATER]], "changed during the transfer"),
-        ([[SOA, HOST], [LATER]], "changed during the transfer"),
+        ([[SOA, HOST, NEWER_SOA]], "changed during the transfer"),
+        ([[SOA, HOST], [NEWER_SOA]], "changed during the transfer"),
         ([[SOA, HOST, SOA, HOST]], "data after the final SOA"),
         ([[SOA, HOST, SOA], [HOST]], "data after the final SOA"),
     ],
 )
 def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
-    sections: list[list[str]], why: str
+    sections: list[list[str]], reason: str
 ) -> None:
     request = DnsRequest(query(ZONE, "AXFR", 7))
-    with pytest.raises(BadMessage, match=why):
-        Recorded(request, []).read(made(*sections, request=request))
+    with pytest.raises(BadMessage, match=reason):
+        RecordedTransfer(request, []).read(make_messages(*sections, request=request))
 
 
 def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
     request = DnsRequest(query(ZONE, "AXFR", 7))
     for sections in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
-        reader = Recorded(request, []).read(made(*sections, request=request))
-        assert reader.done
-        assert reader.kept.addresses == {(f"n1.{ZONE}", "A"): (60, [b"\xc0\0\2\1"])}
+        reader = RecordedTransfer(request, []).read(make_messages(*sections, request=request))
+        assert reader.is_done
+        assert reader.records.addresses == {(f"n1.{ZONE}", "A"): (60, [b"\xc0\0\2\1"])}
 
 
 def test_not_each_message_has_to_be_signed() -> None:
     request = sign(query(ZONE, "AXFR", 7), KEY.signer, time.time())
     sections = [[SOA], [HOST], [HOST], [HOST], [SOA]]
-    for signed in ({0, 4}, {0, 2, 4}, {0, 1, 2, 3, 4}):
-        messages = made(*sections, request=request, signed=signed)
-        assert Recorded(request, []).read(messages).done
-        changed = [*messages[:1], messages[1].replace(b"\xc0\0\2\1", b"\xc0\0\2\2"), *messages[2:]]
-        for damaged in (changed, [messages[0], *messages[2:]]):
+    for signed_indexes in ({0, 4}, {0, 2, 4}, {0, 1, 2, 3, 4}):
+        messages = make_messages(*sections, request=request, signed_indexes=signed_indexes)
+        assert RecordedTransfer(request, []).read(messages).is_done
+        tampered_messages = [
+            *messages[:1],
+            messages[1].replace(b"\xc0\0\2\1", b"\xc0\0\2\2"),
+            *messages[2:],
+        ]
+        for bad_messages in (tampered_messages, [messages[0], *messages[2:]]):
             with pytest.raises(BadMessage):
-                Recorded(request, []).read(damaged)
-    for signed, why in (
+                RecordedTransfer(request, []).read(bad_messages)
+    for signed_indexes, reason in (
         ({1, 4}, "the response is not signed"),
         ({0, 3}, "last message of the response is not signed"),
     ):
-        with pytest.raises(BadMessage, match=why):
-            Recorded(request, []).read(made(*sections, request=request, signed=signed))
+        with pytest.raises(BadMessage, match=reason):
+            RecordedTransfer(request, []).read(
+                make_messages(*sections, request=request, signed_indexes=signed_indexes)
+            )
 
 
 @pytest.mark.parametrize(
@@ -240,9 +261,9 @@ def test_not_each_message_has_to_be_signed() -> None:
 )
 def test_a_malformed_message_is_dropped(damage: object) -> None:
     request = DnsRequest(query(ZONE, "AXFR", 7))
-    (wire,) = made([SOA, HOST, SOA], request=request)
+    (wire,) = make_messages([SOA, HOST, SOA], request=request)
     with pytest.raises(BadMessage):
-        Recorded(request, []).read([damage(wire)])  # type: ignore[operator]
+        RecordedTransfer(request, []).read([damage(wire)])  # type: ignore[operator]
 
 
 # ------------------------------------------------------------------------------- on the wire
@@ -251,27 +272,27 @@ def test_a_malformed_message_is_dropped(damage: object) -> None:
 async def test_truncated_transfer_reports_the_closed_connection(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        (message,) = made([SOA, HOST], request=DnsRequest(wire))
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        (message,) = make_messages([SOA, HOST], request=DnsRequest(wire))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
         await stream.aclose()
 
-    link = Peer(nursery, behave).link()
+    client = Peer(nursery, handler).make_client()
     with pytest.raises(ProviderTemporary, match="failed: it closed the connection"):
-        await read_by_axfr(link, ZONE, asked_for([NAMES[1]]))
+        await read_by_axfr(client, ZONE, query_types_for([NAMES[1]]))
 
 
 async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -> None:
-    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        first, more = made([SOA], [HOST], request=DnsRequest(wire))
+    async def handler(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        soa_message, host_message = make_messages([SOA], [HOST], request=DnsRequest(wire))
         while True:
-            await stream.send_all(len(first).to_bytes(2, "big") + first)
-            first = more
+            await stream.send_all(len(soa_message).to_bytes(2, "big") + soa_message)
+            soa_message = host_message
             await trio.sleep(3)
 
-    link = Peer(nursery, behave).link()
+    client = Peer(nursery, handler).make_client()
     with pytest.raises(ProviderTemporary, match="it took more than 20 s"):
-        await read_by_axfr(link, ZONE, asked_for([NAMES[1]]))
+        await read_by_axfr(client, ZONE, query_types_for([NAMES[1]]))
 
 
 @pytest.mark.parametrize(
@@ -279,7 +300,7 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
     [
         (KEY, ZONE, """add 'allow-transfer { key "dnslb-key."; };'"""),
         (None, ZONE, "add 'allow-transfer { ADDRESS; };'"),
-        (ADMIN, "example.net", "is not authoritative for example.net"),
+        (ADMIN_KEY, "example.net", "is not authoritative for example.net"),
         (TsigKey("nobody", "hmac-sha256", b"x"), ZONE, "rejected the TSIG key 'nobody'"),
     ],
 )
@@ -287,17 +308,17 @@ async def test_refused_transfer_reports_what_is_missing(
     named: StartNamed, key: TsigKey | None, zone: str, sentence: str
 ) -> None:
     server = named(NamedZone(ZONE), zone_defaults=NO_TRANSFER)
-    with pytest.raises(ProviderRefusal) as caught:
+    with pytest.raises(ProviderRefusal) as exc_info:
         await read_by_axfr(
-            DnsServerClient(PrimaryServer(*server.address, key)), zone, asked_for([WWW])
+            DnsServerClient(PrimaryServer(*server.address, key)), zone, query_types_for([WWW])
         )
-    assert sentence in str(caught.value)
+    assert sentence in str(exc_info.value)
 
 
 # ---------------------------------------------------------------------------------- scanning
 
 
-def transfers(server: Named) -> int:
+def transfer_count(server: Named) -> int:
     """Return the number of transfer requests in the server's log."""
     log = server.log
     return log.count("AXFR started") + log.count("AXFR/IN' denied")
@@ -308,28 +329,30 @@ async def test_reading_many_names_uses_one_transfer(named: StartNamed, scan: boo
     server = named(NamedZone(ZONE, RECORDS))
     async with provider_on(server) as provider:
         names = NAMES[:500]
-        whole = await provider.read(ZONE, frozenset(names), scan=scan)
-        assert transfers(server) == 1
+        full_reading = await provider.read(ZONE, frozenset(names), scan=scan)
+        assert transfer_count(server) == 1
         parts = [await provider.read(ZONE, frozenset(names[i : i + 10])) for i in range(0, 500, 10)]
-        assert transfers(server) == 1
-    assert whole.rrsets == {key: rrset for part in parts for key, rrset in part.rrsets.items()}
+        assert transfer_count(server) == 1
+    assert full_reading.rrsets == {
+        key: rrset for part in parts for key, rrset in part.rrsets.items()
+    }
 
 
 async def test_stale_transfer_is_corrected(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This can happen with an inline-signed zone, or a secondary that forwards updates."""
-    server = named(NamedZone(ZONE, SMALL))
+    server = named(NamedZone(ZONE, SMALL_ZONE))
     names = frozenset(NAMES[:50])
     async with provider_on(server) as provider:
-        old = await read_by_axfr(provider._client, ZONE, asked_for(sorted(names)))
+        stale_records = await read_by_axfr(provider._client, ZONE, query_types_for(sorted(names)))
         await change(server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77"))
         await change(server, lambda update: update.delete(NAMES[4] + ".", "AAAA"))
 
-        async def stale(*_: object) -> ObservedRecords:
-            return old
+        async def stale_transfer(*_: object) -> ObservedRecords:
+            return stale_records
 
-        monkeypatch.setattr(rfc2136, "read_by_axfr", stale)
+        monkeypatch.setattr(rfc2136, "read_by_axfr", stale_transfer)
         reading = await provider.read(ZONE, names, scan=True)
     assert reading.rrsets[RRsetKey(NAMES[3], "A")].values == ("192.0.2.77",)
     assert RRsetKey(NAMES[4], "AAAA") not in reading.rrsets
@@ -343,17 +366,17 @@ async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
     clock = ShiftedClock()
     names = frozenset(NAMES[:50])
     async with provider_on(server, clock=clock) as provider:
-        wanted = await provider.read(ZONE, names)
+        expected = await provider.read(ZONE, names)
         with caplog.at_level(logging.INFO):
             for _ in range(3):
-                assert await provider.read(ZONE, names, scan=True) == wanted
-            assert transfers(server) == 1
-            clock.mono += TRANSFER_AGAIN_S + 1
-            assert await provider.read(ZONE, names, scan=True) == wanted
-            assert transfers(server) == 2
-    (said,) = caplog.messages
-    assert "allow-transfer" in said
-    assert "queries the zone's names individually" in said
+                assert await provider.read(ZONE, names, scan=True) == expected
+            assert transfer_count(server) == 1
+            clock.mono += TRANSFER_RETRY_S + 1
+            assert await provider.read(ZONE, names, scan=True) == expected
+            assert transfer_count(server) == 2
+    (log_message,) = caplog.messages
+    assert "allow-transfer" in log_message
+    assert "queries the zone's names individually" in log_message
 
 
 async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
@@ -362,17 +385,17 @@ async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
     names = frozenset(NAMES[:TRANSFER_NAMES_MIN])
     server = named(NamedZone(ZONE, RECORDS))
     size = sum(map(len, (await record(server)).messages))
-    assert size > len(names) * TRANSFER_BYTES_A_NAME
-    before = transfers(server)
+    assert size > len(names) * TRANSFER_BYTES_PER_NAME
+    count_before = transfer_count(server)
     async with provider_on(server) as provider:
         for _ in range(2):
             reading = await provider.read(ZONE, names, scan=True)
             assert len(reading.rrsets) == 2 * len(names)
-    assert transfers(server) == before + 1
+    assert transfer_count(server) == count_before + 1
 
 
 async def test_scan_returns_current_records(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, SMALL))
+    server = named(NamedZone(ZONE, SMALL_ZONE))
     async with provider_on(server) as provider:
         names = frozenset(NAMES[:50])
         await provider.read(ZONE, names, scan=True)

@@ -17,7 +17,7 @@ from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.providers.cloudflare.harness import CloudflareHarness, backend
 
 __all__ = ["backend"]
-SIX, FOREIGN = "2001:db8::2", "203.0.113.9"
+IPV6, FOREIGN_IP = "2001:db8::2", "203.0.113.9"
 FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 
 
@@ -32,113 +32,113 @@ def api(backend: CloudflareHarness) -> Cloudflare:
 async def start(
     backend: CloudflareHarness, *addresses: str, **policy: Any
 ) -> ControllerWithProvider:
-    driven = await ControllerWithProvider(
+    harness = await ControllerWithProvider(
         backend.provider, balancer(WWW, *addresses, **policy)
     ).start()
-    await driven.vote(SIX, "up")
-    return driven
+    await harness.vote(IPV6, "up")
+    return harness
 
 
 async def restart(
-    backend: CloudflareHarness, driven: ControllerWithProvider
+    backend: CloudflareHarness, harness: ControllerWithProvider
 ) -> ControllerWithProvider:
     """Start a new controller and provider on the stored state, with all endpoints up."""
-    state = from_bytes(to_bytes(SavedState(driven.sim.state)), "state.json").state
+    state = from_bytes(to_bytes(SavedState(harness.sim.state)), "state.json").state
     backend.restart()
-    again = await ControllerWithProvider(
-        backend.provider, *driven.sim.settings.loadbalancers, state=state
+    new_harness = await ControllerWithProvider(
+        backend.provider, *harness.sim.settings.loadbalancers, state=state
     ).start()
-    await again.vote(SIX, "up")
-    await again.wait(10)
-    return again
+    await new_harness.vote(IPV6, "up")
+    await new_harness.wait(10)
+    return new_harness
 
 
 @pytest.mark.parametrize(
-    ("proxied", "failed"), [(True, (A, SIX)), (False, (A, SIX)), (False, (A, B, SIX))]
+    ("proxied", "failed_addresses"), [(True, (A, IPV6)), (False, (A, IPV6)), (False, (A, B, IPV6))]
 )
 async def test_attributes_survive_a_withdrawal_and_a_restart(
-    backend: CloudflareHarness, api: Cloudflare, proxied: bool, failed: tuple[str, ...]
+    backend: CloudflareHarness, api: Cloudflare, proxied: bool, failed_addresses: tuple[str, ...]
 ) -> None:
     api.add(f"shop.{ZONE}", C, proxied=True)
     api.add(WWW, A, proxied=proxied, comment="first", settings={"ipv4_only": True})
     api.add(WWW, B, proxied=proxied, tags=["site:b"])
-    api.add(WWW, SIX, proxied=proxied, comment="six")
+    api.add(WWW, IPV6, proxied=proxied, comment="six")
     policy = {} if proxied else {"when_all_down": "none"}
-    driven = await start(backend, A, B, SIX, keeps_ttl=True, **policy)
+    harness = await start(backend, A, B, IPV6, keeps_ttl=True, **policy)
     api.edit(WWW, A, comment="edited since the last read")
-    before = api.at(WWW, *FIELDS)
-    for address in failed:
-        await driven.vote(address, "down")
-    assert api.at(WWW).keys() == before.keys() - failed
-    await restart(backend, driven)
-    assert api.at(WWW, *FIELDS) == before
+    records_before = api.fields_at(WWW, *FIELDS)
+    for address in failed_addresses:
+        await harness.vote(address, "down")
+    assert api.fields_at(WWW).keys() == records_before.keys() - failed_addresses
+    await restart(backend, harness)
+    assert api.fields_at(WWW, *FIELDS) == records_before
 
 
 async def test_standby_and_primary_each_get_their_own_attributes_back(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, comment="primary")
-    driven = await start(backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
-    await driven.vote(A, "down")
+    harness = await start(backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
+    await harness.vote(A, "down")
     api.edit(WWW, B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
-    await restart(backend, driven)
-    assert api.at(WWW, *FIELDS) == {A: (1, False, "primary", [], {"ipv6_only": False})}
+    await restart(backend, harness)
+    assert api.fields_at(WWW, *FIELDS) == {A: (1, False, "primary", [], {"ipv6_only": False})}
 
 
-@pytest.mark.parametrize("replacement", [(), (FOREIGN,)], ids=["deleted", "replaced"])
+@pytest.mark.parametrize("replacement", [(), (FOREIGN_IP,)], ids=["deleted", "replaced"])
 async def test_proxied_name_is_restored_proxied_after_an_external_edit(
     backend: CloudflareHarness, api: Cloudflare, replacement: tuple[str, ...]
 ) -> None:
     api.add(WWW, A, proxied=True)
     api.add(WWW, B, proxied=True)
-    driven = await start(backend, A, B)
+    harness = await start(backend, A, B)
     api.put(WWW, "A", 60, replacement)
-    await restart(backend, driven)
-    assert api.at(WWW, "proxied") == {A: (True,), B: (True,)}
+    await restart(backend, harness)
+    assert api.fields_at(WWW, "proxied") == {A: (True,), B: (True,)}
     assert "origin" not in api.responses(WWW)
 
 
 @pytest.mark.parametrize(
-    ("existing", "configured", "expected"),
+    ("record_proxied", "config_proxied", "expected"),
     [(None, True, True), (None, False, False), (False, True, False), (True, False, True)],
 )
 async def test_proxied_key_applies_only_to_a_name_without_records(
     backend: CloudflareHarness,
     api: Cloudflare,
-    existing: bool | None,
-    configured: bool,
+    record_proxied: bool | None,
+    config_proxied: bool,
     expected: bool,
 ) -> None:
     api.add(f"shop.{ZONE}", C, proxied=True)
-    if existing is not None:
-        api.add(WWW, A, proxied=existing)
-    driven = await start(backend, A, SIX, proxied=configured)
-    await driven.wait(5)
-    assert api.at(WWW, "proxied") == {A: (expected,), SIX: (expected,)}
-    await driven.assert_quiet_minute(writes=len(driven.writes))
+    if record_proxied is not None:
+        api.add(WWW, A, proxied=record_proxied)
+    harness = await start(backend, A, IPV6, proxied=config_proxied)
+    await harness.wait(5)
+    assert api.fields_at(WWW, "proxied") == {A: (expected,), IPV6: (expected,)}
+    await harness.assert_quiet_minute(writes=len(harness.writes))
 
 
 async def test_proxy_that_the_operator_turns_off_stays_off(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, proxied=True)
-    driven = await start(backend, A)
+    harness = await start(backend, A)
     api.edit(WWW, A, proxied=False)
-    await driven.feed(ZonesPossiblyChanged((ZONE,)))
-    await driven.wait(5)
+    await harness.feed(ZonesPossiblyChanged((ZONE,)))
+    await harness.wait(5)
     api.put(WWW, "A", 0, ())
-    await restart(backend, driven)
-    assert api.at(WWW, "ttl", "proxied") == {A: (60, False)}
+    await restart(backend, harness)
+    assert api.fields_at(WWW, "ttl", "proxied") == {A: (60, False)}
 
 
 async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     api.add(WWW, A, proxied=True)
-    driven = await start(backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
+    harness = await start(backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
     api.edit(WWW, A, proxied=False)
-    await driven.vote(A, "down")
-    assert api.at(WWW, "proxied") == {B: (False,)}
+    await harness.vote(A, "down")
+    assert api.fields_at(WWW, "proxied") == {B: (False,)}
 
 
 async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_the_api(
@@ -146,12 +146,14 @@ async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_t
 ) -> None:
     api.add(WWW, A, proxied=True)
     api.add(WWW, B, proxied=True)
-    driven = await start(backend, A, B, ttl=3600)
+    harness = await start(backend, A, B, ttl=3600)
     assert api.writes == []
-    await driven.vote(A, "down")
-    await driven.assert_quiet_minute(writes=1)
-    status = driven.sim.status
-    assert [(one.state, one.cached_until_wall) for one in status.changes] == [("published", None)]
+    await harness.vote(A, "down")
+    await harness.assert_quiet_minute(writes=1)
+    status = harness.sim.status
+    assert [(change.state, change.cached_until_wall) for change in status.changes] == [
+        ("published", None)
+    ]
     assert "long-ttl" not in {alert.kind for alert in status.attention}
 
 
@@ -160,12 +162,12 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
 ) -> None:
     api.add(WWW, A)
     api.add(WWW, B)
-    driven = await start(backend, A, B, keeps_ttl=True)
+    harness = await start(backend, A, B, keeps_ttl=True)
     api.edit(WWW, A, proxied=True)
-    await driven.vote(A, "down")
-    assert api.at(WWW, "proxied") == {B: (True,)}
-    assert driven.sim.status.zones[ZONE].proxied == {WWW}
-    assert [one.proxied for one in driven.sim.state.checkpoint.owned.values()] == [True]
+    await harness.vote(A, "down")
+    assert api.fields_at(WWW, "proxied") == {B: (True,)}
+    assert harness.sim.status.zones[ZONE].proxied == {WWW}
+    assert [record.proxied for record in harness.sim.state.checkpoint.owned.values()] == [True]
 
 
 async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
@@ -174,14 +176,14 @@ async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
     api.zones[0]["paused"] = True
     api.add(WWW, A, proxied=True)
     api.add(WWW, B, proxied=True)
-    driven = await start(backend, A, B, ttl=60)
-    await driven.vote(A, "down")
-    status = driven.sim.status
+    harness = await start(backend, A, B, ttl=60)
+    await harness.vote(A, "down")
+    status = harness.sim.status
     assert status.zones[ZONE].proxied == frozenset()
-    assert [(one.state, one.ttl_before) for one in status.changes] == [("applied", 300)]
-    await driven.vote(A, "up")
-    await driven.assert_quiet_minute(writes=2)
-    assert api.at(WWW, "proxied") == {A: (True,), B: (True,)}
+    assert [(change.state, change.ttl_before) for change in status.changes] == [("applied", 300)]
+    await harness.vote(A, "up")
+    await harness.assert_quiet_minute(writes=2)
+    assert api.fields_at(WWW, "proxied") == {A: (True,), B: (True,)}
 
 
 async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
@@ -189,38 +191,38 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
 ) -> None:
     api.add(WWW, A, proxied=True)
     api.add(WWW, B, proxied=True)
-    driven = await start(backend, A, B)
+    harness = await start(backend, A, B)
     api.zones[0]["paused"] = True
-    assert driven.sim.command("drain", A).ok
-    plan = driven.sim.waiting[0]
+    assert harness.sim.command("drain", A).ok
+    plan = harness.sim.waiting[0]
     with pytest.raises(ProviderConflict, match="was paused"):
-        await driven.answer()
-    await driven.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
-    await driven.wait(2)
-    assert list(api.at(WWW)) == [B]
-    assert driven.sim.status.zones[ZONE].proxied == frozenset()
+        await harness.run_pending_io()
+    await harness.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
+    await harness.wait(2)
+    assert list(api.fields_at(WWW)) == [B]
+    assert harness.sim.status.zones[ZONE].proxied == frozenset()
 
 
 @pytest.mark.parametrize(
-    ("existing", "configured", "is_managed"),
+    ("record_proxied", "config_proxied", "is_managed"),
     [(True, None, True), (None, True, True), (None, False, False), (False, True, False)],
 )
 async def test_cname_at_the_apex_fails_over_only_if_it_is_proxied(
     backend: CloudflareHarness,
     api: Cloudflare,
-    existing: bool | None,
-    configured: bool | None,
+    record_proxied: bool | None,
+    config_proxied: bool | None,
     is_managed: bool,
 ) -> None:
     api.put(ZONE, "A", 0, ())
     api.add(ZONE, "mail.example.net", type="MX")
-    if existing is not None:
-        api.add(ZONE, "one.example", type="CNAME", proxied=existing)
-    before = api.at(ZONE, "proxied")
+    if record_proxied is not None:
+        api.add(ZONE, "one.example", type="CNAME", proxied=record_proxied)
+    records_before = api.fields_at(ZONE, "proxied")
     targets = (endpoint(f"tcp://{A}:80", "one.example."), endpoint(f"tcp://{B}:80", "two.example."))
-    lb = balancer(ZONE, *targets, record="CNAME", proxied=configured)
-    driven = await ControllerWithProvider(backend.provider, lb).start()
-    await driven.vote(A, "down")
-    switched = {"mail.example.net": (False,), "two.example": (True,)}
-    assert api.at(ZONE, "proxied") == (switched if is_managed else before)
-    assert any("apex" in one.sentence for one in driven.sim.status.attention) != is_managed
+    lb = balancer(ZONE, *targets, record="CNAME", proxied=config_proxied)
+    harness = await ControllerWithProvider(backend.provider, lb).start()
+    await harness.vote(A, "down")
+    failover_records = {"mail.example.net": (False,), "two.example": (True,)}
+    assert api.fields_at(ZONE, "proxied") == (failover_records if is_managed else records_before)
+    assert any("apex" in alert.sentence for alert in harness.sim.status.attention) != is_managed

@@ -17,14 +17,14 @@ from tests.doubles.hosted.cloudflare import BATCH_MAX, ZONE_ID
 from tests.doubles.hosted.cloudflare_server import CALLS_MAX, LimitedCloudflare
 
 pytestmark = pytest.mark.long  # Importing the SDK takes seconds.
-WWW, ONE, TWO, THREE = f"www.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3"
+WWW, IP_1, IP_2, IP_3 = f"www.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 @pytest.fixture
 def api() -> Iterator[LimitedCloudflare]:
     api = LimitedCloudflare(clock=lambda: 0.0)
-    api.add(WWW, ONE, proxied=True, comment="first", tags=["site:a"])
-    api.add(WWW, TWO, proxied=True)
+    api.add(WWW, IP_1, proxied=True, comment="first", tags=["site:a"])
+    api.add(WWW, IP_2, proxied=True)
     api.add(f"_dnslb.{ZONE}", '"text"', type="TXT", ttl=300)
     with api.serving():
         yield api
@@ -37,17 +37,19 @@ def sdk() -> Any:
 
 @pytest.fixture
 def client(api: LimitedCloudflare, sdk: Any) -> Iterator[Any]:
-    direct = sdk.DefaultHttpxClient(trust_env=False)
+    http_client = sdk.DefaultHttpxClient(trust_env=False)
     url = f"{api.url}/client/v4"
-    with sdk.Cloudflare(api_token=SECRET, base_url=url, max_retries=0, http_client=direct) as one:
-        yield one
+    with sdk.Cloudflare(
+        api_token=SECRET, base_url=url, max_retries=0, http_client=http_client
+    ) as sdk_client:
+        yield sdk_client
 
 
 def test_sdk_pages_through_zones_and_records(client: Any) -> None:
     zones = list(client.zones.list(name=ZONE))
     assert [(zone.id, zone.status, zone.type) for zone in zones] == [(ZONE_ID, "active", "full")]
     records = list(client.dns.records.list(zone_id=ZONE_ID, per_page=2))
-    assert [record.content for record in records] == [ONE, TWO, '"text"']
+    assert [record.content for record in records] == [IP_1, IP_2, '"text"']
     for record in records:
         type(record).model_validate(record.to_dict())  # The SDK itself skips validation.
 
@@ -61,24 +63,29 @@ def test_match_parameter_decides_how_filters_combine(client: Any) -> None:
 def test_patch_keeps_omitted_fields_and_put_resets_them(
     api: LimitedCloudflare, client: Any
 ) -> None:
-    fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": THREE}
-    first = next(iter(api.records))
-    patched = client.dns.records.edit(first, **fields)
-    assert (patched.proxied, patched.ttl, patched.comment) == (True, 1, "first")
-    put = client.dns.records.update(first, **fields)
-    assert (put.proxied, put.ttl, put.comment, put.tags) == (False, 60, None, [])
+    fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": IP_3}
+    record_id = next(iter(api.records))
+    patch_result = client.dns.records.edit(record_id, **fields)
+    assert (patch_result.proxied, patch_result.ttl, patch_result.comment) == (True, 1, "first")
+    put_result = client.dns.records.update(record_id, **fields)
+    assert (put_result.proxied, put_result.ttl, put_result.comment, put_result.tags) == (
+        False,
+        60,
+        None,
+        [],
+    )
 
 
 def test_batch_deletes_first_and_reaches_name_servers_in_steps(
     api: LimitedCloudflare, client: Any
 ) -> None:
-    first, second, _ = api.records
+    first_id, second_id, _ = api.records
     result = client.dns.records.batch(
         zone_id=ZONE_ID,
-        posts=[{"name": "www", "type": "A", "ttl": 60, "content": ONE}],
-        deletes=[{"id": first}, {"id": second}],
+        posts=[{"name": "www", "type": "A", "ttl": 60, "content": IP_1}],
+        deletes=[{"id": first_id}, {"id": second_id}],
     )
-    assert [(one.name, one.id == first) for one in result.posts] == [(WWW, False)]
+    assert [(record.name, record.id == first_id) for record in result.posts] == [(WWW, False)]
     assert api.responses(WWW) == {"proxy", "nothing", "origin"}
 
 
@@ -86,23 +93,23 @@ def test_batch_deletes_first_and_reaches_name_servers_in_steps(
     ("operations", "code"),
     [
         ({"patches": [{"id": "f" * 32, "ttl": 60}]}, 81044),
-        ({"posts": [{"name": WWW, "type": "A", "content": TWO}]}, 81058),
+        ({"posts": [{"name": WWW, "type": "A", "content": IP_2}]}, 81058),
         ({"posts": [{"name": WWW, "type": "CNAME", "content": "example.net"}]}, 81053),
         ({"posts": [{"name": WWW, "type": "A", "content": "10.0.0.1", "proxied": True}]}, 9003),
-        ({"posts": [{"name": WWW, "type": "A", "content": THREE, "ttl": 30}]}, 9021),
-        ({"posts": [{"name": WWW, "type": "A", "content": THREE}] * BATCH_MAX}, 81062),
+        ({"posts": [{"name": WWW, "type": "A", "content": IP_3, "ttl": 30}]}, 9021),
+        ({"posts": [{"name": WWW, "type": "A", "content": IP_3}] * BATCH_MAX}, 81062),
     ],
 )
 def test_failed_batch_changes_nothing(
     api: LimitedCloudflare, client: Any, sdk: Any, operations: dict[str, object], code: int
 ) -> None:
-    before = dict(api.records)
-    with pytest.raises(sdk.APIStatusError) as raised:
+    records_before = dict(api.records)
+    with pytest.raises(sdk.APIStatusError) as exc_info:
         client.dns.records.batch(
-            zone_id=ZONE_ID, deletes=[{"id": next(iter(before))}], **operations
+            zone_id=ZONE_ID, deletes=[{"id": next(iter(records_before))}], **operations
         )
-    assert [one.code for one in raised.value.errors] == [code]
-    assert (api.records, api.served) == (before, [])
+    assert [api_error.code for api_error in exc_info.value.errors] == [code]
+    assert (api.records, api.snapshots) == (records_before, [])
 
 
 def test_sdk_recognizes_a_missing_permission_and_the_rate_limit(
@@ -111,9 +118,9 @@ def test_sdk_recognizes_a_missing_permission_and_the_rate_limit(
     api.is_read_only = True
     with pytest.raises(sdk.PermissionDeniedError):
         client.dns.records.delete(next(iter(api.records)), zone_id=ZONE_ID)
-    api.recent.extend([0.0] * CALLS_MAX)
-    with pytest.raises(sdk.RateLimitError) as raised:
+    api.call_times.extend([0.0] * CALLS_MAX)
+    with pytest.raises(sdk.RateLimitError) as exc_info:
         client.zones.list()
-    assert raised.value.response.headers["Retry-After"] == "300"
+    assert exc_info.value.response.headers["Retry-After"] == "300"
     api.clock = lambda: 300.0
     assert len(client.zones.list().result) == 2

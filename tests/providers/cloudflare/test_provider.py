@@ -10,15 +10,15 @@ import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
-from tests.conformance.cname import FIRST, SECOND, cname
-from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
+from tests.conformance.cname import TARGET_A, TARGET_B, cname
+from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
 from tests.doubles.hosted.api import SECRET, Fault, Reply
-from tests.doubles.hosted.cloudflare import THROTTLED, ZONE_ID, Cloudflare, error
+from tests.doubles.hosted.cloudflare import THROTTLED_REPLY, ZONE_ID, Cloudflare, error
 from tests.providers.cloudflare.harness import CloudflareHarness, backend
 from tests.providers.octodns.hosted_harness import MARKER
 
 __all__ = ["backend"]
-ONE, TWO, THREE, SIX = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
+IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NEXT_TERM = TOKEN._replace(term=2)
 KEY = RRsetKey(WWW, "A")
 
@@ -31,43 +31,47 @@ def api(backend: CloudflareHarness) -> Cloudflare:
     return backend.api
 
 
-async def change(backend: CloudflareHarness, after: RRset, **fields: Any) -> None:
-    before = (await backend.read()).rrsets.get(after.key)
-    one = replace(Change(after.key, before, after, "a test", "health"), **fields)
-    await carry_out(backend.provider, Plan(ZONE, (one,), TOKEN.term))
+async def change(backend: CloudflareHarness, new_rrset: RRset, **fields: Any) -> None:
+    old_rrset = (await backend.read()).rrsets.get(new_rrset.key)
+    rrset_change = replace(
+        Change(new_rrset.key, old_rrset, new_rrset, "a test", "health"), **fields
+    )
+    await apply_plan(backend.provider, Plan(ZONE, (rrset_change,), TOKEN.term))
 
 
 # --------------------------------------------------------------------------------------- calls
 
 
-@pytest.mark.parametrize(("filler", "count"), [(0, 1), (2000, 1), (2000, 50)])
+@pytest.mark.parametrize(("filler_count", "count"), [(0, 1), (2000, 1), (2000, 50)])
 async def test_failover_takes_three_calls(
-    backend: CloudflareHarness, api: Cloudflare, filler: int, count: int
+    backend: CloudflareHarness, api: Cloudflare, filler_count: int, count: int
 ) -> None:
-    names = frozenset(f"www{number}.{ZONE}" for number in range(count))
+    names = frozenset(f"www{i}.{ZONE}" for i in range(count))
     for name in names:
-        api.add(name, ONE, proxied=True)
-        api.add(name, TWO, proxied=True)
-    for number in range(filler):
-        api.add(f"host{number}.{ZONE}", ONE)
+        api.add(name, IP_1, proxied=True)
+        api.add(name, IP_2, proxied=True)
+    for i in range(filler_count):
+        api.add(f"host{i}.{ZONE}", IP_1)
     await backend.fence.take(ZONE, NEXT_TERM)
     api.calls.clear()
     reading = await backend.provider.read(ZONE, names)
     assert len(api.calls) == reading.calls == 1
-    wanted = {RRsetKey(name, "A"): rrset(name, TWO, ttl=300) for name in names}
-    await carry_out(backend.provider, plan_for(reading, wanted), NEXT_TERM)
+    desired_rrsets = {RRsetKey(name, "A"): rrset(name, IP_2, ttl=300) for name in names}
+    await apply_plan(backend.provider, plan_for(reading, desired_rrsets), NEXT_TERM)
     assert [call.method for call in api.calls[1:]] == ["GET", "POST", "GET"]
-    assert all(list(api.at(name)) == [TWO] for name in names)
+    assert all(list(api.fields_at(name)) == [IP_2] for name in names)
 
 
 async def test_large_change_is_split_into_batches_that_the_free_plan_accepts(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    names = frozenset(f"www{number}.{ZONE}" for number in range(70))
-    wanted = {RRsetKey(name, "A"): rrset(name, ONE, TWO, THREE) for name in names}
-    await carry_out(backend.provider, plan_for(await backend.provider.read(ZONE, names), wanted))
+    names = frozenset(f"www{i}.{ZONE}" for i in range(70))
+    desired_rrsets = {RRsetKey(name, "A"): rrset(name, IP_1, IP_2, IP_3) for name in names}
+    await apply_plan(
+        backend.provider, plan_for(await backend.provider.read(ZONE, names), desired_rrsets)
+    )
     assert len(api.writes) == 2
-    assert all(len(api.at(name)) == 3 for name in names)
+    assert all(len(api.fields_at(name)) == 3 for name in names)
 
 
 async def test_pages_are_joined_unless_they_shift(
@@ -94,66 +98,79 @@ async def test_name_missing_from_a_combined_query_is_queried_alone(
 # --------------------------------------------------------------------------------------- proxy
 
 
-@pytest.mark.parametrize("mixed", [False, True], ids=["all proxied", "one proxied"])
-@pytest.mark.parametrize("before", [(ONE,), (ONE, TWO), (ONE, SIX), (SIX, ONE, TWO)], ids="+".join)
+@pytest.mark.parametrize("is_partly_proxied", [False, True], ids=["all proxied", "one proxied"])
+@pytest.mark.parametrize(
+    "old_addresses", [(IP_1,), (IP_1, IP_2), (IP_1, IPV6), (IPV6, IP_1, IP_2)], ids="+".join
+)
 async def test_proxied_name_is_proxied_at_every_step_of_every_change(
-    backend: CloudflareHarness, api: Cloudflare, before: tuple[str, ...], mixed: bool
+    backend: CloudflareHarness,
+    api: Cloudflare,
+    old_addresses: tuple[str, ...],
+    is_partly_proxied: bool,
 ) -> None:
-    for after in [(TWO,), (THREE,), (SIX,), ("2001:db8::3",), (TWO, THREE, SIX), (*before, THREE)]:
-        api.records = {id_: one for id_, one in api.records.items() if one["name"] != WWW}
-        for address in before:
-            api.add(WWW, address, proxied=address == before[0] or not mixed)
-        await backend.publish(WWW, *after, ttl=300)
-        assert set(api.at(WWW)) == set(after)
+    for new_addresses in [
+        (IP_2,),
+        (IP_3,),
+        (IPV6,),
+        ("2001:db8::3",),
+        (IP_2, IP_3, IPV6),
+        (*old_addresses, IP_3),
+    ]:
+        api.records = {id_: record for id_, record in api.records.items() if record["name"] != WWW}
+        for address in old_addresses:
+            api.add(WWW, address, proxied=address == old_addresses[0] or not is_partly_proxied)
+        await backend.publish(WWW, *new_addresses, ttl=300)
+        assert set(api.fields_at(WWW)) == set(new_addresses)
     assert api.responses(WWW) == {"proxy"}
 
 
 async def test_name_always_has_an_address_while_it_moves_to_ipv6(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    await backend.publish(API, SIX)
-    assert (list(api.at(API)), api.responses(API)) == ([SIX], {"origin"})
+    await backend.publish(API, IPV6)
+    assert (list(api.fields_at(API)), api.responses(API)) == ([IPV6], {"origin"})
 
 
 @pytest.mark.parametrize("proxied", [True, False])
 async def test_remaining_record_deleted_between_read_and_write_stops_the_withdrawal(
     backend: CloudflareHarness, api: Cloudflare, proxied: bool
 ) -> None:
-    api.add(WWW, ONE, proxied=proxied)
-    api.add(WWW, TWO, proxied=proxied)
-    remaining = list(api.records)[-1]
+    api.add(WWW, IP_1, proxied=proxied)
+    api.add(WWW, IP_2, proxied=proxied)
+    remaining_id = list(api.records)[-1]
     await backend.fence.take(ZONE, NEXT_TERM)
-    api.before_write = lambda: api.records.pop(remaining)
-    plan = plan_for(await backend.read(), {KEY: rrset(WWW, TWO, ttl=300)})
+    api.before_write = lambda: api.records.pop(remaining_id)
+    plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_2, ttl=300)})
     with pytest.raises(ProviderConflict):
-        await carry_out(backend.provider, plan, NEXT_TERM)
-    assert api.at(WWW, "proxied") == {ONE: (proxied,)}
+        await apply_plan(backend.provider, plan, NEXT_TERM)
+    assert api.fields_at(WWW, "proxied") == {IP_1: (proxied,)}
 
 
 async def test_proxy_moves_to_a_record_of_the_edited_type(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    api.add(WWW, SIX)
-    api.add(WWW, ONE, proxied=True)
-    api.add(WWW, TWO)
-    await change(backend, rrset(WWW, TWO, ttl=300))
-    assert api.at(WWW, "proxied") == {SIX: (False,), TWO: (True,)}
+    api.add(WWW, IPV6)
+    api.add(WWW, IP_1, proxied=True)
+    api.add(WWW, IP_2)
+    await change(backend, rrset(WWW, IP_2, ttl=300))
+    assert api.fields_at(WWW, "proxied") == {IPV6: (False,), IP_2: (True,)}
 
 
 @pytest.mark.parametrize(
-    ("was_proxied", "edited", "after"), [(True, TWO, (TWO,)), (False, ONE, (TWO, THREE))]
+    ("was_proxied", "edited_address", "new_addresses"),
+    [(True, IP_2, (IP_2,)), (False, IP_1, (IP_2, IP_3))],
 )
 async def test_proxy_switched_between_read_and_write_exposes_nothing(
     backend: CloudflareHarness,
     api: Cloudflare,
     was_proxied: bool,
-    edited: str,
-    after: tuple[str, ...],
+    edited_address: str,
+    new_addresses: tuple[str, ...],
 ) -> None:
-    api.add(WWW, ONE, proxied=was_proxied)
-    api.add(WWW, TWO, proxied=was_proxied)
-    api.before_write = lambda: api.edit(WWW, edited, proxied=not was_proxied)
-    await backend.publish(WWW, *after, ttl=300)
+    api.add(WWW, IP_1, proxied=was_proxied)
+    api.add(WWW, IP_2, proxied=was_proxied)
+    api.before_write = lambda: api.edit(WWW, edited_address, proxied=not was_proxied)
+    await backend.publish(WWW, *new_addresses, ttl=300)
     assert (await backend.read()).proxied == {WWW}
 
 
@@ -161,48 +178,50 @@ async def test_proxy_switched_between_read_and_write_exposes_nothing(
 async def test_new_name_gets_the_proxy_setting_of_the_plan(
     backend: CloudflareHarness, api: Cloudflare, proxied: bool
 ) -> None:
-    api.add(f"shop.{ZONE}", ONE, proxied=True)
-    await change(backend, rrset(WWW, ONE), proxied=proxied)
-    assert api.at(WWW, "proxied") == {ONE: (proxied,)}
+    api.add(f"shop.{ZONE}", IP_1, proxied=True)
+    await change(backend, rrset(WWW, IP_1), proxied=proxied)
+    assert api.fields_at(WWW, "proxied") == {IP_1: (proxied,)}
 
 
 @pytest.mark.parametrize("evidence", ["another name", "the marker's comment"])
 async def test_name_with_unknown_proxy_setting_is_not_created_in_a_zone_that_uses_the_proxy(
     backend: CloudflareHarness, api: Cloudflare, evidence: str
 ) -> None:
-    api.add(NEW, ONE, proxied=True)
+    api.add(NEW_NAME, IP_1, proxied=True)
     await backend.fence.take(ZONE, NEXT_TERM)
     if evidence == "another name":
         backend.mark(TOKEN)
     else:
-        api.put(NEW, "A", 0, ())
+        api.put(NEW_NAME, "A", 0, ())
     backend.restart()
     await backend.fence.take(ZONE, NEXT_TERM._replace(term=3))
-    plan = plan_for(await backend.read(), {KEY: rrset(WWW, ONE)})
+    plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_1)})
     with pytest.raises(ProviderRefusal, match="set proxied = true or proxied = false"):
-        await carry_out(backend.provider, plan, NEXT_TERM._replace(term=3))
-    assert api.at(WWW) == {}
+        await apply_plan(backend.provider, plan, NEXT_TERM._replace(term=3))
+    assert api.fields_at(WWW) == {}
 
 
 async def test_cname_is_switched_in_place_and_stays_proxied(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    api.add(NEW, FIRST.rstrip("."), type="CNAME", proxied=True, comment="cdn")
-    before = api.at(NEW, "id", "proxied", "comment")
-    await change(backend, cname(SECOND, ttl=300))
-    assert api.at(NEW, "id", "proxied", "comment") == {SECOND[:-1]: before[FIRST[:-1]]}
+    api.add(NEW_NAME, TARGET_A.rstrip("."), type="CNAME", proxied=True, comment="cdn")
+    records_before = api.fields_at(NEW_NAME, "id", "proxied", "comment")
+    await change(backend, cname(TARGET_B, ttl=300))
+    assert api.fields_at(NEW_NAME, "id", "proxied", "comment") == {
+        TARGET_B[:-1]: records_before[TARGET_A[:-1]]
+    }
 
 
 # ---------------------------------------------------------------------------------- attributes
 
 
-@pytest.mark.parametrize(("ttl", "stored"), [(300, 1), (120, 120), (1, 60)])
+@pytest.mark.parametrize(("ttl", "stored_ttl"), [(300, 1), (120, 120), (1, 60)])
 async def test_automatic_ttl_stays_unless_another_is_wanted(
-    backend: CloudflareHarness, api: Cloudflare, ttl: int, stored: int
+    backend: CloudflareHarness, api: Cloudflare, ttl: int, stored_ttl: int
 ) -> None:
-    api.add(WWW, ONE)
-    await backend.publish(WWW, TWO, THREE, ttl=ttl)
-    assert api.at(WWW, "ttl") == {TWO: (stored,), THREE: (stored,)}
+    api.add(WWW, IP_1)
+    await backend.publish(WWW, IP_2, IP_3, ttl=ttl)
+    assert api.fields_at(WWW, "ttl") == {IP_2: (stored_ttl,), IP_3: (stored_ttl,)}
 
 
 async def test_unknown_address_inherits_what_affects_traffic(
@@ -211,7 +230,7 @@ async def test_unknown_address_inherits_what_affects_traffic(
     settings = {"ipv4_only": True}
     api.add(WWW, "10.0.0.1", proxied=True, comment="web", settings=settings, private_routing=True)
     await backend.publish(WWW, "10.0.0.2", "10.0.0.3", ttl=300)
-    assert api.at(WWW, "comment", "settings", "private_routing") == {
+    assert api.fields_at(WWW, "comment", "settings", "private_routing") == {
         "10.0.0.2": ("web", settings, True),
         "10.0.0.3": (None, settings, True),
     }
@@ -231,31 +250,31 @@ async def test_write_of_a_former_leader_fails_as_a_whole(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     await backend.fence.take(ZONE, NEXT_TERM)
-    plan = plan_for(await backend.read(), {KEY: rrset(WWW, ONE)})
+    plan = plan_for(await backend.read(), {KEY: rrset(WWW, IP_1)})
     api.before_write = lambda: backend.mark(NEXT_TERM._replace(term=3))
     with pytest.raises(ProviderConflict):
-        await carry_out(backend.provider, plan, NEXT_TERM)
-    assert api.at(WWW) == {}
+        await apply_plan(backend.provider, plan, NEXT_TERM)
+    assert api.fields_at(WWW) == {}
     assert not backend.provider.capabilities.fenced
 
 
 async def test_takeover_replaces_the_marker_and_updates_never_rewrite_its_text(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    (before,) = api.at(MARKER, "id").values()
+    (old_marker_id,) = api.fields_at(MARKER, "id").values()
     await backend.fence.take(ZONE, NEXT_TERM)
-    assert before not in api.at(MARKER, "id").values()
+    assert old_marker_id not in api.fields_at(MARKER, "id").values()
     assert "content" not in json.loads(api.writes[-1].body)["patches"][0]
 
 
 async def test_updates_continue_if_patches_that_change_nothing_are_rejected(
     backend: CloudflareHarness, api: Cloudflare, caplog: pytest.LogCaptureFixture
 ) -> None:
-    api.accepts_idle_patch = False
-    api.add(WWW, ONE, proxied=True)
-    api.add(WWW, TWO, proxied=True)
-    await backend.publish(WWW, TWO, ttl=300)
-    assert api.at(WWW, "proxied") == {TWO: (True,)}
+    api.accepts_noop_patch = False
+    api.add(WWW, IP_1, proxied=True)
+    api.add(WWW, IP_2, proxied=True)
+    await backend.publish(WWW, IP_2, ttl=300)
+    assert api.fields_at(WWW, "proxied") == {IP_2: (True,)}
     assert "will send unconditional updates" in caplog.text
 
 
@@ -271,9 +290,9 @@ async def test_missing_permissions_are_named(backend: CloudflareHarness, api: Cl
         await backend.provider.rehearse(ZONE, [WWW])
     api.is_read_only = False
     assert "authorized" in await backend.provider.rehearse(ZONE, [WWW])
-    assert api.served == []
-    await backend.publish(WWW, ONE)
-    assert list(api.at(WWW)) == [ONE]
+    assert api.snapshots == []
+    await backend.publish(WWW, IP_1)
+    assert list(api.fields_at(WWW)) == [IP_1]
 
 
 @pytest.mark.parametrize("may_list_zones", [True, False])
@@ -292,7 +311,7 @@ async def test_internationalized_names_are_found_in_their_unicode_form(
 ) -> None:
     zone, name = "xn--bcher-kva.example", "xn--strae-oqa.xn--bcher-kva.example"
     api.zones, api.records = [{"id": ZONE_ID, "name": "bücher.example"}], {}
-    api.add("straße.bücher.example", ONE)
+    api.add("straße.bücher.example", IP_1)
     backend.restart(zone_ids=zone_ids)
     assert await backend.provider.find_zone(name) == zone
     assert list((await backend.provider.read(zone, frozenset({name}))).rrsets) == [(name, "A")]
@@ -312,7 +331,7 @@ async def test_rejected_token_is_not_taken_for_a_rejected_condition(
 ) -> None:
     api.before_write = lambda: setattr(api, "is_read_only", True)
     await backend.fence.take(ZONE, NEXT_TERM)
-    assert backend.provider.hosted.unconditional.value == set()
+    assert backend.provider.hosted.unconditional_zones.value == set()
 
 
 @pytest.mark.parametrize("allowed_writes", [1, 3], ids=["valid batch", "outdated batch"])
@@ -327,10 +346,10 @@ async def test_condition_probe_draws_no_conclusion_from_a_rejected_token(
 async def test_only_one_active_primary_zone_of_a_name_is_usable(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    other = {"id": "c" * 32, "name": ZONE, "status": "pending"}
-    api.zones.insert(0, other)
+    pending_zone = {"id": "c" * 32, "name": ZONE, "status": "pending"}
+    api.zones.insert(0, pending_zone)
     assert (await backend.read()).blockers == {}
-    other["status"] = "active"
+    pending_zone["status"] = "active"
     backend.restart()
     with pytest.raises(ProviderRefusal, match="several zones named"):
         await backend.read()
@@ -346,11 +365,11 @@ async def test_only_one_active_primary_zone_of_a_name_is_usable(
 async def test_rate_limit_stops_all_calls_until_retry_after(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    api.faults.append(Fault("GET", "", THROTTLED._replace(headers={"Retry-After": "120"})))
+    api.faults.append(Fault("GET", "", THROTTLED_REPLY._replace(headers={"Retry-After": "120"})))
     for _ in range(2):
-        with pytest.raises(ProviderTemporary) as raised:
+        with pytest.raises(ProviderTemporary) as exc_info:
             await backend.read()
-        assert raised.value.retry_after_s == pytest.approx(120, abs=30)
+        assert exc_info.value.retry_after_s == pytest.approx(120, abs=30)
     assert len(api.calls) == 1
 
 
@@ -363,7 +382,7 @@ async def test_failure_with_status_200_is_an_error(
         await backend.read()
     api.faults.append(Fault("POST", "", Reply(200, body)))
     with pytest.raises(OutcomeUnknown, match="reports a failure"):
-        await backend.publish(WWW, ONE)
+        await backend.publish(WWW, IP_1)
 
 
 async def test_failure_of_the_second_batch_has_an_unknown_outcome(
@@ -371,18 +390,18 @@ async def test_failure_of_the_second_batch_has_an_unknown_outcome(
 ) -> None:
     api.before_write = lambda: setattr(api, "is_read_only", True)
     with pytest.raises(OutcomeUnknown, match="confirmed only the first of its two"):
-        await backend.publish(API, SIX)
-    assert len(api.at(API)) == 2
+        await backend.publish(API, IPV6)
+    assert len(api.fields_at(API)) == 2
 
 
 async def test_token_is_in_no_dump_or_error(backend: CloudflareHarness, api: Cloudflare) -> None:
     lines: list[str] = []
     backend.restart(dump=lines.append)
     api.faults.append(Fault("GET", "", Reply(400, {"errors": [{"code": 1, "message": SECRET}]})))
-    with pytest.raises(ProviderRefusal) as raised:
+    with pytest.raises(ProviderRefusal) as exc_info:
         await backend.read()
     assert len(lines) == 2
-    assert SECRET not in f"{raised.value} {lines}"
+    assert SECRET not in f"{exc_info.value} {lines}"
 
 
 async def test_stale_zone_id_affects_only_its_own_zone(
@@ -390,8 +409,8 @@ async def test_stale_zone_id_affects_only_its_own_zone(
 ) -> None:
     backend.restart(zone_ids={"example.net": "c" * 32, ZONE: ZONE_ID})
     assert await backend.provider.find_zone(WWW) == ZONE
-    await backend.publish(WWW, ONE)
-    assert list(api.at(WWW)) == [ONE]
+    await backend.publish(WWW, IP_1)
+    assert list(api.fields_at(WWW)) == [IP_1]
     with pytest.raises(ProviderRefusal, match="HTTP 403"):
         await backend.provider.find_zone("www.example.net")
 
@@ -419,28 +438,28 @@ async def test_subzone_is_chosen_only_if_it_is_active(
 async def test_missing_record_is_a_conflict_and_not_a_wrong_url(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    api.put(WWW, "A", 60, (ONE, TWO))
-    api.before_write = lambda: api.put(WWW, "A", 60, (THREE,))
-    with pytest.raises(ProviderConflict) as raised:
-        await change(backend, rrset(WWW, ONE))
-    assert "cloudflare-url" not in f"{raised.value} {raised.value.__cause__}"
+    api.put(WWW, "A", 60, (IP_1, IP_2))
+    api.before_write = lambda: api.put(WWW, "A", 60, (IP_3,))
+    with pytest.raises(ProviderConflict) as exc_info:
+        await change(backend, rrset(WWW, IP_1))
+    assert "cloudflare-url" not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
 async def test_collision_with_an_unlisted_record_is_a_refusal(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
     """A refusal is isolated, whereas a repeated conflict would delay the whole zone."""
-    await backend.publish(WWW, ONE)
+    await backend.publish(WWW, IP_1)
     api.faults.append(Fault("POST", "", error(400, 81053, "A record with that host exists.")))
     with pytest.raises(ProviderRefusal, match="81053"):
-        await backend.publish(WWW, ONE, TWO)
+        await backend.publish(WWW, IP_1, IP_2)
 
 
 async def test_address_is_restored_proxied_and_without_tags_if_they_are_refused(
     backend: CloudflareHarness, api: Cloudflare
 ) -> None:
-    api.add(WWW, ONE, proxied=True)
+    api.add(WWW, IP_1, proxied=True)
     api.tags_max = 0
-    remembered = ((TWO, json.dumps({"comment": "second", "tags": ["site:b"]})),)
-    await change(backend, rrset(WWW, ONE, TWO, ttl=300), attributes=remembered)
-    assert api.at(WWW, "proxied", "comment", "tags")[TWO] == (True, "second", [])
+    saved_attributes = ((IP_2, json.dumps({"comment": "second", "tags": ["site:b"]})),)
+    await change(backend, rrset(WWW, IP_1, IP_2, ttl=300), attributes=saved_attributes)
+    assert api.fields_at(WWW, "proxied", "comment", "tags")[IP_2] == (True, "second", [])

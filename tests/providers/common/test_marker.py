@@ -15,7 +15,7 @@ from dnslb.providers.common import marker
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=12)
 TOKENS = st.builds(FencingToken, TEXTS, *[st.integers(0, 10**17)] * 2, TEXTS)
 ZONE = "example.org"
-OURS = FencingToken("ours", 10, 5, "aa")
+OWN_TOKEN = FencingToken("ours", 10, 5, "aa")
 
 
 def test_text_is_as_documented() -> None:
@@ -60,115 +60,135 @@ def test_malformed_marker_text_is_rejected(text: str) -> None:
 
 def test_owner_id_too_long_for_a_txt_string_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="shorter owner-id"):
-        marker.format_marker(OURS._replace(owner_id="é" * 100))
+        marker.format_marker(OWN_TOKEN._replace(owner_id="é" * 100))
 
 
-@pytest.mark.parametrize("token", [OURS._replace(owner_id=""), OURS._replace(nonce="")])
+@pytest.mark.parametrize("token", [OWN_TOKEN._replace(owner_id=""), OWN_TOKEN._replace(nonce="")])
 def test_token_with_empty_field_is_rejected(token: FencingToken) -> None:
     with pytest.raises(InvalidValue, match="is empty"):
         marker.format_marker(token)
 
 
 def test_only_the_very_same_token_may_write() -> None:
-    marker.check_can_write(ZONE, OURS, OURS)
-    for held in (
+    marker.check_can_write(ZONE, OWN_TOKEN, OWN_TOKEN)
+    for stored_token in (
         None,
-        OURS._replace(nonce="bb"),
-        OURS._replace(term=4),
-        OURS._replace(epoch=11, term=0),
+        OWN_TOKEN._replace(nonce="bb"),
+        OWN_TOKEN._replace(term=4),
+        OWN_TOKEN._replace(epoch=11, term=0),
     ):
         with pytest.raises(FenceLost, match=r"example\.org"):
-            marker.check_can_write(ZONE, held, OURS)
+            marker.check_can_write(ZONE, stored_token, OWN_TOKEN)
     with pytest.raises(ProviderRefusal, match=r"'theirs'.*adopt"):
-        marker.check_can_write(ZONE, OURS._replace(owner_id="theirs"), OURS)
+        marker.check_can_write(ZONE, OWN_TOKEN._replace(owner_id="theirs"), OWN_TOKEN)
 
 
 @pytest.mark.parametrize(
-    "held",
-    [None, OURS, OURS._replace(term=4, nonce="b"), OURS._replace(epoch=9, term=99, nonce="b")],
+    "stored_token",
+    [
+        None,
+        OWN_TOKEN,
+        OWN_TOKEN._replace(term=4, nonce="b"),
+        OWN_TOKEN._replace(epoch=9, term=99, nonce="b"),
+    ],
 )
-def test_missing_or_older_marker_can_be_taken_over(held: FencingToken | None) -> None:
-    marker.check_can_acquire(ZONE, held, OURS)
+def test_missing_or_older_marker_can_be_taken_over(stored_token: FencingToken | None) -> None:
+    marker.check_can_acquire(ZONE, stored_token, OWN_TOKEN)
 
 
 @pytest.mark.parametrize(
-    "held",
-    [OURS._replace(nonce="b"), OURS._replace(term=6), OURS._replace(epoch=11, term=0)],
+    "stored_token",
+    [
+        OWN_TOKEN._replace(nonce="b"),
+        OWN_TOKEN._replace(term=6),
+        OWN_TOKEN._replace(epoch=11, term=0),
+    ],
 )
-def test_newer_or_rival_marker_cannot_be_taken_over(held: FencingToken) -> None:
+def test_newer_or_rival_marker_cannot_be_taken_over(stored_token: FencingToken) -> None:
     with pytest.raises(FenceLost, match="fence reset"):
-        marker.check_can_acquire(ZONE, held, OURS)
+        marker.check_can_acquire(ZONE, stored_token, OWN_TOKEN)
 
 
 def test_another_installation_is_recognized_by_its_listed_names() -> None:
-    held, how = OURS._replace(term=6), Takeover(names=("www.example.org", "api.example.org"))
+    stored_token, takeover = (
+        OWN_TOKEN._replace(term=6),
+        Takeover(names=("www.example.org", "api.example.org")),
+    )
     with pytest.raises(FenceLost, match=r"another installation seems to use.*eu\.example\.org"):
-        marker.check_can_acquire(ZONE, held, OURS, how, ("eu.example.org",))
+        marker.check_can_acquire(ZONE, stored_token, OWN_TOKEN, takeover, ("eu.example.org",))
     with pytest.raises(FenceLost, match="fence reset"):
-        marker.check_can_acquire(ZONE, held, OURS, how, ("eu.example.org", "api.example.org"))
+        marker.check_can_acquire(
+            ZONE, stored_token, OWN_TOKEN, takeover, ("eu.example.org", "api.example.org")
+        )
 
 
 def test_standalone_instance_takes_over_from_its_earlier_run() -> None:
-    alone = OURS._replace(term=0)
-    marker.check_can_acquire(ZONE, alone._replace(nonce="b"), alone)
+    standalone_token = OWN_TOKEN._replace(term=0)
+    marker.check_can_acquire(ZONE, standalone_token._replace(nonce="b"), standalone_token)
     with pytest.raises(FenceLost):
-        marker.check_can_acquire(ZONE, alone._replace(epoch=11), alone)
+        marker.check_can_acquire(ZONE, standalone_token._replace(epoch=11), standalone_token)
 
 
 def test_foreign_owner_is_taken_over_only_when_named() -> None:
-    theirs = FencingToken("theirs", 99, 99, "b")
-    for over in (None, "others", "ours"):
+    foreign_token = FencingToken("theirs", 99, 99, "b")
+    for previous_owner in (None, "others", "ours"):
         with pytest.raises(ProviderRefusal, match="adopt"):
-            marker.check_can_acquire(ZONE, theirs, OURS, Takeover(over))
-    marker.check_can_acquire(ZONE, theirs, OURS, Takeover("theirs"))
+            marker.check_can_acquire(ZONE, foreign_token, OWN_TOKEN, Takeover(previous_owner))
+    marker.check_can_acquire(ZONE, foreign_token, OWN_TOKEN, Takeover("theirs"))
 
 
-RUNS = ("r3.aa", "r4.bb")
+RUN_NONCES = ("r3.aa", "r4.bb")
 
 
 @pytest.mark.parametrize("nonce", ["r3.aa", "r4.bb", "r2.cc", "9f1c2a"])
 def test_marker_of_known_or_older_run_can_be_taken_over(nonce: str) -> None:
     """Releases that counted no runs left nonces without a number."""
-    alone = FencingToken("ours", 10, 0, next_run_nonce(RUNS, "dd"))
+    standalone_token = FencingToken("ours", 10, 0, next_run_nonce(RUN_NONCES, "dd"))
     marker.check_can_acquire(
-        ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
+        ZONE,
+        standalone_token._replace(nonce=nonce),
+        standalone_token,
+        Takeover(runs=frozenset(RUN_NONCES)),
     )
 
 
 @pytest.mark.parametrize("nonce", ["r3.xx", "r4.xx", "r5.xx", "r99.xx"])
 def test_marker_from_cloned_state_directory_is_not_taken_over(nonce: str) -> None:
-    alone = FencingToken("ours", 10, 0, next_run_nonce(RUNS, "dd"))
+    standalone_token = FencingToken("ours", 10, 0, next_run_nonce(RUN_NONCES, "dd"))
     with pytest.raises(FenceLost, match=r"copy of this state directory.*fence reset example\.org"):
         marker.check_can_acquire(
-            ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
+            ZONE,
+            standalone_token._replace(nonce=nonce),
+            standalone_token,
+            Takeover(runs=frozenset(RUN_NONCES)),
         )
     with pytest.raises(MarkerChanged):
-        marker.check_can_write(ZONE, alone._replace(nonce=nonce), alone)
+        marker.check_can_write(ZONE, standalone_token._replace(nonce=nonce), standalone_token)
 
 
 def test_runs_are_numbered_and_fit_into_a_marker() -> None:
     assert next_run_nonce((), "aa") == "r1.aa"
-    assert next_run_nonce(RUNS, "cc") == "r5.cc"
-    token = FencingToken("ours", 10, 0, next_run_nonce(RUNS, "cc"))
+    assert next_run_nonce(RUN_NONCES, "cc") == "r5.cc"
+    token = FencingToken("ours", 10, 0, next_run_nonce(RUN_NONCES, "cc"))
     assert marker.parse_marker(marker.format_marker(token)) == token
 
 
 def test_names_are_appended_to_the_marker_up_to_the_size_limit() -> None:
     names = (ZONE, "www.example.org", "*.a_b.example.org")
-    text = marker.format_marker(OURS, ZONE, names)
+    text = marker.format_marker(OWN_TOKEN, ZONE, names)
     assert text == "dnslb owner=ours epoch=10 term=5 nonce=aa~names~%40~www~%2A.a_b"
-    assert marker.parse_marker(text) == OURS
+    assert marker.parse_marker(text) == OWN_TOKEN
     assert marker.listed_names(ZONE, [text]) == names
-    many = tuple(f"host-{i}.example.org" for i in range(60))
-    text = marker.format_marker(OURS, ZONE, many)
+    many_names = tuple(f"host-{i}.example.org" for i in range(60))
+    text = marker.format_marker(OWN_TOKEN, ZONE, many_names)
     assert marker.TEXT_BYTES_MAX - 10 < len(text) <= marker.TEXT_BYTES_MAX
-    listed = marker.listed_names(ZONE, [text])
-    assert listed == many[: len(listed)]
+    listed_names = marker.listed_names(ZONE, [text])
+    assert listed_names == many_names[: len(listed_names)]
 
 
 def test_name_list_parses_as_part_of_the_nonce_in_release_0_1_0() -> None:
     """0.1.0 takes any nonce that is spelled as it would spell it."""
-    nonce = marker.format_marker(OURS, ZONE, ("www.example.org", ZONE)).partition("nonce=")[2]
+    nonce = marker.format_marker(OWN_TOKEN, ZONE, ("www.example.org", ZONE)).partition("nonce=")[2]
     assert re.fullmatch("[A-Za-z0-9._~%-]+", nonce)
     assert quote(unquote(nonce), safe="") == nonce
 
@@ -179,20 +199,20 @@ def test_missing_or_invalid_name_list_yields_no_names(text: str) -> None:
 
 
 def test_seen_returns_none_for_missing_invalid_or_ambiguous_marker() -> None:
-    ours = FencingToken("owner", 1, 2, "x")
-    theirs = ours._replace(owner_id="others")
-    texts = [marker.format_marker(ours), marker.format_marker(theirs)]
-    assert marker.newest_token_or_none("example.org", texts[:1]) == ours
+    own_token = FencingToken("owner", 1, 2, "x")
+    foreign_token = own_token._replace(owner_id="others")
+    texts = [marker.format_marker(own_token), marker.format_marker(foreign_token)]
+    assert marker.newest_token_or_none("example.org", texts[:1]) == own_token
     assert marker.newest_token_or_none("example.org", []) is None
     assert marker.newest_token_or_none("example.org", texts) is None
     assert marker.newest_token_or_none("example.org", ["something else"]) is None
 
 
 def test_error_for_multiple_txt_records_is_independent_of_their_order() -> None:
-    texts = [marker.format_marker(OURS), "site-verification=1", "v=spf1 -all"]
-    said = set()
-    for begin in range(3):
-        with pytest.raises(ProviderRefusal) as refused:
-            marker.newest_token(ZONE, texts[begin:] + texts[:begin])
-        said.add(str(refused.value))
-    assert len(said) == 1
+    texts = [marker.format_marker(OWN_TOKEN), "site-verification=1", "v=spf1 -all"]
+    messages = set()
+    for rotation in range(3):
+        with pytest.raises(ProviderRefusal) as exc_info:
+            marker.newest_token(ZONE, texts[rotation:] + texts[:rotation])
+        messages.add(str(exc_info.value))
+    assert len(messages) == 1

@@ -27,28 +27,30 @@ from dnslb.net.clock import Clock
 from dnslb.providers.exec import command as command_module, provider as provider_module
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
-from tests.config.loading import MINIMAL, Loader
-from tests.conformance.provider import API, NAMES, NEW, TOKEN, WWW, ZONE, rrset, write
+from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.conformance.provider import API, NAMES, NEW_NAME, TOKEN, WWW, ZONE, rrset, write
 
 HOSTS = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
 SETTINGS = 'provider = "exec"\nowner-id = "x"\nexec-command = "x"\nexec-zones = ["example.org"]\n'
 ONLY_WWW = frozenset({WWW})
 
 
-def shell(script: str) -> str:
+def shell_command(script: str) -> str:
     return shlex.join(["sh", "-c", script, "script"])
 
 
-def running(script: str, *, ownership: bool = False) -> ExecProvider:
-    return ExecProvider(DnsCommand(shell(script)), [ZONE], TOKEN.owner_id, ownership=ownership)
+def script_provider(script: str, *, ownership: bool = False) -> ExecProvider:
+    return ExecProvider(
+        DnsCommand(shell_command(script)), [ZONE], TOKEN.owner_id, ownership=ownership
+    )
 
 
-def printing(text: str) -> ExecProvider:
-    return running(f"printf %s {shlex.quote(text)}")
+def provider_printing(text: str) -> ExecProvider:
+    return script_provider(f"printf %s {shlex.quote(text)}")
 
 
-def hosts(file: Path, *, ownership: bool = False, before: str = "") -> ExecProvider:
-    return running(f'{before}\nexec {HOSTS} {file} "$@"', ownership=ownership)
+def hosts(file: Path, *, ownership: bool = False, preamble: str = "") -> ExecProvider:
+    return script_provider(f'{preamble}\nexec {HOSTS} {file} "$@"', ownership=ownership)
 
 
 # ------------------------------------------------------------------------------------------- get
@@ -56,7 +58,7 @@ def hosts(file: Path, *, ownership: bool = False, before: str = "") -> ExecProvi
 
 async def test_output_of_dig_is_accepted_and_other_names_are_ignored() -> None:
     text = f"\nWWW.Example.org.\t60\tIN\tAAAA\t2001:DB8:0::1\r\n{API} 60 A 192.0.2.9\n"
-    reading = await printing(text).read(ZONE, ONLY_WWW)
+    reading = await provider_printing(text).read(ZONE, ONLY_WWW)
     assert list(reading.rrsets.values()) == [rrset(WWW, "2001:db8::1")]
 
 
@@ -76,7 +78,7 @@ async def test_output_of_dig_is_accepted_and_other_names_are_ignored() -> None:
 )
 async def test_malformed_line_fails_the_whole_read(line: str) -> None:
     with pytest.raises(ProviderRefusal, match=r"'get example\.org': line 2 is '.*'; expected"):
-        await printing(f"{WWW} 60 A 192.0.2.9\n{line}\n").read(ZONE, ONLY_WWW)
+        await provider_printing(f"{WWW} 60 A 192.0.2.9\n{line}\n").read(ZONE, ONLY_WWW)
 
 
 @pytest.mark.parametrize(
@@ -91,29 +93,31 @@ async def test_malformed_line_fails_the_whole_read(line: str) -> None:
 )
 async def test_failed_get_is_an_error_despite_its_output(script: str, message: str) -> None:
     with pytest.raises(ProviderTemporary, match=message):
-        await running(f"echo {WWW} 60 A 192.0.2.1; {script}").read(ZONE, ONLY_WWW)
+        await script_provider(f"echo {WWW} 60 A 192.0.2.1; {script}").read(ZONE, ONLY_WWW)
 
 
 async def test_hung_command_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command_module, "CALL_S_MAX", 0.05)
     with pytest.raises(ProviderTemporary, match=r"did not finish within 0\.05 s"):
-        await running("sleep 60").read(ZONE, ONLY_WWW)
+        await script_provider("sleep 60").read(ZONE, ONLY_WWW)
 
 
 async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
     """The child could still print records, so the read is incomplete."""
-    command = DnsCommand(shell("sleep 600 & exit 0"))
+    command = DnsCommand(shell_command("sleep 600 & exit 0"))
     for limit_s in (0.2, 10.0):  # On a busy machine, the shell may need the longer one to exit.
         with patch.object(command_module, "CALL_S_MAX", limit_s):
-            if (ended := await command.run(["get"])).is_left_open:
+            if (result := await command.run(["get"])).is_left_open:
                 break
-    failure = command.failure(ProviderTemporary, "get", ended)
-    assert ended.code is None
+    failure = command.failure(ProviderTemporary, "get", result)
+    assert result.code is None
     assert "exited with 0, but a child process kept its output open" in str(failure)
 
 
 async def test_get_waits_for_the_output_of_its_children() -> None:
-    reading = await running(f"(sleep 0.3; echo {WWW} 60 A 192.0.2.1) &").read(ZONE, ONLY_WWW)
+    reading = await script_provider(f"(sleep 0.3; echo {WWW} 60 A 192.0.2.1) &").read(
+        ZONE, ONLY_WWW
+    )
     assert list(reading.rrsets.values()) == [rrset(WWW, "192.0.2.1")]
 
 
@@ -125,14 +129,14 @@ async def test_missing_program_is_a_refusal() -> None:
 
 
 async def test_wildcard_that_a_new_name_would_mask_is_reported() -> None:
-    reading = await printing(f"*.{ZONE} 60 MX 10 mail.{ZONE}.\n").read(ZONE, ONLY_WWW)
+    reading = await provider_printing(f"*.{ZONE} 60 MX 10 mail.{ZONE}.\n").read(ZONE, ONLY_WWW)
     assert reading.wildcards[WWW].rtypes == ("MX",)
 
 
 async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(provider_module, "NAMES_PER_CALL_MAX", 2)
     script = 'shift 2; [ $# -le 2 ] || exit 1; for name; do echo "$name 60 A 192.0.2.1"; done'
-    assert {key.name for key in (await running(script).read(ZONE, NAMES)).rrsets} == NAMES
+    assert {key.name for key in (await script_provider(script).read(ZONE, NAMES)).rrsets} == NAMES
 
 
 # ------------------------------------------------------------------------------------------- set
@@ -140,9 +144,9 @@ async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPa
 
 async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text(f"192.0.2.1 {WWW}\n")
-    provider = hosts(tmp_path / "hosts", before=f'IFS=,; echo "$*" >>{tmp_path}/calls')
-    new = rrset(WWW, "2001:db8::1", "2001:db8::2", ttl=5)
-    await write(provider, {RRsetKey(WWW, "A"): None, new.key: new}, ONLY_WWW)
+    provider = hosts(tmp_path / "hosts", preamble=f'IFS=,; echo "$*" >>{tmp_path}/calls')
+    new_rrset = rrset(WWW, "2001:db8::1", "2001:db8::2", ttl=5)
+    await write(provider, {RRsetKey(WWW, "A"): None, new_rrset.key: new_rrset}, ONLY_WWW)
     assert list(dict.fromkeys((tmp_path / "calls").read_text().splitlines())) == [
         f"get,{ZONE},*.{ZONE},{WWW}",
         f"set,{ZONE},{WWW},AAAA,5,2001:db8::1,2001:db8::2",
@@ -153,12 +157,16 @@ async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> No
 async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_path: Path) -> None:
     file = tmp_path / "hosts"
     file.write_text(f"192.0.2.1 {WWW}\n")
-    provider = hosts(file, before='[ "$1 $4" != "set AAAA" ] || { echo no IPv6 >&2; exit 1; }')
-    moved, other = rrset(WWW, "2001:db8::1"), rrset(NEW, "192.0.2.30")
-    wanted = {RRsetKey(WWW, "A"): None, moved.key: moved, other.key: other}
+    provider = hosts(file, preamble='[ "$1 $4" != "set AAAA" ] || { echo no IPv6 >&2; exit 1; }')
+    ipv6_rrset, other_rrset = rrset(WWW, "2001:db8::1"), rrset(NEW_NAME, "192.0.2.30")
+    desired_rrsets = {
+        RRsetKey(WWW, "A"): None,
+        ipv6_rrset.key: ipv6_rrset,
+        other_rrset.key: other_rrset,
+    }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} AAAA' exited with 1: no IPv6"):
-        await write(provider, wanted, NAMES)
-    assert file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW} # 60\n"
+        await write(provider, desired_rrsets, NAMES)
+    assert file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW_NAME} # 60\n"
 
 
 @pytest.mark.parametrize(
@@ -173,43 +181,48 @@ async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_p
 )
 async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -> None:
     """The other name is written, which must not look like the work of another writer."""
-    before = f'if [ "$1 $3" = "set {WWW}" ]; then {script}; exit; fi; [ $1 = get ] || echo done'
-    wanted = {one.key: one for one in (rrset(NEW, "192.0.2.30"), rrset(WWW, "192.0.2.1"))}
+    preamble = f'if [ "$1 $3" = "set {WWW}" ]; then {script}; exit; fi; [ $1 = get ] || echo done'
+    desired_rrsets = {
+        record_set.key: record_set
+        for record_set in (rrset(NEW_NAME, "192.0.2.30"), rrset(WWW, "192.0.2.1"))
+    }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} A' {message}"):
-        await write(hosts(tmp_path / "hosts", before=before), wanted, NAMES)
+        await write(hosts(tmp_path / "hosts", preamble=preamble), desired_rrsets, NAMES)
 
 
 async def test_value_of_another_writer_in_the_read_back_is_a_conflict(tmp_path: Path) -> None:
-    provider = hosts(tmp_path / "hosts", before='[ "$1" = get ] || set -- "$@" 192.0.2.200')
-    new = rrset(WWW, "192.0.2.1")
+    provider = hosts(tmp_path / "hosts", preamble='[ "$1" = get ] || set -- "$@" 192.0.2.200')
+    new_rrset = rrset(WWW, "192.0.2.1")
     with pytest.raises(ProviderConflict, match="another writer"):
-        await write(provider, {new.key: new}, NAMES)
+        await write(provider, {new_rrset.key: new_rrset}, NAMES)
 
 
 def test_server_that_a_set_starts_keeps_its_output_after_dnslb_has_exited(tmp_path: Path) -> None:
     """``dnslb check provider --canary`` exits right after its last ``set``."""
-    os.mkfifo(go := tmp_path / "go")
-    os.mkfifo(done := tmp_path / "done")
-    chatter = "head -c 1000000 /dev/zero"  # more than a pipe holds
-    server = f"(read _ <{go}; {chatter} && {chatter} >&2; echo $? >{done}) &"
+    os.mkfifo(start_fifo := tmp_path / "go")
+    os.mkfifo(done_fifo := tmp_path / "done")
+    flood_command = "head -c 1000000 /dev/zero"  # more than a pipe holds
+    server = (
+        f"(read _ <{start_fifo}; {flood_command} && {flood_command} >&2; echo $? >{done_fifo}) &"
+    )
     code = """if True:
         import sys, trio
         from dnslb.providers.exec.command import DnsCommand
         sys.exit(trio.run(DnsCommand(sys.argv[1]).run, ["set"]).code != 0)"""
-    subprocess.run([sys.executable, "-c", code, shell(server)], check=True)
-    go.write_text("\n")
-    assert done.read_text() == "0\n"
+    subprocess.run([sys.executable, "-c", code, shell_command(server)], check=True)
+    start_fifo.write_text("\n")
+    assert done_fifo.read_text() == "0\n"
 
 
 async def test_argument_that_looks_like_an_option_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ProviderRefusal, match="'-rf' for an option"):
-        await DnsCommand(shell(f"touch {tmp_path}/ran")).run(["set", ZONE, "-rf"])
+        await DnsCommand(shell_command(f"touch {tmp_path}/ran")).run(["set", ZONE, "-rf"])
     assert not (tmp_path / "ran").exists()
 
 
 @pytest.mark.parametrize("code", [0, 1], ids=["dropped", "rejected"])
 async def test_marker_that_cannot_be_stored_names_the_setting(code: int) -> None:
-    fence = running(f'[ "$1" = get ] || exit {code}', ownership=True).fence
+    fence = script_provider(f'[ "$1" = get ] || exit {code}', ownership=True).fence
     assert fence is not None
     with pytest.raises(ProviderError, match='exec-ownership = "off"'):
         await fence.take(ZONE, TOKEN)
@@ -220,7 +233,7 @@ async def test_cancellation_kills_the_command_and_its_children(tmp_path: Path) -
     os.mkfifo(fifo := tmp_path / "fifo")
     # The child holds the only other end, so the end of this stream shows that it is gone.
     reader = os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)
-    command = DnsCommand(shell(f"(echo started >&3; sleep 600) 3>{fifo} & wait"))
+    command = DnsCommand(shell_command(f"(echo started >&3; sleep 600) 3>{fifo} & wait"))
     async with trio.lowlevel.FdStream(reader) as stream:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(command.run, ["set"])
@@ -234,7 +247,7 @@ async def test_failed_command_leaves_no_child_that_could_write_later(tmp_path: P
     os.mkfifo(fifo := tmp_path / "fifo")
     async with trio.lowlevel.FdStream(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)) as stream:
         script = f"exec 3>{fifo}; (sleep 3; echo late >&3) >&- 2>&- & exit 1"
-        assert (await DnsCommand(shell(script)).run(["set"])).code == 1
+        assert (await DnsCommand(shell_command(script)).run(["set"])).code == 1
         assert await stream.receive_some() == b""
 
 
@@ -245,7 +258,7 @@ async def test_command_that_cannot_be_killed_is_not_reported_as_never_started(
     monkeypatch.setattr(command_module, "CALL_S_MAX", 0.01)
     monkeypatch.setattr(os, "killpg", Mock(side_effect=PermissionError(1, "not permitted")))
     with pytest.raises(ProviderTemporary, match=r"did not finish within 0\.01 s$"):
-        await running("sleep 0.5; exit 1").read(ZONE, ONLY_WWW)
+        await script_provider("sleep 0.5; exit 1").read(ZONE, ONLY_WWW)
 
 
 # ---------------------------------------------------------------------- environment and secrets
@@ -253,16 +266,16 @@ async def test_command_that_cannot_be_killed_is_not_reported_as_never_started(
 
 async def read_error(config: Config) -> str:
     provider = make_provider_bundle(config, Clock()).provider
-    with pytest.raises(ProviderError) as raised:
+    with pytest.raises(ProviderError) as exc_info:
         await provider.read(ZONE, ONLY_WWW)
-    return str(raised.value)
+    return str(exc_info.value)
 
 
 async def test_only_named_variables_are_passed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NAMED", "yes")
     monkeypatch.setenv("OTHER", "no")
-    ended = await DnsCommand("env", ["NAMED"]).run([])
-    names = {line.partition(b"=")[0] for line in ended.stdout.splitlines()}
+    result = await DnsCommand("env", ["NAMED"]).run([])
+    names = {line.partition(b"=")[0] for line in result.stdout.splitlines()}
     assert names - {b"PATH", b"HOME", b"LANG", b"LC_ALL", b"TZ"} == {b"NAMED"}
     monkeypatch.delenv("NAMED")
     with pytest.raises(ProviderRefusal, match="exec-environment lists NAMED"):
@@ -286,12 +299,14 @@ async def test_errors_contain_no_part_of_a_passed_secret(
     loader: Loader, monkeypatch: pytest.MonkeyPatch, script: str
 ) -> None:
     monkeypatch.setenv("TOKEN", "QZJQZJQZJ-QZJQZJQZJ")
-    argv = [*MINIMAL, "--exec-command", shell(script), "--exec-environment", "TOKEN"]
+    argv = [*MINIMAL_ARGV, "--exec-command", shell_command(script), "--exec-environment", "TOKEN"]
     assert "QZJ" not in await read_error(loader.load(SETTINGS, argv))
 
 
 async def test_output_of_an_ineffective_set_is_masked() -> None:
-    command = DnsCommand(shell('[ "$1" = get ] || echo bad key QZJQZJ'), (), lambda: ["QZJQZJ"])
+    command = DnsCommand(
+        shell_command('[ "$1" = get ] || echo bad key QZJQZJ'), (), lambda: ["QZJQZJ"]
+    )
     fence = ExecProvider(command, [ZONE], TOKEN.owner_id).fence
     assert fence is not None
     with pytest.raises(OutcomeUnknown, match=r"the change: bad key \*\*\*; if the server cannot"):
@@ -328,7 +343,7 @@ def test_cluster_must_confirm_that_members_reach_the_same_data(loader: Loader) -
 
 
 @pytest.mark.parametrize(
-    ("text", "mode", "why"),
+    ("text", "mode", "reason"),
     [
         (None, 0, "no such file"),
         ("#!/bin/sh\n", 0o644, "permission denied"),
@@ -341,22 +356,22 @@ def test_cluster_must_confirm_that_members_reach_the_same_data(loader: Loader) -
     ],
 )
 def test_check_names_why_the_command_cannot_be_run(
-    loader: Loader, capsys: pytest.CaptureFixture[str], text: str | None, mode: int, why: str
+    loader: Loader, capsys: pytest.CaptureFixture[str], text: str | None, mode: int, reason: str
 ) -> None:
     script = loader.directory / "script"
     if text is not None:
         script.write_bytes(text.encode())
         script.chmod(mode)
     loader.file.write_text(SETTINGS.replace('command = "x"', f'command = "{script} argument"'))
-    argv = [*MINIMAL, "--config", str(loader.file), "--state-dir", str(loader.directory)]
+    argv = [*MINIMAL_ARGV, "--config", str(loader.file), "--state-dir", str(loader.directory)]
     check.run([*argv, "--control-socket", str(loader.directory / "s"), "--offline"], {})
-    assert f"exec-command: '{script}' cannot be run: {why}" in capsys.readouterr().err
+    assert f"exec-command: '{script}' cannot be run: {reason}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("command", ["sh -c x", str(HOSTS), str(HOSTS.with_name("lexicon"))])
 def test_command_that_can_be_run_gets_no_warning(loader: Loader, command: str) -> None:
-    warnings = loader.warnings(SETTINGS, [*MINIMAL, "--exec-command", command])
-    assert not [one for one in warnings if "cannot be run" in one]
+    warnings = loader.warnings(SETTINGS, [*MINIMAL_ARGV, "--exec-command", command])
+    assert not [warning for warning in warnings if "cannot be run" in warning]
 
 
 def test_empty_list_of_zones_is_an_error(loader: Loader) -> None:
@@ -369,33 +384,33 @@ def test_empty_list_of_zones_is_an_error(loader: Loader) -> None:
 
 async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
     file = tmp_path / "hosts"
-    others = f"# {WWW} is ours\n198.51.100.1 nas nas.{ZONE}\n2001:db8::1 {WWW} # 30\n"
-    file.write_text(f"192.0.2.1 {WWW.upper()}\n{others}")
-    new = rrset(WWW, "192.0.2.2", ttl=5)
-    await write(hosts(file), {new.key: new}, NAMES)
-    assert file.read_text() == f"{others}192.0.2.2 {WWW} # 5\n"
+    other_lines = f"# {WWW} is ours\n198.51.100.1 nas nas.{ZONE}\n2001:db8::1 {WWW} # 30\n"
+    file.write_text(f"192.0.2.1 {WWW.upper()}\n{other_lines}")
+    new_rrset = rrset(WWW, "192.0.2.2", ttl=5)
+    await write(hosts(file), {new_rrset.key: new_rrset}, NAMES)
+    assert file.read_text() == f"{other_lines}192.0.2.2 {WWW} # 5\n"
     assert os.listdir(tmp_path) == ["hosts"]
 
 
-@pytest.mark.parametrize("ending", ["#note", ".", "\r", "\t# 5 s"])
+@pytest.mark.parametrize("line_suffix", ["#note", ".", "\r", "\t# 5 s"])
 async def test_hosts_example_withdraws_an_address_from_a_line_of_the_operator(
-    tmp_path: Path, ending: str
+    tmp_path: Path, line_suffix: str
 ) -> None:
     file = tmp_path / "hosts"
-    file.write_bytes(f"192.0.2.1 {WWW}{ending}\n".encode())
-    new = rrset(WWW, "192.0.2.2")
+    file.write_bytes(f"192.0.2.1 {WWW}{line_suffix}\n".encode())
+    new_rrset = rrset(WWW, "192.0.2.2")
     reading = await hosts(file).read(ZONE, NAMES)
-    assert reading.rrsets == {new.key: rrset(WWW, "192.0.2.1", ttl=86400)}
-    await write(hosts(file), {new.key: new}, NAMES)
+    assert reading.rrsets == {new_rrset.key: rrset(WWW, "192.0.2.1", ttl=86400)}
+    await write(hosts(file), {new_rrset.key: new_rrset}, NAMES)
     assert file.read_text() == f"192.0.2.2 {WWW} # 60\n"
 
 
 async def test_hosts_example_does_not_delete_a_line_that_has_other_names(tmp_path: Path) -> None:
     """Such a line may be added between dnslb's read and its write."""
     (file := tmp_path / "hosts").write_text(line := f"192.0.2.1 {WWW} nas\n")
-    ended = await DnsCommand(f"{HOSTS} {file}").run(["set", ZONE, WWW, "A", "0"])
-    assert (ended.code, file.read_text()) == (1, line)
-    assert b"must be alone on its line" in ended.stderr
+    result = await DnsCommand(f"{HOSTS} {file}").run(["set", ZONE, WWW, "A", "0"])
+    assert (result.code, file.read_text()) == (1, line)
+    assert b"must be alone on its line" in result.stderr
 
 
 async def test_hosts_example_reports_setup_errors_on_read(tmp_path: Path) -> None:

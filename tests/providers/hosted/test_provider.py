@@ -26,13 +26,13 @@ from tests.conformance.provider import (
     API,
     INNER_ZONE,
     NAMES,
-    NEW,
+    NEW_NAME,
     RECORDS,
     TOKEN,
     WWW,
     ZONE,
     ProviderSuite,
-    carry_out,
+    apply_plan,
     plan_for,
     rrset,
     write,
@@ -40,18 +40,18 @@ from tests.conformance.provider import (
 from tests.doubles.memory_hosted_api import MemoryHostedApi
 
 MARKER = f"_dnslb.{ZONE}"
-NEWER = TOKEN._replace(term=2)
-WITHDRAWN = rrset(WWW, "192.0.2.1")
+NEWER_TOKEN = TOKEN._replace(term=2)
+FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
 
 
 class MemoryApiHarness:
-    def __init__(self, *, compares: bool = True, others: int = 200) -> None:
-        self.api = api = MemoryHostedApi(ZONE, INNER_ZONE, compares=compares)
-        for one in RECORDS:
-            api.put(ZONE, *one.key, one.ttl, one.values)
+    def __init__(self, *, checks_condition: bool = True, filler_count: int = 200) -> None:
+        self.api = api = MemoryHostedApi(ZONE, INNER_ZONE, compares=checks_condition)
+        for record_set in RECORDS:
+            api.put(ZONE, *record_set.key, record_set.ttl, record_set.values)
         api.put(ZONE, ALIAS, "CNAME", 60, [ALIAS_TARGET])
-        for number in range(others):
-            api.put(ZONE, f"host{number}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
+        for i in range(filler_count):
+            api.put(ZONE, f"host{i}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
         self.mark(TOKEN)
         self.provider = HostedProvider(api, TOKEN.owner_id, RateLimit(5, 1.0))
 
@@ -68,13 +68,19 @@ class MemoryApiHarness:
         del self.api.records[ZONE]
 
     async def foreign(self) -> object:
-        return {one for one in self.api.records[ZONE] if one.name not in (WWW, API, NEW)}
+        return {
+            record for record in self.api.records[ZONE] if record.name not in (WWW, API, NEW_NAME)
+        }
 
-    async def fail_over(self, *wanted: RRset) -> list[str]:
-        """Read the names, write ``wanted``, and return the calls that the write made."""
-        reading = await self.provider.read(ZONE, frozenset(one.key.name for one in wanted))
+    async def fail_over(self, *rrsets: RRset) -> list[str]:
+        """Read the names, write ``rrsets``, and return the calls that the write made."""
+        reading = await self.provider.read(
+            ZONE, frozenset(record_set.key.name for record_set in rrsets)
+        )
         self.api.calls.clear()
-        await carry_out(self.provider, plan_for(reading, {one.key: one for one in wanted}))
+        await apply_plan(
+            self.provider, plan_for(reading, {record_set.key: record_set for record_set in rrsets})
+        )
         return self.api.calls
 
 
@@ -85,51 +91,64 @@ class TestReadByName(ProviderSuite, FenceSuite):
 
     @pytest.fixture(params=[True, False], ids=["compares", "ids"])
     def backend(self, request: pytest.FixtureRequest) -> MemoryApiHarness:
-        return MemoryApiHarness(compares=request.param, others=50)
+        return MemoryApiHarness(checks_condition=request.param, filler_count=50)
 
 
 @pytest.mark.parametrize(
-    ("compares", "others", "calls"),
+    ("checks_condition", "filler_count", "calls"),
     [
         (True, 200, [MARKER, "batch", WWW]),
         (True, 0, ["page", "batch", "page"]),
         (False, 200, [WWW, "batch", WWW]),
     ],
 )
-async def test_failover_takes_three_calls(compares: bool, others: int, calls: list[str]) -> None:
-    assert await MemoryApiHarness(compares=compares, others=others).fail_over(WITHDRAWN) == calls
+async def test_failover_takes_three_calls(
+    checks_condition: bool, filler_count: int, calls: list[str]
+) -> None:
+    assert (
+        await MemoryApiHarness(
+            checks_condition=checks_condition, filler_count=filler_count
+        ).fail_over(FAILOVER_RRSET)
+        == calls
+    )
 
 
 async def test_names_share_a_batch_and_the_zone_is_read_if_that_takes_fewer_calls() -> None:
-    wanted = [rrset(f"host{number}.{ZONE}", "198.51.100.1") for number in range(50)]
-    assert await MemoryApiHarness(others=50).fail_over(*wanted) == [MARKER, "batch", *["page"] * 6]
+    rrsets = [rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
+    assert await MemoryApiHarness(filler_count=50).fail_over(*rrsets) == [
+        MARKER,
+        "batch",
+        *["page"] * 6,
+    ]
 
 
 async def test_oversized_change_is_split_into_conditional_batches() -> None:
     backend = MemoryApiHarness()
     await backend.fail_over(*(rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
-    assert [(len(one.edits), len(one.condition)) for one in backend.api.batches] == [
+    assert [(len(batch.edits), len(batch.condition)) for batch in backend.api.batches] == [
         (64, 1),
         (36, 1),
     ]
 
 
-@pytest.mark.parametrize("sent", [0, 1])
+@pytest.mark.parametrize("batches_sent", [0, 1])
 async def test_failover_ends_a_write_before_its_next_batch(
-    monkeypatch: pytest.MonkeyPatch, sent: int
+    monkeypatch: pytest.MonkeyPatch, batches_sent: int
 ) -> None:
     """Rule 3.17 of `safety.md`."""
-    backend, wanted = (
+    backend, rrsets = (
         MemoryApiHarness(),
         [rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)],
     )
-    displaced = property(lambda _: len(backend.api.batches) >= sent)
-    monkeypatch.setattr(Turn, "is_displaced", displaced, raising=False)
-    with pytest.raises(PartlyWritten) as raised:
-        await backend.fail_over(*wanted)
-    written = raised.value.receipt.rrsets if raised.value.receipt else ()
-    assert (len(backend.api.batches), len(written)) == (sent, 64 * sent)
-    assert raised.value.unwritten == {one.key: None for one in wanted if one not in written}
+    is_preempted = property(lambda _: len(backend.api.batches) >= batches_sent)
+    monkeypatch.setattr(Turn, "is_displaced", is_preempted, raising=False)
+    with pytest.raises(PartlyWritten) as exc_info:
+        await backend.fail_over(*rrsets)
+    written_rrsets = exc_info.value.receipt.rrsets if exc_info.value.receipt else ()
+    assert (len(backend.api.batches), len(written_rrsets)) == (batches_sent, 64 * batches_sent)
+    assert exc_info.value.unwritten == {
+        record_set.key: None for record_set in rrsets if record_set not in written_rrsets
+    }
 
 
 async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
@@ -145,16 +164,18 @@ async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> N
     backend = MemoryApiHarness()
     backend.api.put(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
     reading = await backend.provider.read(ZONE, NAMES)
-    assert {name: one.owner for name, one in reading.wildcards.items()} == {NEW: f"*.{ZONE}"}
+    assert {name: wildcard.owner for name, wildcard in reading.wildcards.items()} == {
+        NEW_NAME: f"*.{ZONE}"
+    }
 
 
 async def test_outdated_remembered_records_do_not_block_a_write() -> None:
     backend = MemoryApiHarness()
     reading = await backend.provider.read(ZONE, NAMES)
-    await backend.edit(WITHDRAWN.key, rrset(WWW, "192.0.2.77"))
+    await backend.edit(FAILOVER_RRSET.key, rrset(WWW, "192.0.2.77"))
     await backend.provider.read(ZONE, NAMES)
-    await backend.edit(WITHDRAWN.key, RECORDS[0])
-    await carry_out(backend.provider, plan_for(reading, {WITHDRAWN.key: WITHDRAWN}))
+    await backend.edit(FAILOVER_RRSET.key, RECORDS[0])
+    await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
     assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
 
 
@@ -170,7 +191,9 @@ async def test_zone_may_be_empty_after_its_last_record_is_removed() -> None:
     """The canary does this in a new zone."""
     backend = MemoryApiHarness()
     await backend.provider.read(ZONE, NAMES)
-    backend.api.records[ZONE] = [one for one in backend.api.records[ZONE] if one.name == MARKER]
+    backend.api.records[ZONE] = [
+        record for record in backend.api.records[ZONE] if record.name == MARKER
+    ]
     await fence_of(backend).reset(ZONE, only=TOKEN)
     assert await fence_of(backend).read(ZONE) is None
 
@@ -183,12 +206,12 @@ async def test_takeover_between_read_and_batch_fails_the_batch(
     send = backend.api.send
 
     async def take_over_first(batch: Batch) -> None:
-        backend.mark(NEWER)
+        backend.mark(NEWER_TOKEN)
         await send(batch)
 
     monkeypatch.setattr(backend.api, "send", take_over_first)
     with pytest.raises(ProviderConflict):
-        await backend.fail_over(WITHDRAWN)
+        await backend.fail_over(FAILOVER_RRSET)
     assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1", "192.0.2.2"]
     assert not backend.provider.capabilities.fenced
 
@@ -197,9 +220,9 @@ async def test_marker_is_read_before_a_write_even_if_the_service_ignores_the_con
     backend = MemoryApiHarness()
     backend.api.ignores_condition = True
     reading = await backend.provider.read(ZONE, NAMES)
-    backend.mark(NEWER)
+    backend.mark(NEWER_TOKEN)
     with pytest.raises(FenceLost):
-        await carry_out(backend.provider, plan_for(reading, {WITHDRAWN.key: WITHDRAWN}))
+        await apply_plan(backend.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
     assert backend.api.batches == []
 
 
@@ -211,7 +234,7 @@ async def test_rejected_condition_is_reported_and_left_out(
     backend.api.condition_error = error
     await fence_of(backend).take(ZONE, TOKEN)
     assert "will send unconditional updates" in caplog.text
-    assert await backend.fail_over(WITHDRAWN) == [MARKER, "batch", WWW, MARKER]
+    assert await backend.fail_over(FAILOVER_RRSET) == [MARKER, "batch", WWW, MARKER]
 
 
 async def test_rejected_condition_is_an_alert_until_the_service_accepts_it() -> None:
@@ -221,11 +244,11 @@ async def test_rejected_condition_is_an_alert_until_the_service_accepts_it() -> 
         backend.api.condition_error = ProviderRefusal("no")
         await fence_of(backend).take(ZONE, TOKEN)
         await trio.testing.wait_all_tasks_blocked()
-        assert [one.args[:3] for one in alerts.mock_calls] == [
+        assert [call.args[:3] for call in alerts.mock_calls] == [
             ("info", "unconditional-writes", ZONE)
         ]
         backend.api.condition_error = None
-        await fence_of(backend).take(ZONE, NEWER)
+        await fence_of(backend).take(ZONE, NEWER_TOKEN)
         await trio.testing.wait_all_tasks_blocked()
         alerts.clear.assert_called_once_with("unconditional-writes", ZONE)
         nursery.cancel_scope.cancel()
@@ -236,7 +259,7 @@ async def test_condition_that_could_not_be_tried_is_settled_by_the_first_write()
     backend.api.condition_error = ProviderTemporary("busy")
     await fence_of(backend).take(ZONE, TOKEN)
     backend.api.condition_error = ProviderRefusal("no")
-    await write(backend.provider, {WITHDRAWN.key: WITHDRAWN}, NAMES)
+    await write(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, NAMES)
     assert backend.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
 
 
@@ -253,16 +276,16 @@ async def test_nothing_is_written_if_the_machine_was_suspended_during_the_read(
 
     monkeypatch.setattr(backend.api, "read_name", suspend_first)
     with pytest.raises(ProviderTemporary, match="suspended"):
-        await backend.fail_over(WITHDRAWN)
+        await backend.fail_over(FAILOVER_RRSET)
     assert backend.api.batches == []
 
 
 async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.MockClock) -> None:
-    budget, began = CallBudget("The service", RateLimit(5, 1.0)), []
+    budget, call_times = CallBudget("The service", RateLimit(5, 1.0)), []
 
     async def read() -> None:
         await budget.spend()
-        began.append(trio.current_time())
+        call_times.append(trio.current_time())
 
     async with trio.open_nursery() as nursery:
         for _ in range(12):
@@ -271,13 +294,13 @@ async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.
         with urgent_calls():
             await budget.spend()
         assert trio.current_time() == 0.5
-    began = sorted([*began, 0.5])
-    assert all(late - early >= 1.0 for early, late in zip(began, began[5:], strict=False))
+    call_times = sorted([*call_times, 0.5])
+    assert all(late - early >= 1.0 for early, late in zip(call_times, call_times[5:], strict=False))
 
 
 async def test_long_throttling_fails_calls_at_once(autojump_clock: trio.testing.MockClock) -> None:
     budget = CallBudget("The service", RateLimit(5, 1.0))
     budget.close_for(300)
-    with pytest.raises(ProviderTemporary) as raised:
+    with pytest.raises(ProviderTemporary) as exc_info:
         await budget.spend()
-    assert (raised.value.retry_after_s, trio.current_time()) == (300, 0)
+    assert (exc_info.value.retry_after_s, trio.current_time()) == (300, 0)

@@ -15,8 +15,8 @@ from tests.doubles.route53_moto import error
 from tests.providers.route53.harness import MARKER, Route53Harness, backend
 
 __all__ = ["backend"]
-EU = f"eu.{ZONE}"
-NAME = f"www.{EU}"
+EU_ZONE = f"eu.{ZONE}"
+NAME = f"www.{EU_ZONE}"
 KEY = RRsetKey(NAME, "A")
 
 
@@ -29,109 +29,113 @@ def add(
     )
 
 
-def nested(backend: Route53Harness, kind: str, *holders: str) -> dict[str, str]:
-    """Add the subzone `EU`, give the ``holders`` a record at `NAME`, and return the zones' ids."""
-    ids = {ZONE: backend.zone_id, EU: backend.aws.add_zone(EU, private=kind == "private")}
+def add_subzone(backend: Route53Harness, kind: str, *record_zones: str) -> dict[str, str]:
+    """Add the subzone `EU_ZONE`, give the ``record_zones`` a record at `NAME`, and return the zones' ids."""
+    ids = {ZONE: backend.zone_id, EU_ZONE: backend.aws.add_zone(EU_ZONE, private=kind == "private")}
     if kind == "delegated":
-        add(backend, ids[ZONE], EU, "NS", "ns-2048.awsdns-64.com.")
-    for zone in holders:
+        add(backend, ids[ZONE], EU_ZONE, "NS", "ns-2048.awsdns-64.com.")
+    for zone in record_zones:
         add(backend, ids[zone], NAME)
     return ids
 
 
 @pytest.mark.parametrize(
-    ("kind", "holders", "expected", "is_reported"),
+    ("kind", "record_zones", "expected", "is_reported"),
     [
         ("undelegated", (ZONE,), ZONE, False),
         ("undelegated", (), ZONE, False),
-        ("undelegated", (ZONE, EU), ZONE, False),
-        ("undelegated", (EU,), EU, True),
+        ("undelegated", (ZONE, EU_ZONE), ZONE, False),
+        ("undelegated", (EU_ZONE,), EU_ZONE, True),
         ("private", (ZONE,), ZONE, False),
-        ("private", (), EU, False),
-        ("delegated", (ZONE,), EU, False),
+        ("private", (), EU_ZONE, False),
+        ("delegated", (ZONE,), EU_ZONE, False),
     ],
 )
 async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
-    backend: Route53Harness, kind: str, holders: tuple[str, ...], expected: str, is_reported: bool
+    backend: Route53Harness,
+    kind: str,
+    record_zones: tuple[str, ...],
+    expected: str,
+    is_reported: bool,
 ) -> None:
-    nested(backend, kind, *holders)
+    add_subzone(backend, kind, *record_zones)
     assert await backend.provider.find_zone(NAME) == expected
     assert bool((await backend.provider.read(expected, frozenset({NAME}))).blockers) == is_reported
 
 
 @pytest.mark.parametrize(
-    ("public", "private", "expected"),
+    ("public_ip", "private_ip", "expected"),
     [
         ("192.0.2.1", "10.0.0.1", ZONE),
-        ("198.51.100.1", "192.0.2.2", EU),
+        ("198.51.100.1", "192.0.2.2", EU_ZONE),
         ("192.0.2.1", "192.0.2.2", None),
         ("198.51.100.1", "10.0.0.1", None),
     ],
 )
 async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neither(
-    backend: Route53Harness, public: str, private: str, expected: str | None
+    backend: Route53Harness, public_ip: str, private_ip: str, expected: str | None
 ) -> None:
-    ids = nested(backend, "private")
-    add(backend, ids[ZONE], NAME, value=public)
-    add(backend, ids[EU], NAME, value=private)
+    ids = add_subzone(backend, "private")
+    add(backend, ids[ZONE], NAME, value=public_ip)
+    add(backend, ids[EU_ZONE], NAME, value=private_ip)
     backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")])
     if expected is None:
-        with pytest.raises(ProviderRefusal, match=rf"{ids[EU]}, private.*route53-zones"):
+        with pytest.raises(ProviderRefusal, match=rf"{ids[EU_ZONE]}, private.*route53-zones"):
             await backend.provider.find_zone(NAME)
         backend.restart({ZONE: ids[ZONE]})
     zone = await backend.provider.find_zone(NAME)
     assert zone == (expected or ZONE)
-    assert (await backend.provider.caveat(zone) is not None) == (zone == EU)
+    assert (await backend.provider.caveat(zone) is not None) == (zone == EU_ZONE)
 
 
 async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
     backend: Route53Harness,
 ) -> None:
-    add(backend, nested(backend, "private", ZONE)[EU], NAME, value="10.0.0.1")
+    add(backend, add_subzone(backend, "private", ZONE)[EU_ZONE], NAME, value="10.0.0.1")
     backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80")])
-    await backend.provider.read(EU, frozenset({NAME}))
-    assert await backend.provider.find_zone(NAME) == EU
+    await backend.provider.read(EU_ZONE, frozenset({NAME}))
+    assert await backend.provider.find_zone(NAME) == EU_ZONE
 
 
 async def test_large_zone_is_searched_by_name(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dnslb.providers.route53.zones.SMALL_ZONE_MAX", 0)
-    nested(backend, "private", ZONE)
+    add_subzone(backend, "private", ZONE)
     assert await backend.provider.find_zone(NAME) == ZONE
     assert all("name" in call.query for call in backend.aws.calls if call.path.endswith("rrset"))
 
 
 async def test_configured_zone_wins_over_the_zone_with_the_records(backend: Route53Harness) -> None:
-    backend.restart(nested(backend, "private", ZONE))
-    assert await backend.provider.find_zone(NAME) == EU
+    backend.restart(add_subzone(backend, "private", ZONE))
+    assert await backend.provider.find_zone(NAME) == EU_ZONE
 
 
 async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
     backend: Route53Harness,
 ) -> None:
-    nested(backend, "undelegated", ZONE, EU)
-    reading = await backend.provider.read(EU, frozenset({NAME}))
-    assert f"{EU} is not delegated" in reading.blockers[KEY].cause
-    assert await backend.provider.find_zone(NAME) == EU
+    add_subzone(backend, "undelegated", ZONE, EU_ZONE)
+    reading = await backend.provider.read(EU_ZONE, frozenset({NAME}))
+    assert f"{EU_ZONE} is not delegated" in reading.blockers[KEY].cause
+    assert await backend.provider.find_zone(NAME) == EU_ZONE
 
 
-@pytest.mark.parametrize(("owner_id", "expected"), [(TOKEN.owner_id, EU), ("other", ZONE)])
+@pytest.mark.parametrize(("owner_id", "expected"), [(TOKEN.owner_id, EU_ZONE), ("other", ZONE)])
 async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
     backend: Route53Harness, owner_id: str, expected: str
 ) -> None:
-    ids = nested(backend, "undelegated", ZONE, EU)
-    text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU, (NAME,))
-    add(backend, ids[EU], f"_dnslb.{EU}", "TXT", f'"{text}"')
+    ids = add_subzone(backend, "undelegated", ZONE, EU_ZONE)
+    text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU_ZONE, (NAME,))
+    add(backend, ids[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
     assert await backend.provider.find_zone(NAME) == expected
 
 
 async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_denied(
     backend: Route53Harness,
 ) -> None:
-    nested(backend, "private", ZONE)
-    denied = error(403, "AccessDenied", "not authorized")
-    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", denied, float("inf")))
+    add_subzone(backend, "private", ZONE)
+    access_denied = error(403, "AccessDenied", "not authorized")
+    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", access_denied, float("inf")))
     with pytest.raises(ProviderRefusal):
         await backend.provider.fence.take(ZONE, TOKEN, Takeover(names=(NAME,)))
     assert await backend.provider.find_zone(NAME) == ZONE
@@ -140,18 +144,18 @@ async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_deni
 async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation(
     backend: Route53Harness,
 ) -> None:
-    nested(backend, "delegated")
-    denied = error(403, "AccessDenied", "not authorized")
-    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", denied, float("inf")))
-    assert await backend.provider.find_zone(NAME) == EU
-    assert (await backend.provider.read(EU, frozenset({NAME}))).blockers == {}
+    add_subzone(backend, "delegated")
+    access_denied = error(403, "AccessDenied", "not authorized")
+    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", access_denied, float("inf")))
+    assert await backend.provider.find_zone(NAME) == EU_ZONE
+    assert (await backend.provider.read(EU_ZONE, frozenset({NAME}))).blockers == {}
 
 
 async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
     backend: Route53Harness,
 ) -> None:
-    private = backend.aws.add_zone(ZONE, private=True)
-    add(backend, private, f"internal.{ZONE}")
+    private_zone_id = backend.aws.add_zone(ZONE, private=True)
+    add(backend, private_zone_id, f"internal.{ZONE}")
     backend.aws.put(MARKER, "TXT", 0, ())
     assert await backend.provider.find_zone(WWW) == ZONE
     assert (await backend.api.hosted_zone(ZONE)).id == backend.zone_id
@@ -170,8 +174,8 @@ async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_
 async def test_stale_zone_id_affects_only_its_own_zone(backend: Route53Harness) -> None:
     backend.restart({"example.net": "ZGONE", "org": "ZGONE", ZONE: backend.zone_id})
     assert await backend.provider.find_zone(WWW) == ZONE
-    left = rrset(WWW, "192.0.2.1")
-    await write(backend.provider, {left.key: left}, NAMES)
+    new_rrset = rrset(WWW, "192.0.2.1")
+    await write(backend.provider, {new_rrset.key: new_rrset}, NAMES)
     assert backend.aws.rrsets()[WWW, "A"][1] == ["192.0.2.1"]
     with pytest.raises(ProviderRefusal, match="route53-zones"):
         await backend.provider.find_zone("www.example.net")

@@ -35,7 +35,7 @@ MARKER = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
 SECRET = "geheim-und-lang-genug"
 WWW = RRsetKey("www.example.org", "A")
 API = RRsetKey("api.example.org", "A")
-NEW = RRsetKey("new.example.org", "A")
+NEW_KEY = RRsetKey("new.example.org", "A")
 
 
 def content() -> Zone:
@@ -52,8 +52,8 @@ def rrset(key: RRsetKey, *values: str, ttl: int = 60) -> RRset:
     return RRset(key, ttl, values)
 
 
-BEFORE = rrset(WWW, "192.0.2.1", "192.0.2.2")
-AFTER = rrset(WWW, "192.0.2.1")
+OLD_RRSET = rrset(WWW, "192.0.2.1", "192.0.2.2")
+NEW_RRSET = rrset(WWW, "192.0.2.1")
 
 
 class OctodnsHarness:
@@ -64,10 +64,12 @@ class OctodnsHarness:
         self.path.write_text(json.dumps(content() if zone is None else zone))
         self.settings = {"path": str(self.path), **settings}
 
-    def provider(self, *, accepted: WriteBehaviour = "zone", **more: Any) -> OctodnsProvider:
-        return OctodnsProvider(NAME, self.settings, TOKEN.owner_id, accepted=accepted, **more)
+    def provider(self, *, accepted: WriteBehaviour = "zone", **options: Any) -> OctodnsProvider:
+        return OctodnsProvider(NAME, self.settings, TOKEN.owner_id, accepted=accepted, **options)
 
-    def local(self, *, ownership: bool = True, **hooks: Callable[[], object]) -> ServiceProvider:
+    def in_process_provider(
+        self, *, ownership: bool = True, **hooks: Callable[[], object]
+    ) -> ServiceProvider:
         """A provider whose class runs in this process. ``hooks``: see `LocalJob`."""
         return ServiceProvider(
             LocalService(ProviderClass(NAME, self.settings, "zone", ownership), hooks),
@@ -76,35 +78,37 @@ class OctodnsHarness:
             ownership=ownership,
         )
 
-    def look(self, *names: str, zone: str = ZONE) -> ZoneSnapshot:
-        return trio.run(self.local().read_snapshot, zone, names)
+    def read_snapshot(self, *names: str, zone: str = ZONE) -> ZoneSnapshot:
+        return trio.run(self.in_process_provider().read_snapshot, zone, names)
 
     def write(
         self,
         *changes: tuple[RRset | None, RRset | None],
         ownership: bool = True,
-        before_look: Callable[[], object] = lambda: None,
+        before_read: Callable[[], object] = lambda: None,
         **hooks: Callable[[], object],
     ) -> WriteReceipt:
-        """Write a change. ``before_look`` is called after the write was prepared."""
-        wanted = plan(*(change(before, after) for before, after in changes))
+        """Write a change. ``before_read`` is called after the write was prepared."""
+        zone_plan = plan(*(change(before, after) for before, after in changes))
 
         async def write() -> WriteReceipt:
-            prepared = await self.local(ownership=ownership, **hooks).prepare(wanted, TOKEN)
-            before_look()
-            return await prepared.send()
+            prepared_write = await self.in_process_provider(ownership=ownership, **hooks).prepare(
+                zone_plan, TOKEN
+            )
+            before_read()
+            return await prepared_write.send()
 
         return trio.run(write)
 
     def fence(self, do: Callable[[ServiceFence], Any]) -> Any:
         """Run the operation ``do`` on the fence."""
-        fence = self.local().fence
+        fence = self.in_process_provider().fence
         assert fence is not None
 
-        async def ask() -> Any:
+        async def run_operation() -> Any:
             return await do(fence)
 
-        return trio.run(ask)
+        return trio.run(run_operation)
 
     def change(self, name: str, rtype: str, rrset: list[Any] | None) -> None:
         change_zone(self.path, name, rtype, rrset)
@@ -125,7 +129,7 @@ class LocalJob:
     def __init__(
         self, provider: ProviderClass, *, before_write: Callable[[], object] = lambda: None
     ) -> None:
-        self._pass = TaskExecutor(provider)
+        self._executor = TaskExecutor(provider)
         self._before_write = before_write
 
     async def run_task(
@@ -133,15 +137,15 @@ class LocalJob:
     ) -> TaskResult:
         if isinstance(task, worker_protocol.ApplyPlanTask):
             self._before_write()
-        scrub = SecretScrubber((), {})
+        scrubber = SecretScrubber((), {})
         try:
-            answer = self._pass.run(task)
+            result = self._executor.run(task)
         except ProviderClassError as error:
-            raise to_error(error.failed, scrub) from error
+            raise to_error(error.failure, scrubber) from error
         except DnslbError as error:
-            raise to_error(failure_from_error(error), scrub) from error
-        assert isinstance(answer, expected)
-        return answer
+            raise to_error(failure_from_error(error), scrubber) from error
+        assert isinstance(result, expected)
+        return result
 
     async def aclose(self) -> None:
         """Do nothing, because there is no process."""
@@ -154,11 +158,11 @@ class LocalService(OctodnsService):
         self._hooks = hooks
 
     async def _list_from_worker(self) -> frozenset[str]:
-        answer = await LocalJob(self._provider).run_task(
+        result = await LocalJob(self._provider).run_task(
             worker_protocol.ListZonesTask(), worker_protocol.ListZonesResult
         )
-        assert isinstance(answer, worker_protocol.ListZonesResult)
-        return answer.zones
+        assert isinstance(result, worker_protocol.ListZonesResult)
+        return result.zones
 
     def session(self, purpose: str = "") -> OctodnsSession:
         job: Any = LocalJob(self._provider, **self._hooks)
@@ -166,7 +170,7 @@ class LocalService(OctodnsService):
 
 
 def change(before: RRset | None, after: RRset | None) -> Change:
-    key = (before or after or AFTER).key
+    key = (before or after or NEW_RRSET).key
     return Change(key, before, after, "a test", "health", "a test empties it")
 
 
@@ -174,18 +178,18 @@ def plan(*changes: Change) -> Plan:
     return Plan(ZONE, changes, TOKEN.term)
 
 
-PLAN = plan(change(BEFORE, AFTER))
+PLAN = plan(change(OLD_RRSET, NEW_RRSET))
 EDIT = RRsetEdit(
     WWW,
-    tuple(ServiceRecord(WWW.name, "A", BEFORE.ttl, value) for value in BEFORE.values),
-    AFTER.ttl,
-    AFTER.values,
+    tuple(ServiceRecord(WWW.name, "A", OLD_RRSET.ttl, value) for value in OLD_RRSET.values),
+    NEW_RRSET.ttl,
+    NEW_RRSET.values,
 )
 
 
 @contextlib.asynccontextmanager
-async def prepared(bridge: OctodnsHarness) -> AsyncIterator[PreparedWrite]:
-    write = await bridge.provider(secrets=[SECRET]).prepare(PLAN, TOKEN)
+async def prepared_write(harness: OctodnsHarness) -> AsyncIterator[PreparedWrite]:
+    write = await harness.provider(secrets=[SECRET]).prepare(PLAN, TOKEN)
     try:
         yield write
     finally:
@@ -198,5 +202,5 @@ def worker_of(write: Any) -> Worker:
     return worker
 
 
-def has_ended(process: trio.Process) -> bool:
+def has_exited(process: trio.Process) -> bool:
     return process.returncode is not None and not Path(f"/proc/{process.pid}").exists()

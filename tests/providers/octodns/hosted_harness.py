@@ -36,7 +36,7 @@ from tests.providers.octodns.harness import LocalService
 
 A = TypeVar("A", bound=HostedApi)
 MARKER = f"_dnslb.{ZONE}"
-CLASSES: dict[type[HostedApi], str] = {
+PROVIDER_CLASSES: dict[type[HostedApi], str] = {
     Cloudflare: "octodns_cloudflare.CloudflareProvider",
     Desec: "octodns_desec.DesecProvider",
     Hetzner: "octodns_hetzner.HetznerProvider",
@@ -45,22 +45,22 @@ CLASSES: dict[type[HostedApi], str] = {
 
 
 class HostedHarness(Generic[A]):
-    """Implements `ProviderHarness` and `FenceHarness`. ``waits``: seconds that the class slept."""
+    """Implements `ProviderHarness` and `FenceHarness`. ``sleeps_s``: seconds that the class slept."""
 
-    def __init__(self, api: A, settings: dict[str, Any], waits: list[float]) -> None:
+    def __init__(self, api: A, settings: dict[str, Any], sleeps_s: list[float]) -> None:
         self.api = api
         self.settings = settings
-        self.waits = waits
+        self.sleeps_s = sleeps_s
         self.restart()
-        for one in RECORDS:
-            api.put(*one.key, one.ttl, one.values)
+        for record_set in RECORDS:
+            api.put(*record_set.key, record_set.ttl, record_set.values)
         api.put(ALIAS, "CNAME", 300, [f"{ALIAS_TARGET}."])
         api.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
         self.mark(TOKEN)
 
     def restart(self, **settings: object) -> None:
         """Start with a provider that remembers nothing, and has these settings in addition."""
-        provider = ProviderClass(CLASSES[type(self.api)], self.settings | settings)
+        provider = ProviderClass(PROVIDER_CLASSES[type(self.api)], self.settings | settings)
         capabilities = Capabilities(write_s_max=1.0)
         self.provider = ServiceProvider(LocalService(provider, {}), TOKEN.owner_id, capabilities)
         assert self.provider.fence is not None
@@ -74,14 +74,17 @@ class HostedHarness(Generic[A]):
 
     async def publish(self, name: str, *addresses: str, ttl: int = 60) -> None:
         """Make ``addresses`` the only ones at ``name``, in one write."""
-        present = (await self.read()).rrsets
-        wanted: dict[RRsetKey, RRset | None] = {}
+        current_rrsets = (await self.read()).rrsets
+        desired_rrsets: dict[RRsetKey, RRset | None] = {}
         for rtype in ("A", "AAAA"):
-            values = [one for one in addresses if (":" in one) == (rtype == "AAAA")]
-            key, after = RRsetKey(name, rtype), rrset(name, *values, ttl=ttl) if values else None
-            if after != present.get(key):
-                wanted[key] = after
-        await write(self.provider, wanted, NAMES)
+            values = [address for address in addresses if (":" in address) == (rtype == "AAAA")]
+            key, new_rrset = (
+                RRsetKey(name, rtype),
+                rrset(name, *values, ttl=ttl) if values else None,
+            )
+            if new_rrset != current_rrsets.get(key):
+                desired_rrsets[key] = new_rrset
+        await write(self.provider, desired_rrsets, NAMES)
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
@@ -93,7 +96,9 @@ class HostedHarness(Generic[A]):
         self.api.faults.append(Fault("GET", "", Reply(500, "broken"), float("inf")))
 
     async def foreign(self) -> object:
-        return {key: one for key, one in self.api.rrsets().items() if key[0] not in NAMES}
+        return {
+            key: record_set for key, record_set in self.api.rrsets().items() if key[0] not in NAMES
+        }
 
 
 Host = Callable[[A], HostedHarness[A]]
@@ -102,24 +107,26 @@ Host = Callable[[A], HostedHarness[A]]
 @pytest.fixture
 def host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
     """Serve a double, and point its class at it."""
-    waits: list[float] = []
+    sleeps_s: list[float] = []
     for name in [name for name in os.environ if "proxy" in name.lower() or "AWS_" in name]:
         monkeypatch.delenv(name)
-    monkeypatch.setattr("time.sleep", waits.append)
+    monkeypatch.setattr("time.sleep", sleeps_s.append)
     with ExitStack() as stack:
 
         def start(api: A) -> HostedHarness[A]:
             stack.enter_context(api.serving())
-            return HostedHarness(api, _point_at(api, monkeypatch, waits), waits)
+            return HostedHarness(api, _redirect_provider_to(api, monkeypatch, sleeps_s), sleeps_s)
 
         yield start
 
 
-def _point_at(api: HostedApi, patch: pytest.MonkeyPatch, waits: list[float]) -> dict[str, Any]:
+def _redirect_provider_to(
+    api: HostedApi, patch: pytest.MonkeyPatch, sleeps_s: list[float]
+) -> dict[str, Any]:
     """Return the settings of the class. Only Cloudflare's has one for the URL."""
     match api:
         case Cloudflare():
-            patch.setattr("octodns_cloudflare.sleep", waits.append)
+            patch.setattr("octodns_cloudflare.sleep", sleeps_s.append)
             return {"token": SECRET, "api_url": api.url}
         case Desec():
             # The class uses it; pytest restores the filters after each test.

@@ -25,10 +25,10 @@ from dnslb.providers.octodns.worker_protocol import (
     PlanEditsTask,
     Task,
 )
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.octodns.harness import (
-    BEFORE,
     EDIT,
+    OLD_RRSET,
     PLAN,
     SECRET,
     TOKEN,
@@ -36,8 +36,8 @@ from tests.providers.octodns.harness import (
     ZONE,
     OctodnsHarness,
     content,
-    has_ended,
-    prepared,
+    has_exited,
+    prepared_write,
     worker_of,
 )
 
@@ -46,17 +46,17 @@ NAMES = frozenset({WWW.name})
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:
-    for _ in range(int(PATIENCE_S / 0.01)):
+    for _ in range(int(WAIT_TIMEOUT_S / 0.01)):
         if condition():
             return
         await trio.sleep(0.01)
     pytest.fail("it did not happen")
 
 
-async def failure_of_reading(bridge: OctodnsHarness) -> str:
-    with pytest.raises(ProviderTemporary) as raised:
-        await bridge.provider(secrets=[SECRET]).read(ZONE, NAMES)
-    return str(raised.value)
+async def read_error_message(harness: OctodnsHarness) -> str:
+    with pytest.raises(ProviderTemporary) as exc_info:
+        await harness.provider(secrets=[SECRET]).read(ZONE, NAMES)
+    return str(exc_info.value)
 
 
 # ----------------------------------------------------------------------------- how classes fail
@@ -65,44 +65,44 @@ async def failure_of_reading(bridge: OctodnsHarness) -> str:
 async def test_worker_crash_is_temporary_error_with_redacted_stderr(
     tmp_path: Path,
 ) -> None:
-    said = await failure_of_reading(
+    message = await read_error_message(
         OctodnsHarness(tmp_path, fault="crashes at populate", token=SECRET)
     )
-    assert said == (
+    assert message == (
         "the octoDNS worker exited with code 7 without responding while reading example.org "
         "(stderr: dying with ***)"
     )
 
 
 async def test_exception_is_reported_with_secrets_redacted(tmp_path: Path) -> None:
-    said = await failure_of_reading(
+    message = await read_error_message(
         OctodnsHarness(tmp_path, fault="raises at populate", token=SECRET)
     )
-    assert said == (
+    assert message == (
         "tests.doubles.octodns_shelf.Shelf could not read example.org: RuntimeError: no luck with "
         "*** today"
     )
 
 
 async def test_excessive_worker_output_is_truncated_without_leaking_secrets(tmp_path: Path) -> None:
-    said = await failure_of_reading(
+    message = await read_error_message(
         OctodnsHarness(tmp_path, fault="shouts at populate", token=SECRET)
     )
-    assert "code 8" in said
-    assert re.fullmatch(r".* without responding .* \(stderr: [*]{200,300}[.]*\)", said)
+    assert "code 8" in message
+    assert re.fullmatch(r".* without responding .* \(stderr: [*]{200,300}[.]*\)", message)
 
 
 async def test_invalid_worker_response_is_an_error(tmp_path: Path) -> None:
-    said = await failure_of_reading(OctodnsHarness(tmp_path, fault="babbles at populate"))
-    assert "sent an invalid response" in said
+    message = await read_error_message(OctodnsHarness(tmp_path, fault="babbles at populate"))
+    assert "sent an invalid response" in message
 
 
 async def test_oversized_worker_response_is_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker_pool, "LINE_BYTES_MAX", 1_000_000)
-    said = await failure_of_reading(OctodnsHarness(tmp_path, fault="never ends at populate"))
-    assert "exceeds the size limit" in said
+    message = await read_error_message(OctodnsHarness(tmp_path, fault="never ends at populate"))
+    assert "exceeds the size limit" in message
 
 
 async def test_output_printed_by_provider_class_does_not_corrupt_the_response(
@@ -111,19 +111,19 @@ async def test_output_printed_by_provider_class_does_not_corrupt_the_response(
     reading = (
         await OctodnsHarness(tmp_path, fault="prints at populate").provider().read(ZONE, NAMES)
     )
-    assert reading.rrsets == {WWW: BEFORE}
+    assert reading.rrsets == {WWW: OLD_RRSET}
 
 
 async def test_hanging_read_is_killed_after_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(provider, "READ_S_MAX", 0.5)
-    said = await failure_of_reading(OctodnsHarness(tmp_path, fault="hangs at populate"))
-    assert "timed out after 0.5 s and was killed" in said
+    message = await read_error_message(OctodnsHarness(tmp_path, fault="hangs at populate"))
+    assert "timed out after 0.5 s and was killed" in message
 
 
 @pytest.mark.parametrize(
-    ("fault", "words"),
+    ("fault", "message"),
     [
         ("crashes at apply", "exited with code 7"),
         ("is killed at apply", "was killed by signal 9"),
@@ -132,20 +132,20 @@ async def test_hanging_read_is_killed_after_timeout(
     ],
 )
 async def test_failure_during_write_has_unknown_outcome(
-    tmp_path: Path, fault: str, words: str
+    tmp_path: Path, fault: str, message: str
 ) -> None:
-    async with prepared(OctodnsHarness(tmp_path, fault=fault, token=SECRET)) as write:
-        with pytest.raises(OutcomeUnknown) as raised:
+    async with prepared_write(OctodnsHarness(tmp_path, fault=fault, token=SECRET)) as write:
+        with pytest.raises(OutcomeUnknown) as exc_info:
             await write.send()
-    assert words in str(raised.value)
-    assert SECRET not in str(raised.value)
+    assert message in str(exc_info.value)
+    assert SECRET not in str(exc_info.value)
 
 
 async def test_zone_that_suddenly_reads_as_empty_is_a_temporary_error(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    provider = bridge.provider()
+    harness = OctodnsHarness(tmp_path)
+    provider = harness.provider()
     await provider.read(ZONE, NAMES)
-    bridge.path.write_text("{}")
+    harness.path.write_text("{}")
     with pytest.raises(ProviderTemporary, match="does not trust this response"):
         await provider.read(ZONE, NAMES)
 
@@ -157,87 +157,87 @@ async def test_a_write_that_hangs_is_killed_when_it_is_cancelled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker_pool, "CANCEL_GRACE_S", 0.05)
-    bridge = OctodnsHarness(tmp_path, fault="hangs at apply")
-    async with prepared(bridge) as write, trio.open_nursery() as nursery:
+    harness = OctodnsHarness(tmp_path, fault="hangs at apply")
+    async with prepared_write(harness) as write, trio.open_nursery() as nursery:
         worker = worker_of(write)
         nursery.start_soon(write.send)
-        await wait_until(lambda: "apply www.example.org." in bridge.calls)
+        await wait_until(lambda: "apply www.example.org." in harness.calls)
         nursery.cancel_scope.cancel()
-    assert has_ended(worker._process)
-    assert bridge.zone == content()
+    assert has_exited(worker._process)
+    assert harness.zone == content()
 
 
 async def test_cancelled_write_in_progress_may_finish_within_the_grace_period(
     tmp_path: Path,
 ) -> None:
-    bridge = OctodnsHarness(tmp_path, fault="waits at apply")
-    async with prepared(bridge) as write, trio.open_nursery() as nursery:
+    harness = OctodnsHarness(tmp_path, fault="waits at apply")
+    async with prepared_write(harness) as write, trio.open_nursery() as nursery:
         worker = worker_of(write)
         nursery.start_soon(write.send)
-        await wait_until(lambda: "apply www.example.org." in bridge.calls)
+        await wait_until(lambda: "apply www.example.org." in harness.calls)
         nursery.cancel_scope.cancel()
-        bridge.path.with_suffix(".go").touch()
-    assert has_ended(worker._process)
-    assert bridge.zone["www"]["A"] == [60, ["192.0.2.1"]]
+        harness.path.with_suffix(".go").touch()
+    assert has_exited(worker._process)
+    assert harness.zone["www"]["A"] == [60, ["192.0.2.1"]]
 
 
 async def test_nothing_is_written_when_lease_is_lost_before_commit(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    async with prepared(bridge) as write:
+    harness = OctodnsHarness(tmp_path)
+    async with prepared_write(harness) as write:
         worker = worker_of(write)
         with trio.CancelScope() as scope:
-            await worker.run_task(PlanEditsTask((EDIT,)), PlanEditsResult, PATIENCE_S, "Trying")
+            await worker.run_task(PlanEditsTask((EDIT,)), PlanEditsResult, WAIT_TIMEOUT_S, "Trying")
             scope.cancel()
             await worker.run_task(
-                ApplyPlanTask(), ApplyPlanResult, PATIENCE_S, "Trying", writes=True
+                ApplyPlanTask(), ApplyPlanResult, WAIT_TIMEOUT_S, "Trying", writes=True
             )
         assert scope.cancelled_caught
-    assert has_ended(worker._process)
-    assert not [call for call in bridge.calls if call.startswith("apply")]
+    assert has_exited(worker._process)
+    assert not [call for call in harness.calls if call.startswith("apply")]
 
 
 async def test_nothing_is_written_when_host_was_suspended_before_commit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bridge, clock = OctodnsHarness(tmp_path), FakeClock()
-    ask = Worker.run_task
+    harness, clock = OctodnsHarness(tmp_path), FakeClock()
+    real_run_task = Worker.run_task
 
-    async def sleep_in_between(self: Worker, task: Task, *more: Any, **words: Any) -> Any:
-        answer = await ask(self, task, *more, **words)
+    async def run_then_suspend(self: Worker, task: Task, *args: Any, **kwargs: Any) -> Any:
+        result = await real_run_task(self, task, *args, **kwargs)
         if isinstance(task, PlanEditsTask):
             clock.suspend(30)
-        return answer
+        return result
 
-    monkeypatch.setattr(Worker, "run_task", sleep_in_between)
-    write = await bridge.provider(clock=clock).prepare(PLAN, TOKEN)
+    monkeypatch.setattr(Worker, "run_task", run_then_suspend)
+    write = await harness.provider(clock=clock).prepare(PLAN, TOKEN)
     with pytest.raises(ProviderTemporary, match="was suspended"):
         await write.send()
     await write.aclose()
-    assert bridge.zone == content()
+    assert harness.zone == content()
 
 
 async def test_closing_an_unsent_write_stops_its_worker(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    async with prepared(bridge) as write:
+    harness = OctodnsHarness(tmp_path)
+    async with prepared_write(harness) as write:
         worker = worker_of(write)
         await write.aclose()
-        assert has_ended(worker._process)
-    assert bridge.calls == ["populate"]
+        assert has_exited(worker._process)
+    assert harness.calls == ["populate"]
 
 
 async def test_conflict_during_prepare_stops_the_worker(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    bridge.change("www", "A", [60, ["192.0.2.2"]])
-    closed: list[Worker] = []
+    harness = OctodnsHarness(tmp_path)
+    harness.change("www", "A", [60, ["192.0.2.2"]])
+    closed_workers: list[Worker] = []
     aclose = Worker.aclose
 
     async def close(self: Worker) -> None:
-        closed.append(self)
+        closed_workers.append(self)
         await aclose(self)
 
     monkeypatch.setattr(Worker, "aclose", close)
     with pytest.raises(ProviderConflict):
-        await bridge.provider().prepare(PLAN, TOKEN)
-    assert [has_ended(worker._process) for worker in closed] == [True]
+        await harness.provider().prepare(PLAN, TOKEN)
+    assert [has_exited(worker._process) for worker in closed_workers] == [True]

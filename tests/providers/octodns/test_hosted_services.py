@@ -11,22 +11,30 @@ from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_defaults
 from dnslb.providers.octodns.class_loader import load_class
-from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, rrset
+from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_plan, rrset
 from tests.doubles.hosted import cloudflare, hetzner, route53
 from tests.doubles.hosted.api import Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
 from tests.doubles.hosted.route53 import Route53
-from tests.providers.octodns.hosted_harness import CLASSES, MARKER, Host, HostedHarness, host
+from tests.providers.octodns.hosted_harness import (
+    MARKER,
+    PROVIDER_CLASSES,
+    Host,
+    HostedHarness,
+    host,
+)
 
 __all__ = ["host"]
-ONE, TWO, THREE, SIX = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
+IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NEXT_TERM = TOKEN._replace(term=2)
-each_service = pytest.mark.parametrize("double", CLASSES, ids=lambda double: double.__name__)
+each_service = pytest.mark.parametrize(
+    "double", PROVIDER_CLASSES, ids=lambda double: double.__name__
+)
 
 
-def empty(api: HostedApi, *names: str) -> None:
+def remove_records(api: HostedApi, *names: str) -> None:
     """Remove the records at ``names``, or all."""
     for name, rtype in api.rrsets():
         if name in names or not names:
@@ -39,7 +47,7 @@ def empty(api: HostedApi, *names: str) -> None:
 @each_service
 async def test_zone_without_records_works(host: Host[Any], double: type[HostedApi]) -> None:
     backend = host(double())
-    empty(backend.api)
+    remove_records(backend.api)
     assert (await backend.read()).rrsets == {}
     await backend.fence.take(ZONE, TOKEN)
     assert list(backend.api.rrsets()) == [(MARKER, "TXT")]
@@ -63,7 +71,7 @@ async def test_name_is_never_empty_while_it_moves_to_ipv6(
     host: Host[Any], double: type[HostedApi]
 ) -> None:
     backend = host(double())
-    await backend.publish(API, SIX)
+    await backend.publish(API, IPV6)
     assert [key for key in backend.api.rrsets() if key[0] == API] == [(API, "AAAA")]
     assert all((API, "A") in zone or (API, "AAAA") in zone for zone in backend.api.history)
 
@@ -74,39 +82,39 @@ async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
 ) -> None:
     backend = host(double())
     backend.api.faults.append(Fault("GET", "", Reply(502, "bad gateway")))
-    await backend.publish(WWW, TWO)
-    assert backend.api.rrsets()[WWW, "A"] == (60, [TWO])
-    assert 0 < sum(backend.waits) <= 1
+    await backend.publish(WWW, IP_2)
+    assert backend.api.rrsets()[WWW, "A"] == (60, [IP_2])
+    assert 0 < sum(backend.sleeps_s) <= 1
 
 
 @each_service
 async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[HostedApi]) -> None:
     backend = host(double())
     await backend.fence.read(ZONE)
-    one_listing = len(backend.api.calls)
+    calls_per_listing = len(backend.api.calls)
     await backend.read()
-    assert len(backend.api.calls) == 2 * one_listing
+    assert len(backend.api.calls) == 2 * calls_per_listing
 
 
 @each_service
 async def test_apply_disabled_blocks_all_names(host: Host[Any], double: type[HostedApi]) -> None:
     backend = host(double())
     backend.restart(apply_disabled=True)
-    assert "apply_disabled" in (await backend.read()).blockers[RRsetKey(NEW, "A")].cause
+    assert "apply_disabled" in (await backend.read()).blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match="apply_disabled"):
-        await backend.publish(WWW, TWO)
+        await backend.publish(WWW, IP_2)
     assert backend.api.writes == []
 
 
 # ------------------------------------------------------------------------------ empty listings
 
 
-@pytest.mark.parametrize("adapted", [True, False], ids=["with adapter", "general rule"])
+@pytest.mark.parametrize("uses_adapter", [True, False], ids=["with adapter", "general rule"])
 @pytest.mark.parametrize("failures", [2, float("inf")])
 async def test_failed_listing_does_not_overwrite_a_foreign_marker(
-    host: Host[Hetzner], monkeypatch: pytest.MonkeyPatch, adapted: bool, failures: float
+    host: Host[Hetzner], monkeypatch: pytest.MonkeyPatch, uses_adapter: bool, failures: float
 ) -> None:
-    if not adapted:
+    if not uses_adapter:
         monkeypatch.setattr("dnslb.providers.octodns.adapters.selection._ADAPTERS", {})
     backend = host(Hetzner())
     backend.mark(FencingToken("others", 1, 1, "abc"))
@@ -131,95 +139,97 @@ async def test_empty_listing_is_confirmed_by_a_second_one(host: Host[Hetzner]) -
 def cf(host: Host[Cloudflare]) -> HostedHarness[Cloudflare]:
     """Cloudflare without records at WWW."""
     backend = host(Cloudflare())
-    empty(backend.api, WWW)
+    remove_records(backend.api, WWW)
     return backend
 
 
 async def test_cloudflare_records_keep_their_own_attributes(cf: HostedHarness[Cloudflare]) -> None:
-    cf.api.add(WWW, ONE, ttl=60, comment="first", settings={"ipv4_only": True})
-    cf.api.add(WWW, TWO, ttl=60, comment="second", tags=["site:b"])
+    cf.api.add(WWW, IP_1, ttl=60, comment="first", settings={"ipv4_only": True})
+    cf.api.add(WWW, IP_2, ttl=60, comment="second", tags=["site:b"])
     fields = ("ttl", "comment", "tags", "settings")
-    before = cf.api.at(WWW, *fields)
-    await cf.publish(WWW, TWO)
-    assert cf.api.at(WWW, *fields) == {TWO: before[TWO]}
+    records_before = cf.api.fields_at(WWW, *fields)
+    await cf.publish(WWW, IP_2)
+    assert cf.api.fields_at(WWW, *fields) == {IP_2: records_before[IP_2]}
     assert [call.method for call in cf.api.writes] == ["DELETE"]
-    await cf.publish(WWW, ONE)
-    assert cf.api.at(WWW, *fields) == {ONE: before[ONE]}
-    await cf.publish(WWW, ONE, TWO, THREE)
-    assert cf.api.at(WWW, *fields) == {**before, THREE: (60, None, [], {})}
+    await cf.publish(WWW, IP_1)
+    assert cf.api.fields_at(WWW, *fields) == {IP_1: records_before[IP_1]}
+    await cf.publish(WWW, IP_1, IP_2, IP_3)
+    assert cf.api.fields_at(WWW, *fields) == {**records_before, IP_3: (60, None, [], {})}
 
 
 async def test_cloudflare_standby_inherits_the_attributes(cf: HostedHarness[Cloudflare]) -> None:
-    cf.api.add(WWW, ONE, ttl=60, comment="web")
-    await cf.publish(WWW, TWO)
-    assert cf.api.at(WWW, "comment") == {TWO: ("web",)}
+    cf.api.add(WWW, IP_1, ttl=60, comment="web")
+    await cf.publish(WWW, IP_2)
+    assert cf.api.fields_at(WWW, "comment") == {IP_2: ("web",)}
 
 
-@pytest.mark.parametrize("standby", [(TWO,), (SIX,), (TWO, THREE, SIX)])
+@pytest.mark.parametrize("standby", [(IP_2,), (IPV6,), (IP_2, IP_3, IPV6)])
 async def test_proxied_name_stays_proxied_across_restarts(
     cf: HostedHarness[Cloudflare], standby: tuple[str, ...]
 ) -> None:
-    cf.api.add(WWW, ONE, proxied=True)
-    for addresses in (standby, (ONE,)):
+    cf.api.add(WWW, IP_1, proxied=True)
+    for addresses in (standby, (IP_1,)):
         cf.restart()
         await cf.publish(WWW, *addresses)
-        assert cf.api.at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
+        assert cf.api.fields_at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
         assert (await cf.read()).proxied == {WWW}
 
 
 async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(
     cf: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, ONE, proxied=True)
-    cf.api.add(WWW, SIX, ttl=60)
-    await cf.publish(WWW, SIX)
-    assert cf.api.at(WWW, "proxied") == {SIX: (True,)}
+    cf.api.add(WWW, IP_1, proxied=True)
+    cf.api.add(WWW, IPV6, ttl=60)
+    await cf.publish(WWW, IPV6)
+    assert cf.api.fields_at(WWW, "proxied") == {IPV6: (True,)}
     assert [call.method for call in cf.api.writes] == ["PATCH", "DELETE"]
 
 
 async def test_proxied_name_that_others_deleted_is_restored_proxied(
     cf: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, ONE, proxied=True)
+    cf.api.add(WWW, IP_1, proxied=True)
     await cf.read()
-    empty(cf.api, WWW)
-    await cf.publish(WWW, ONE)
-    assert cf.api.at(WWW, "proxied") == {ONE: (True,)}
+    remove_records(cf.api, WWW)
+    await cf.publish(WWW, IP_1)
+    assert cf.api.fields_at(WWW, "proxied") == {IP_1: (True,)}
 
 
 async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
     cf: HostedHarness[Cloudflare],
 ) -> None:
-    restore = Change(RRsetKey(WWW, "A"), None, rrset(WWW, ONE, TWO), "test", "drift", proxied=True)
-    await carry_out(cf.provider, Plan(ZONE, (restore,), TOKEN.term))
-    assert cf.api.at(WWW, "proxied") == {ONE: (True,), TWO: (True,)}
+    restore = Change(
+        RRsetKey(WWW, "A"), None, rrset(WWW, IP_1, IP_2), "test", "drift", proxied=True
+    )
+    await apply_plan(cf.provider, Plan(ZONE, (restore,), TOKEN.term))
+    assert cf.api.fields_at(WWW, "proxied") == {IP_1: (True,), IP_2: (True,)}
     assert [call.method for call in cf.api.writes] == ["POST", "POST"]
 
 
 async def test_last_proxied_record_is_removed_only_by_a_release(
     cf: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, ONE, proxied=True)
+    cf.api.add(WWW, IP_1, proxied=True)
     with pytest.raises(ProviderRefusal, match="and expose the origin server"):
         await cf.publish(WWW)
     key = RRsetKey(WWW, "A")
     release = Change(key, (await cf.read()).rrsets[key], None, "a test", "release", "released")
-    await carry_out(cf.provider, Plan(ZONE, (release,), TOKEN.term))
-    assert cf.api.at(WWW) == {}
+    await apply_plan(cf.provider, Plan(ZONE, (release,), TOKEN.term))
+    assert cf.api.fields_at(WWW) == {}
 
 
-@pytest.mark.parametrize(("ttl", "stored"), [(300, 1), (60, 60), (30, 60)])
+@pytest.mark.parametrize(("ttl", "stored_ttl"), [(300, 1), (60, 60), (30, 60)])
 async def test_auto_ttl_stays_unless_another_is_wanted(
-    cf: HostedHarness[Cloudflare], ttl: int, stored: int
+    cf: HostedHarness[Cloudflare], ttl: int, stored_ttl: int
 ) -> None:
-    cf.api.add(WWW, ONE)
-    cf.api.add(WWW, TWO)
-    await cf.publish(WWW, TWO, THREE, ttl=ttl)
-    assert cf.api.at(WWW, "ttl") == {TWO: (stored,), THREE: (stored,)}
+    cf.api.add(WWW, IP_1)
+    cf.api.add(WWW, IP_2)
+    await cf.publish(WWW, IP_2, IP_3, ttl=ttl)
+    assert cf.api.fields_at(WWW, "ttl") == {IP_2: (stored_ttl,), IP_3: (stored_ttl,)}
 
 
 async def test_page_rule_does_not_block_a_name(cf: HostedHarness[Cloudflare]) -> None:
-    cf.api.add(WWW, ONE, proxied=True)
+    cf.api.add(WWW, IP_1, proxied=True)
     cf.restart(pagerules=True)
     with pytest.raises(ProviderRefusal, match="/pagerules returned HTTP 403"):
         await cf.read()
@@ -227,45 +237,50 @@ async def test_page_rule_does_not_block_a_name(cf: HostedHarness[Cloudflare]) ->
     action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}
     cf.api.page_rules = [{"id": "p", "targets": [target], "actions": [action]}]
     assert (await cf.read()).blockers == {}
-    await cf.publish(WWW, TWO)
-    assert cf.api.at(WWW, "proxied") == {TWO: (True,)}
+    await cf.publish(WWW, IP_2)
+    assert cf.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
 
 
 async def test_foreign_record_that_the_class_cannot_write_blocks_nothing(
     cf: HostedHarness[Cloudflare],
 ) -> None:
     cf.api.add(f"child.{ZONE}", f"1 13 2 {'ab' * 32}", type="DS")
-    await cf.publish(API, ONE)
-    assert list(cf.api.at(API)) == [ONE]
+    await cf.publish(API, IP_1)
+    assert list(cf.api.fields_at(API)) == [IP_1]
 
 
 async def test_rate_limit_is_temporary_and_names_the_wait(cf: HostedHarness[Cloudflare]) -> None:
-    limited = cloudflare.error(429, 971, "Please wait")._replace(headers={"Retry-After": "120"})
-    cf.api.faults.append(Fault("POST", "", limited, float("inf")))
-    with pytest.raises(ProviderTemporary) as raised:
-        await cf.publish(WWW, ONE)
-    assert raised.value.retry_after_s == 120
+    rate_limit_reply = cloudflare.error(429, 971, "Please wait")._replace(
+        headers={"Retry-After": "120"}
+    )
+    cf.api.faults.append(Fault("POST", "", rate_limit_reply, float("inf")))
+    with pytest.raises(ProviderTemporary) as exc_info:
+        await cf.publish(WWW, IP_1)
+    assert exc_info.value.retry_after_s == 120
 
 
 async def test_rejection_is_a_refusal_only_if_nothing_was_written(
     cf: HostedHarness[Cloudflare],
 ) -> None:
-    cf.api.add(WWW, ONE, proxied=True)
+    cf.api.add(WWW, IP_1, proxied=True)
     with pytest.raises(ProviderRefusal, match="not allowed for a proxied record"):
         await cf.publish(WWW, "10.0.0.1")
     with pytest.raises(OutcomeUnknown, match="not allowed for a proxied record"):
-        await cf.publish(WWW, ONE, TWO, "192.168.0.1")
+        await cf.publish(WWW, IP_1, IP_2, "192.168.0.1")
 
 
 def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
-    kind = load_class(CLASSES[Cloudflare])
+    kind = load_class(PROVIDER_CLASSES[Cloudflare])
     settings = with_defaults(kind, {"min_ttl": 30})
     expected = {"min_ttl": 30, "pagerules": False, "retry_period": 1, "records_per_page": 5000}
     assert {key: settings[key] for key in expected} == expected
     assert with_defaults(type("Plain", (kind,), {}), {})["min_ttl"] == 60
     assert with_defaults(type("Own", (kind,), {"__init__": lambda self, name: None}), {}) == {}
-    internal = load_class("octodns_cloudflare.CloudflareInternalProvider")
-    assert internal("test", **with_defaults(internal, {"account_id": "a"})).retry_period == 1
+    internal_class = load_class("octodns_cloudflare.CloudflareInternalProvider")
+    assert (
+        internal_class("test", **with_defaults(internal_class, {"account_id": "a"})).retry_period
+        == 1
+    )
 
 
 async def test_class_without_an_adapted_method_is_refused(
@@ -292,16 +307,16 @@ async def test_routing_policy_blocks_only_its_name(
     host: Host[Route53], name: str, fields: dict[str, str], cause: str
 ) -> None:
     backend = host(Route53())
-    empty(backend.api, name)
-    backend.api.add(name, "A", 60, [ONE], **fields)
-    backend.api.add(name, "A", 60, [THREE], **fields | {"SetIdentifier": "b"})
+    remove_records(backend.api, name)
+    backend.api.add(name, "A", 60, [IP_1], **fields)
+    backend.api.add(name, "A", 60, [IP_3], **fields | {"SetIdentifier": "b"})
     reading = await backend.provider.read(ZONE, frozenset({name, API}))
-    assert reading.rrsets[RRsetKey(name, "A")].values == (ONE, THREE)
+    assert reading.rrsets[RRsetKey(name, "A")].values == (IP_1, IP_3)
     blockers = reading.blockers
     assert {key.name for key in blockers} == {name}
     assert f"uses {cause}" in blockers[RRsetKey(name, "A")].cause
-    await backend.publish(API, TWO)
-    assert backend.api.rrsets()[API, "A"] == (60, [TWO])
+    await backend.publish(API, IP_2)
+    assert backend.api.rrsets()[API, "A"] == (60, [IP_2])
 
 
 @pytest.mark.parametrize(
@@ -313,7 +328,7 @@ async def test_route53_throttling_is_not_a_refusal(
     backend = host(Route53())
     backend.api.faults.append(Fault("POST", "", route53.error(400, code, "no"), float("inf")))
     with pytest.raises(error, match=code):
-        await backend.publish(WWW, TWO)
+        await backend.publish(WWW, IP_2)
 
 
 # --------------------------------------------------------------------------- Hetzner and deSEC
@@ -321,17 +336,17 @@ async def test_route53_throttling_is_not_a_refusal(
 
 async def test_hetzner_records_keep_their_comments(host: Host[Hetzner]) -> None:
     backend = host(Hetzner())
-    records = [{"value": ONE, "comment": "first"}, {"value": TWO, "comment": "second"}]
-    backend.api.sets["www", "A"]["records"] = records
-    await backend.publish(WWW, TWO, ttl=30)
-    assert backend.api.sets["www", "A"]["records"] == records[1:]
-    await backend.publish(WWW, ONE, TWO)
-    assert backend.api.sets["www", "A"]["records"] == records
+    records = [{"value": IP_1, "comment": "first"}, {"value": IP_2, "comment": "second"}]
+    backend.api.record_sets["www", "A"]["records"] = records
+    await backend.publish(WWW, IP_2, ttl=30)
+    assert backend.api.record_sets["www", "A"]["records"] == records[1:]
+    await backend.publish(WWW, IP_1, IP_2)
+    assert backend.api.record_sets["www", "A"]["records"] == records
 
 
 async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[Hetzner]) -> None:
     backend = host(Hetzner())
-    backend.api.sets["www", "A"]["protection"] = {"change": True}
+    backend.api.record_sets["www", "A"]["protection"] = {"change": True}
     blockers = (await backend.read()).blockers
     assert {key.name for key in blockers} == {WWW}
     assert "is protected" in blockers[RRsetKey(WWW, "A")].cause
@@ -342,7 +357,7 @@ async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[
 
 async def test_desec_minimum_ttl_applies_to_marker_and_addresses(host: Host[Desec]) -> None:
     backend = host(Desec(minimum_ttl=3600))
-    await backend.publish(WWW, TWO)
+    await backend.publish(WWW, IP_2)
     await backend.fence.take(ZONE, NEXT_TERM)
-    assert backend.api.rrsets()[WWW, "A"] == (3600, [TWO])
+    assert backend.api.rrsets()[WWW, "A"] == (3600, [IP_2])
     assert backend.api.rrsets()[MARKER, "TXT"][0] == 3600

@@ -10,14 +10,14 @@ from urllib.parse import quote, quote_plus
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.providers.common.redaction import HIDDEN
+from dnslb.providers.common.redaction import REDACTED
 from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 
 SECRET = 'gehe/im\'s "wort"\\+ä'
 
 
 @pytest.mark.parametrize(
-    "written",
+    "encoded_secret",
     [
         SECRET,
         repr(SECRET),
@@ -33,33 +33,35 @@ SECRET = 'gehe/im\'s "wort"\\+ä'
         escape(SECRET),
     ],
 )
-def test_secret_is_hidden_in_every_encoding(written: str) -> None:
-    scrubbed = SecretScrubber([SECRET], {})(f"before {written} after")
-    assert HIDDEN in scrubbed
-    assert "gehe" not in scrubbed
-    assert "wort" not in scrubbed
-    assert scrubbed.startswith("before ")
-    assert scrubbed.endswith(" after")
+def test_secret_is_hidden_in_every_encoding(encoded_secret: str) -> None:
+    scrubbed_text = SecretScrubber([SECRET], {})(f"before {encoded_secret} after")
+    assert REDACTED in scrubbed_text
+    assert "gehe" not in scrubbed_text
+    assert "wort" not in scrubbed_text
+    assert scrubbed_text.startswith("before ")
+    assert scrubbed_text.endswith(" after")
 
 
 @pytest.mark.parametrize("user", ["a", "ab", "abc"])
 def test_a_secret_is_hidden_in_basic_authorization(user: str) -> None:
-    sent = b64encode(f"{user}:geheimes Wort".encode()).decode()
-    scrubbed = SecretScrubber(["geheimes Wort"], {})(f"Authorization: Basic {sent}")
-    shown = scrubbed.partition("Basic ")[2].partition(HIDDEN)
-    assert shown[1] == HIDDEN
-    assert len(shown[0] + shown[2]) <= 9, "only the user, and a piece of a letter"
+    basic_auth = b64encode(f"{user}:geheimes Wort".encode()).decode()
+    scrubbed_text = SecretScrubber(["geheimes Wort"], {})(f"Authorization: Basic {basic_auth}")
+    visible_parts = scrubbed_text.partition("Basic ")[2].partition(REDACTED)
+    assert visible_parts[1] == REDACTED
+    assert len(visible_parts[0] + visible_parts[2]) <= 9, "only the user, and a piece of a letter"
 
 
 def test_numeric_secret_is_hidden() -> None:
     scrub = SecretScrubber([], {"pin": 471147, "timeout": 3600, "on": True})
-    assert scrub("pin 471147, timeout 3600, True") == f"pin {HIDDEN}, timeout 3600, True"
+    assert scrub("pin 471147, timeout 3600, True") == f"pin {REDACTED}, timeout 3600, True"
 
 
 def test_each_line_of_a_multiline_secret_is_hidden() -> None:
     key = "-----BEGIN KEY-----\nc2VjcmV0c2VjcmV0\nbW9yZXNlY3JldHM=\n-----END KEY-----"
-    scrubbed = SecretScrubber([key], {})("bad line 2: c2VjcmV0c2VjcmV0, then 'bW9yZXNlY3JldHM='")
-    assert scrubbed == f"bad line 2: {HIDDEN}, then '{HIDDEN}'"
+    scrubbed_text = SecretScrubber([key], {})(
+        "bad line 2: c2VjcmV0c2VjcmV0, then 'bW9yZXNlY3JldHM='"
+    )
+    assert scrubbed_text == f"bad line 2: {REDACTED}, then '{REDACTED}'"
 
 
 def test_settings_are_hidden_unless_their_key_is_known_to_be_public() -> None:
@@ -72,17 +74,17 @@ def test_settings_are_hidden_unless_their_key_is_known_to_be_public() -> None:
         "n": 5,
     }
     scrub = SecretScrubber([], settings)
-    said = "ns1.example.org /etc/some.key eu-west-1 eu 5"
-    assert scrub(said) == said
-    assert scrub("plainly-written another-one and-a-third") == " ".join([HIDDEN] * 3)
+    public_text = "ns1.example.org /etc/some.key eu-west-1 eu 5"
+    assert scrub(public_text) == public_text
+    assert scrub("plainly-written another-one and-a-third") == " ".join([REDACTED] * 3)
 
 
 def test_known_secret_is_hidden_even_if_short_or_under_a_public_key() -> None:
-    assert SecretScrubber(["ab"], {"host": "ab"})("x ab y") == f"x {HIDDEN} y"
+    assert SecretScrubber(["ab"], {"host": "ab"})("x ab y") == f"x {REDACTED} y"
 
 
 def test_longer_of_two_overlapping_secrets_is_hidden_first() -> None:
-    assert SecretScrubber(["word", "password"], {})("the password") == f"the {HIDDEN}"
+    assert SecretScrubber(["word", "password"], {})("the password") == f"the {REDACTED}"
 
 
 # Letters that stars are not made of, so that what is hidden is not found again in "***".
@@ -92,15 +94,15 @@ def test_longer_of_two_overlapping_secrets_is_hidden_first() -> None:
 )
 def test_no_secret_survives(secret: str, words: str) -> None:
     scrub = SecretScrubber([secret], {})
-    pieces = scrub(f"{words}{secret}{words}").split(HIDDEN)
+    pieces = scrub(f"{words}{secret}{words}").split(REDACTED)
     assert len(pieces) > 1
     assert not any(secret in piece for piece in pieces)
 
 
 @given(cut=st.integers(0, len(SECRET) * 3))
 def test_partial_secret_at_start_of_truncated_text_is_hidden(cut: int) -> None:
-    scrubbed = SecretScrubber([SECRET], {})((SECRET * 3)[cut:], is_cut=True)
-    assert scrubbed.replace(HIDDEN, "") == ""
+    scrubbed_text = SecretScrubber([SECRET], {})((SECRET * 3)[cut:], is_cut=True)
+    assert scrubbed_text.replace(REDACTED, "") == ""
     assert SecretScrubber([SECRET], {})("words", is_cut=True) == "words"
 
 

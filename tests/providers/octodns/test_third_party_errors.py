@@ -18,28 +18,28 @@ from dnslb.providers.octodns.worker_protocol import ListZonesTask, ProviderClass
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns.harness import WWW, OctodnsHarness
 
-PIP = f"{sys.executable} -m pip install"
+PIP_INSTALL = f"{sys.executable} -m pip install"
 
 
 def refusal(name: str, **settings: Any) -> str:
-    with pytest.raises((ProviderRefusal, ProviderClassError)) as raised:
+    with pytest.raises((ProviderRefusal, ProviderClassError)) as exc_info:
         TaskExecutor(ProviderClass(name, settings, "zone")).run(ListZonesTask())
-    error = raised.value
+    error = exc_info.value
     if isinstance(error, ProviderClassError):
-        assert error.failed.kind == "refused"
-        return f"{error.failed.sentence}: {error.failed.detail}"
+        assert error.failure.kind == "refused"
+        return f"{error.failure.sentence}: {error.failure.detail}"
     return str(error)
 
 
 def test_missing_package_or_class_error_names_what_to_install() -> None:
     assert refusal("octodns_nowhere.NowhereProvider") == (
         "the octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
-        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-nowhere"
+        f"which is not installed: {PIP_INSTALL} 'dnslb[octodns]' octodns-nowhere"
     )
-    assert refusal("nowhere.X").endswith(f"is not installed: {PIP} 'dnslb[octodns]'")
+    assert refusal("nowhere.X").endswith(f"is not installed: {PIP_INSTALL} 'dnslb[octodns]'")
     assert refusal("octodns_bind.nowhere.X") == (
         "the octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
-        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-bind"
+        f"which is not installed: {PIP_INSTALL} 'dnslb[octodns]' octodns-bind"
     )
     assert refusal("octodns_bind.Rfc2137Provider") == (
         "the module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
@@ -52,10 +52,10 @@ def test_missing_package_or_class_error_names_what_to_install() -> None:
 def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     assert refusal("octodns_route53.Route53Provider") == (
-        f"octoDNS is not installed: {PIP} 'dnslb[octodns]' octodns-route53"
+        f"octoDNS is not installed: {PIP_INSTALL} 'dnslb[octodns]' octodns-route53"
     )
     assert refusal("octodns.provider.yaml.YamlProvider") == (
-        f"octoDNS is not installed: {PIP} 'dnslb[octodns]'"
+        f"octoDNS is not installed: {PIP_INSTALL} 'dnslb[octodns]'"
     )
     monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
     assert refusal("octodns_route53.Route53Provider").endswith(
@@ -74,16 +74,16 @@ def test_missing_dependency_of_provider_class_is_named(
 
 
 def test_settings_rejected_by_provider_class_are_a_refusal(tmp_path: Path) -> None:
-    said = refusal(NAME, path=str(tmp_path), pat="x")
-    assert said.startswith(f"{NAME} rejected its settings in [octodns]: TypeError: ")
-    assert "'pat'" in said
+    message = refusal(NAME, path=str(tmp_path), pat="x")
+    assert message.startswith(f"{NAME} rejected its settings in [octodns]: TypeError: ")
+    assert "'pat'" in message
 
 
 def test_rejected_credentials_are_permanent_and_network_errors_temporary(tmp_path: Path) -> None:
     with pytest.raises(ProviderRefusal, match="wrong token"):
-        OctodnsHarness(tmp_path, fault="unauthorized at populate").look(WWW.name)
+        OctodnsHarness(tmp_path, fault="unauthorized at populate").read_snapshot(WWW.name)
     with pytest.raises(ProviderTemporary, match="no route"):
-        OctodnsHarness(tmp_path, fault="offline").look(WWW.name)
+        OctodnsHarness(tmp_path, fault="offline").read_snapshot(WWW.name)
 
 
 @pytest.mark.parametrize(
@@ -102,21 +102,21 @@ def test_exceptions_are_classified_as_permanent_or_temporary(
 ) -> None:
     error = type(name, (Exception,), {"response": SimpleNamespace(status_code=status)})
     with (
-        pytest.raises(ProviderClassError) as raised,
+        pytest.raises(ProviderClassError) as exc_info,
         class_loader.convert_provider_errors("It failed"),
     ):
         raise error
-    assert raised.value.failed.kind == kind
+    assert exc_info.value.failure.kind == kind
 
 
 def test_unprintable_exception_is_reported_by_its_type() -> None:
-    class Mute(Exception):
+    class UnprintableError(Exception):
         def __str__(self) -> str:
             raise ValueError
 
     with (
-        pytest.raises(ProviderClassError) as raised,
+        pytest.raises(ProviderClassError) as exc_info,
         class_loader.convert_provider_errors("It failed"),
     ):
-        raise Mute
-    assert (raised.value.failed.sentence, raised.value.failed.detail) == ("It failed", "Mute")
+        raise UnprintableError
+    assert (exc_info.value.failure.sentence, exc_info.value.failure.detail) == ("It failed", "Mute")

@@ -30,12 +30,12 @@ from dnslb.providers.octodns.worker_protocol import (
 from dnslb.providers.octodns.zone_conversion import to_contents
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns.harness import (
-    AFTER,
     API,
-    BEFORE,
     EDIT,
     MARKER,
-    NEW,
+    NEW_KEY,
+    NEW_RRSET,
+    OLD_RRSET,
     TOKEN,
     WWW,
     ZONE,
@@ -45,10 +45,10 @@ from tests.providers.octodns.harness import (
     rrset,
 )
 
-NAMES = (WWW.name, API.name, NEW.name)
+NAMES = (WWW.name, API.name, NEW_KEY.name)
 
 
-def standing(view: ZoneSnapshot) -> set[Any]:
+def rrsets_in(view: ZoneSnapshot) -> set[Any]:
     return set(view.rrsets.values())
 
 
@@ -56,146 +56,148 @@ def standing(view: ZoneSnapshot) -> set[Any]:
 
 
 def test_read_returns_requested_names_and_total_record_count(tmp_path: Path) -> None:
-    view = OctodnsHarness(tmp_path).look(*NAMES)
-    assert standing(view) == {BEFORE, rrset(API, "192.0.2.9", ttl=300)}
+    view = OctodnsHarness(tmp_path).read_snapshot(*NAMES)
+    assert rrsets_in(view) == {OLD_RRSET, rrset(API, "192.0.2.9", ttl=300)}
     assert (view.cnames, view.contents.total) == ({}, 6)
-    assert OctodnsHarness(tmp_path).look("alias.example.org").cnames == {
+    assert OctodnsHarness(tmp_path).read_snapshot("alias.example.org").cnames == {
         "alias.example.org": "elsewhere.example.net"
     }
 
 
 def test_read_returns_the_marker_separately_from_rrsets(tmp_path: Path) -> None:
-    view = OctodnsHarness(tmp_path).look("_dnslb.example.org")
+    view = OctodnsHarness(tmp_path).read_snapshot("_dnslb.example.org")
     assert (view.rrsets, view.marker_texts) == ({}, (MARKER,))
-    assert OctodnsHarness(tmp_path).look(NEW.name).rrsets == {}
+    assert OctodnsHarness(tmp_path).read_snapshot(NEW_KEY.name).rrsets == {}
 
 
 @pytest.mark.parametrize("fault", ["has no zone", "raises at populate", "exits at populate"])
 def test_zone_not_confirmed_to_exist_is_an_error(tmp_path: Path, fault: str) -> None:
     with pytest.raises(ProviderError, match=r"example\.org"):
-        OctodnsHarness(tmp_path, fault=fault).look(*NAMES)
+        OctodnsHarness(tmp_path, fault=fault).read_snapshot(*NAMES)
 
 
 def test_zone_existence_falls_back_to_ns_records_or_zone_listing(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, fault="says nothing")
-    assert bridge.look(*NAMES).contents.total == 6
-    assert bridge.calls == ["populate"]
-    bridge = OctodnsHarness(tmp_path, {"www": {"A": [60, ["192.0.2.1"]]}}, fault="says nothing")
-    assert bridge.look(*NAMES).contents.total == 1
-    assert bridge.calls[-1] == "list_zones"
+    harness = OctodnsHarness(tmp_path, fault="says nothing")
+    assert harness.read_snapshot(*NAMES).contents.total == 6
+    assert harness.calls == ["populate"]
+    harness = OctodnsHarness(tmp_path, {"www": {"A": [60, ["192.0.2.1"]]}}, fault="says nothing")
+    assert harness.read_snapshot(*NAMES).contents.total == 1
+    assert harness.calls[-1] == "list_zones"
     with pytest.raises(ProviderRefusal, match=r"cannot find the zone example\.com"):
-        bridge.look(*NAMES, zone="example.com")
+        harness.read_snapshot(*NAMES, zone="example.com")
 
 
 def test_listed_zone_names_are_normalized(tmp_path: Path) -> None:
     settings = OctodnsHarness(tmp_path).settings
-    answer = TaskExecutor(ProviderClass(NAME, settings, "zone")).run(ListZonesTask())
-    assert answer == ListZonesResult(frozenset({"example.org", "example.net"}))
+    result = TaskExecutor(ProviderClass(NAME, settings, "zone")).run(ListZonesTask())
+    assert result == ListZonesResult(frozenset({"example.org", "example.net"}))
 
 
 # ------------------------------------------------------------------------------------- writing
 
 
 def test_only_our_rrsets_change(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    new = rrset(NEW, "192.0.2.30")
-    assert bridge.write((BEFORE, AFTER), (None, new)) == WriteReceipt((AFTER, new))
+    harness = OctodnsHarness(tmp_path)
+    new_rrset = rrset(NEW_KEY, "192.0.2.30")
+    assert harness.write((OLD_RRSET, NEW_RRSET), (None, new_rrset)) == WriteReceipt(
+        (NEW_RRSET, new_rrset)
+    )
     expected = content()
     expected["www"]["A"] = [60, ["192.0.2.1"]]
     expected["new"] = {"A": [60, ["192.0.2.30"]]}
-    assert bridge.zone == expected
+    assert harness.zone == expected
 
 
 def test_a_class_that_cannot_write_the_zones_name_servers_leaves_them(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, fault="no root NS")
-    bridge.write((BEFORE, AFTER))
-    later = FencingToken("tests", 1, 2, "later")
-    bridge.fence(lambda fence: fence.take(ZONE, later))
-    assert bridge.zone[""] == content()[""]
-    assert bridge.zone["www"]["A"] == [60, ["192.0.2.1"]]
-    assert "nonce=later" in bridge.zone["_dnslb"]["TXT"][1][0]
+    harness = OctodnsHarness(tmp_path, fault="no root NS")
+    harness.write((OLD_RRSET, NEW_RRSET))
+    newer_token = FencingToken("tests", 1, 2, "later")
+    harness.fence(lambda fence: fence.take(ZONE, newer_token))
+    assert harness.zone[""] == content()[""]
+    assert harness.zone["www"]["A"] == [60, ["192.0.2.1"]]
+    assert "nonce=later" in harness.zone["_dnslb"]["TXT"][1][0]
 
 
 def test_nothing_is_written_before_the_commit_step(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
+    harness = OctodnsHarness(tmp_path)
     calls: list[list[str]] = []
-    bridge.write((BEFORE, AFTER), before_write=lambda: calls.append(bridge.calls))
+    harness.write((OLD_RRSET, NEW_RRSET), before_write=lambda: calls.append(harness.calls))
     assert calls == [["populate"] * 3]
 
 
 def test_write_reads_the_zone_three_times_before_apply_and_once_after(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    bridge.write((BEFORE, AFTER))
+    harness = OctodnsHarness(tmp_path)
+    harness.write((OLD_RRSET, NEW_RRSET))
     # Prepared, looked at, planned (octoDNS reads by itself), written, read back.
-    assert bridge.calls == [*["populate"] * 3, "apply www.example.org.", "populate"]
+    assert harness.calls == [*["populate"] * 3, "apply www.example.org.", "populate"]
 
 
 @pytest.mark.parametrize("fault", ["injects", "injects+writes the whole zone"])
 def test_a_foreign_record_that_appears_while_it_is_planned_stays(
     tmp_path: Path, fault: str
 ) -> None:
-    bridge = OctodnsHarness(tmp_path, fault=fault)
-    bridge.write((BEFORE, AFTER))
-    assert bridge.zone["foreign"] == {"A": [60, ["198.51.100.77"]]}
-    assert bridge.zone["www"]["A"] == [60, ["192.0.2.1"]]
-    assert "apply www.example.org." in bridge.calls
+    harness = OctodnsHarness(tmp_path, fault=fault)
+    harness.write((OLD_RRSET, NEW_RRSET))
+    assert harness.zone["foreign"] == {"A": [60, ["198.51.100.77"]]}
+    assert harness.zone["www"]["A"] == [60, ["192.0.2.1"]]
+    assert "apply www.example.org." in harness.calls
 
 
 def test_our_own_record_that_changes_while_it_is_planned_is_a_conflict(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, fault="injects ours")
+    harness = OctodnsHarness(tmp_path, fault="injects ours")
     with pytest.raises(ProviderConflict, match="changed while"):
-        bridge.write((BEFORE, AFTER))
-    assert bridge.zone["www"]["A"] == [60, ["198.51.100.77"]]
+        harness.write((OLD_RRSET, NEW_RRSET))
+    assert harness.zone["www"]["A"] == [60, ["198.51.100.77"]]
 
 
 def test_write_succeeds_with_a_class_that_caches_records(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, fault="keeps records")
-    assert bridge.write((BEFORE, AFTER)) == WriteReceipt((AFTER,))
-    assert bridge.zone["www"]["A"] == [60, ["192.0.2.1"]]
+    harness = OctodnsHarness(tmp_path, fault="keeps records")
+    assert harness.write((OLD_RRSET, NEW_RRSET)) == WriteReceipt((NEW_RRSET,))
+    assert harness.zone["www"]["A"] == [60, ["192.0.2.1"]]
 
 
 @pytest.mark.parametrize("fault", ["", "keeps records"])
 def test_record_changed_since_the_read_is_a_conflict(tmp_path: Path, fault: str) -> None:
-    bridge = OctodnsHarness(tmp_path, fault=fault)
+    harness = OctodnsHarness(tmp_path, fault=fault)
     with pytest.raises(ProviderConflict, match="changed since it was read"):
-        bridge.write(
-            (BEFORE, AFTER),
-            before_look=lambda: bridge.change("www", "A", [60, ["192.0.2.2"]]),
+        harness.write(
+            (OLD_RRSET, NEW_RRSET),
+            before_read=lambda: harness.change("www", "A", [60, ["192.0.2.2"]]),
         )
-    assert bridge.zone["www"]["A"] == [60, ["192.0.2.2"]]
+    assert harness.zone["www"]["A"] == [60, ["192.0.2.2"]]
 
 
 def test_ttl_mismatch_is_a_conflict(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
+    harness = OctodnsHarness(tmp_path)
     with pytest.raises(ProviderConflict):
-        bridge.write((rrset(WWW, *BEFORE.values, ttl=61), AFTER))
+        harness.write((rrset(WWW, *OLD_RRSET.values, ttl=61), NEW_RRSET))
 
 
 def test_the_marker_is_compared_before_and_after(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    newer = "dnslb owner=tests epoch=1 term=2 nonce=other"
+    harness = OctodnsHarness(tmp_path)
+    newer_marker = "dnslb owner=tests epoch=1 term=2 nonce=other"
     with pytest.raises(FenceLost, match="term 2"):
-        bridge.write(
-            (BEFORE, AFTER),
-            before_look=lambda: bridge.change("_dnslb", "TXT", [300, [newer]]),
+        harness.write(
+            (OLD_RRSET, NEW_RRSET),
+            before_read=lambda: harness.change("_dnslb", "TXT", [300, [newer_marker]]),
         )
-    assert not [call for call in bridge.calls if call.startswith("apply")]
-    bridge = OctodnsHarness(tmp_path, fault="takes the marker")
+    assert not [call for call in harness.calls if call.startswith("apply")]
+    harness = OctodnsHarness(tmp_path, fault="takes the marker")
     with pytest.raises(FenceLost, match="epoch 9"):
-        bridge.write((BEFORE, AFTER))
+        harness.write((OLD_RRSET, NEW_RRSET))
 
 
 def test_marker_is_not_required_when_ownership_is_disabled(tmp_path: Path) -> None:
     zone = content()
     del zone["_dnslb"]
-    bridge = OctodnsHarness(tmp_path, zone)
+    harness = OctodnsHarness(tmp_path, zone)
     with pytest.raises(FenceLost, match="is missing"):
-        bridge.write((BEFORE, AFTER))
-    assert bridge.write((BEFORE, AFTER), ownership=False) == WriteReceipt((AFTER,))
+        harness.write((OLD_RRSET, NEW_RRSET))
+    assert harness.write((OLD_RRSET, NEW_RRSET), ownership=False) == WriteReceipt((NEW_RRSET,))
 
 
 @pytest.mark.parametrize(
-    ("fault", "error", "words"),
+    ("fault", "error", "message"),
     [
         ("leaves out", ProviderRefusal, "skip the change to www.example.org A"),
         ("writes others", ProviderRefusal, "would write 192.0.2.1 for www.example.org A"),
@@ -204,32 +206,32 @@ def test_marker_is_not_required_when_ownership_is_disabled(tmp_path: Path) -> No
     ],
 )
 def test_provider_class_deviating_from_the_plan_is_detected(
-    tmp_path: Path, fault: str, error: type[Exception], words: str
+    tmp_path: Path, fault: str, error: type[Exception], message: str
 ) -> None:
-    bridge = OctodnsHarness(tmp_path, fault=fault)
-    wanted = rrset(WWW, "192.0.2.1", "192.0.2.3")
-    with pytest.raises(error, match=words):
-        bridge.write((BEFORE, wanted))
+    harness = OctodnsHarness(tmp_path, fault=fault)
+    desired_rrset = rrset(WWW, "192.0.2.1", "192.0.2.3")
+    with pytest.raises(error, match=message):
+        harness.write((OLD_RRSET, desired_rrset))
     if error is ProviderRefusal:
-        assert bridge.zone == content()
+        assert harness.zone == content()
 
 
 def test_ttl_enforced_by_the_class_is_accepted_with_a_notice(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, fault="keeps ttl")
-    answer = bridge.write((BEFORE, AFTER))
-    assert answer.rrsets == (rrset(WWW, "192.0.2.1", ttl=300),)
-    (notice,) = answer.notices
+    harness = OctodnsHarness(tmp_path, fault="keeps ttl")
+    receipt = harness.write((OLD_RRSET, NEW_RRSET))
+    assert receipt.rrsets == (rrset(WWW, "192.0.2.1", ttl=300),)
+    (notice,) = receipt.notices
     assert notice == (
         "the provider stored www.example.org A with TTL 300 instead of 60; set ttl = 300 for this "
         "name"
     )
-    again = bridge.write((answer.rrsets[0], AFTER))
-    assert again.rrsets == answer.rrsets
-    assert len([call for call in bridge.calls if call.startswith("apply")]) == 1
+    second_receipt = harness.write((receipt.rrsets[0], NEW_RRSET))
+    assert second_receipt.rrsets == receipt.rrsets
+    assert len([call for call in harness.calls if call.startswith("apply")]) == 1
 
 
 @pytest.mark.parametrize(
-    ("name", "record", "words"),
+    ("name", "record", "message"),
     [
         (
             "www",
@@ -240,45 +242,50 @@ def test_ttl_enforced_by_the_class_is_accepted_with_a_notice(tmp_path: Path) -> 
     ],
 )
 def test_names_with_conflicting_record_types_are_refused(
-    tmp_path: Path, name: str, record: dict[str, Any], words: str
+    tmp_path: Path, name: str, record: dict[str, Any], message: str
 ) -> None:
     zone = {**content(), "b": {"NS": [60, ["ns.example.net."]]}, name: record}
-    bridge = OctodnsHarness(tmp_path, zone)
+    harness = OctodnsHarness(tmp_path, zone)
     key = RRsetKey(f"{name}.example.org", "A")
-    before = bridge.look(key.name).rrsets.get(key)
-    with pytest.raises(ProviderRefusal, match=words):
-        bridge.write((before, rrset(key, "192.0.2.30")))
-    assert bridge.zone == zone
+    old_rrset = harness.read_snapshot(key.name).rrsets.get(key)
+    with pytest.raises(ProviderRefusal, match=message):
+        harness.write((old_rrset, rrset(key, "192.0.2.30")))
+    assert harness.zone == zone
 
 
 def test_invalid_address_is_reported_and_not_overwritten() -> None:
     # octoDNS refuses such records in its own types, and a class may have types of its own.
-    odd = SimpleNamespace(name="WWW", _type="A", ttl=60, values=["192.0.2.1", "fe80::1%eth0"])
-    contents = to_contents(SimpleNamespace(records=[odd]), ZONE, {WWW.name})
+    invalid_record = SimpleNamespace(
+        name="WWW", _type="A", ttl=60, values=["192.0.2.1", "fe80::1%eth0"]
+    )
+    contents = to_contents(SimpleNamespace(records=[invalid_record]), ZONE, {WWW.name})
     view = ZoneSnapshot(NAME, ZONE, frozenset({WWW.name}), contents)
     assert view.rrsets[WWW].values == ("192.0.2.1", "fe80::1%eth0")
     with pytest.raises(ProviderRefusal, match=r"invalid address .*; correct the record manually"):
-        view.edits([change(view.rrsets[WWW], AFTER)])
+        view.edits([change(view.rrsets[WWW], NEW_RRSET)])
 
 
 def test_a_dynamic_record_is_not_replaced(tmp_path: Path) -> None:
     pools = {"one": {"values": [{"value": "192.0.2.1"}]}}
-    dynamic = {"values": ["192.0.2.1"], "dynamic": {"pools": pools, "rules": [{"pool": "one"}]}}
-    bridge = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, dynamic]}})
+    dynamic_record = {
+        "values": ["192.0.2.1"],
+        "dynamic": {"pools": pools, "rules": [{"pool": "one"}]},
+    }
+    harness = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, dynamic_record]}})
     with pytest.raises(ProviderRefusal, match="is a dynamic record"):
-        bridge.write((AFTER, rrset(WWW, "192.0.2.2")))
+        harness.write((NEW_RRSET, rrset(WWW, "192.0.2.2")))
 
 
 def test_provider_specific_record_settings_are_preserved(tmp_path: Path) -> None:
-    kept = {"values": ["192.0.2.1", "192.0.2.2"], "octodns": {"shelf": {"proxied": True}}}
-    bridge = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, kept]}})
-    passed = TaskExecutor(ProviderClass(NAME, bridge.settings, "zone"))
-    passed.run(ReadZoneTask(ZONE, frozenset({WWW.name})))
-    passed.run(PlanEditsTask((EDIT,)))
-    assert passed._plan.changes[0].new.octodns == {"shelf": {"proxied": True}}
+    proxied_record = {"values": ["192.0.2.1", "192.0.2.2"], "octodns": {"shelf": {"proxied": True}}}
+    harness = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, proxied_record]}})
+    executor = TaskExecutor(ProviderClass(NAME, harness.settings, "zone"))
+    executor.run(ReadZoneTask(ZONE, frozenset({WWW.name})))
+    executor.run(PlanEditsTask((EDIT,)))
+    assert executor._plan.changes[0].new.octodns == {"shelf": {"proxied": True}}
 
 
-def many(count: int) -> dict[str, dict[str, list[Any]]]:
+def zone_with_hosts(count: int) -> dict[str, dict[str, list[Any]]]:
     hosts: dict[str, dict[str, list[Any]]] = {
         f"h{n}": {"A": [60, [f"192.0.2.{n}"]]} for n in range(count)
     }
@@ -286,62 +293,64 @@ def many(count: int) -> dict[str, dict[str, list[Any]]]:
 
 
 def test_failover_of_all_names_is_not_blocked_by_default_thresholds(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, many(20))
+    harness = OctodnsHarness(tmp_path, zone_with_hosts(20))
     keys = [RRsetKey(f"h{n}.example.org", "A") for n in range(20)]
     swaps = [
         (rrset(key, f"192.0.2.{n}"), rrset(key, f"203.0.113.{n}")) for n, key in enumerate(keys)
     ]
-    bridge.write(*swaps)
-    assert bridge.zone["h19"]["A"] == [60, ["203.0.113.19"]]
+    harness.write(*swaps)
+    assert harness.zone["h19"]["A"] == [60, ["203.0.113.19"]]
 
 
 def test_only_thresholds_that_the_user_set_limit_a_change(tmp_path: Path) -> None:
     keys = [RRsetKey(f"h{n}.example.org", "A") for n in range(10)]
-    gone = [(rrset(key, f"192.0.2.{n}"), None) for n, key in enumerate(keys)]
+    deletions = [(rrset(key, f"192.0.2.{n}"), None) for n, key in enumerate(keys)]
     with pytest.raises(ProviderRefusal, match=r"unsafe .*Too many deletes.*delete_pcent_threshold"):
-        OctodnsHarness(tmp_path, many(20), delete_pcent_threshold=0.3).write(*gone)
-    default = OctodnsHarness(tmp_path, many(20))
-    default.write(*gone)
-    assert len(default.zone) == 21
-    assert default.zone["h0"] == {}
-    strict = OctodnsHarness(tmp_path, many(20), update_pcent_threshold=0.3)
-    moved = [(rrset(key, f"192.0.2.{n}"), rrset(key, "203.0.113.1")) for n, key in enumerate(keys)]
+        OctodnsHarness(tmp_path, zone_with_hosts(20), delete_pcent_threshold=0.3).write(*deletions)
+    default_harness = OctodnsHarness(tmp_path, zone_with_hosts(20))
+    default_harness.write(*deletions)
+    assert len(default_harness.zone) == 21
+    assert default_harness.zone["h0"] == {}
+    strict_harness = OctodnsHarness(tmp_path, zone_with_hosts(20), update_pcent_threshold=0.3)
+    updates = [
+        (rrset(key, f"192.0.2.{n}"), rrset(key, "203.0.113.1")) for n, key in enumerate(keys)
+    ]
     with pytest.raises(ProviderRefusal, match="Too many updates"):
-        strict.write(*moved)
+        strict_harness.write(*updates)
 
 
-def blockers_of(bridge: OctodnsHarness, *names: str) -> dict[RRsetKey, str]:
-    reading = trio.run(bridge.local().read, ZONE, frozenset(names))
-    assert bridge.calls == ["populate"]
+def blockers_of(harness: OctodnsHarness, *names: str) -> dict[RRsetKey, str]:
+    reading = trio.run(harness.in_process_provider().read, ZONE, frozenset(names))
+    assert harness.calls == ["populate"]
     return {key: str(blocker) for key, blocker in reading.blockers.items()}
 
 
 @pytest.mark.parametrize(
-    ("record", "fault", "words"),
+    ("record", "fault", "message"),
     [
         ({"values": ["192.0.2.1"], "octodns": {"ignored": True}}, "", "would skip"),
         (["192.0.2.1", "192.0.2.2", "192.0.2.3"], "writes others", "would write 192.0.2.2 for"),
     ],
 )
 def test_read_reports_blockers_for_records_the_class_would_not_change(
-    tmp_path: Path, record: object, fault: str, words: str
+    tmp_path: Path, record: object, fault: str, message: str
 ) -> None:
-    bridge = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, record]}}, fault=fault)
-    blockers = blockers_of(bridge, *NAMES)
+    harness = OctodnsHarness(tmp_path, {**content(), "www": {"A": [60, record]}}, fault=fault)
+    blockers = blockers_of(harness, *NAMES)
     assert list(blockers) == [WWW]
-    assert words in blockers[WWW]
+    assert message in blockers[WWW]
 
 
 @pytest.mark.parametrize("setting", ["update_pcent_threshold", "delete_pcent_threshold"])
-@pytest.mark.parametrize(("share", "is_blocked"), [(0.3, True), (1.0, False)])
+@pytest.mark.parametrize(("threshold", "is_blocked"), [(0.3, True), (1.0, False)])
 def test_reading_shows_a_threshold_that_would_stop_a_failover(
-    tmp_path: Path, setting: str, share: float, is_blocked: bool
+    tmp_path: Path, setting: str, threshold: float, is_blocked: bool
 ) -> None:
-    zone = many(10)
+    zone = zone_with_hosts(10)
     for n in range(10):
         zone[f"h{n}"]["AAAA"] = [60, [f"2001:db8::{n + 1}"]]
-    bridge = OctodnsHarness(tmp_path, zone, **{setting: share})
-    blockers = blockers_of(bridge, *(f"h{n}.{ZONE}" for n in range(10)))
+    harness = OctodnsHarness(tmp_path, zone, **{setting: threshold})
+    blockers = blockers_of(harness, *(f"h{n}.{ZONE}" for n in range(10)))
     assert len(blockers) == (20 if is_blocked else 0)
     assert all(f"remove {setting} from" in text for text in blockers.values())
 
@@ -350,61 +359,63 @@ def test_class_without_txt_records_is_not_ready_unless_ownership_is_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(f"{NAME}.SUPPORTS", frozenset({"A", "AAAA", "CNAME", "NS"}))
-    bridge = OctodnsHarness(tmp_path, {"www": {"A": [60, list(BEFORE.values)]}})
-    assert "dnslb-ownership = false" in bridge.look(WWW.name).blockers([WWW.name])[WWW].fix
+    harness = OctodnsHarness(tmp_path, {"www": {"A": [60, list(OLD_RRSET.values)]}})
+    assert (
+        "dnslb-ownership = false" in harness.read_snapshot(WWW.name).blockers([WWW.name])[WWW].fix
+    )
     with pytest.raises(ProviderRefusal, match="dnslb-ownership = false"):
-        bridge.fence(lambda fence: fence.take(ZONE, TOKEN))
-    bridge.write((BEFORE, AFTER), ownership=False)
-    assert bridge.zone["www"]["A"] == [60, list(AFTER.values)]
+        harness.fence(lambda fence: fence.take(ZONE, TOKEN))
+    harness.write((OLD_RRSET, NEW_RRSET), ownership=False)
+    assert harness.zone["www"]["A"] == [60, list(NEW_RRSET.values)]
 
 
 def test_write_with_apply_disabled_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ProviderRefusal, match="apply_disabled"):
-        OctodnsHarness(tmp_path, apply_disabled=True).write((BEFORE, AFTER))
+        OctodnsHarness(tmp_path, apply_disabled=True).write((OLD_RRSET, NEW_RRSET))
 
 
 @pytest.mark.parametrize("fault", ["raises at apply", "exits at apply"])
 def test_failure_during_apply_has_unknown_outcome(tmp_path: Path, fault: str) -> None:
     with pytest.raises(OutcomeUnknown, match=r"failed while updating example\.org"):
-        OctodnsHarness(tmp_path, fault=fault).write((BEFORE, AFTER))
+        OctodnsHarness(tmp_path, fault=fault).write((OLD_RRSET, NEW_RRSET))
 
 
 # -------------------------------------------------------------------------------------- marker
 
 
 def test_the_marker_is_read_taken_and_removed(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    assert bridge.fence(lambda fence: fence.read(ZONE)) == TOKEN
-    next_one = TOKEN._replace(term=2, nonce="two")
-    bridge.fence(lambda fence: fence.take(ZONE, next_one))
-    assert bridge.zone["_dnslb"]["TXT"] == [
+    harness = OctodnsHarness(tmp_path)
+    assert harness.fence(lambda fence: fence.read(ZONE)) == TOKEN
+    next_token = TOKEN._replace(term=2, nonce="two")
+    harness.fence(lambda fence: fence.take(ZONE, next_token))
+    assert harness.zone["_dnslb"]["TXT"] == [
         300,
         ["dnslb owner=tests epoch=1 term=2 nonce=two"],
     ]
     with pytest.raises(FenceLost):
-        bridge.fence(lambda fence: fence.take(ZONE, TOKEN))
-    bridge.fence(lambda fence: fence.reset(ZONE))
-    assert bridge.fence(lambda fence: fence.read(ZONE)) is None
-    bridge.fence(lambda fence: fence.take(ZONE, TOKEN))
-    assert bridge.zone == content()
+        harness.fence(lambda fence: fence.take(ZONE, TOKEN))
+    harness.fence(lambda fence: fence.reset(ZONE))
+    assert harness.fence(lambda fence: fence.read(ZONE)) is None
+    harness.fence(lambda fence: fence.take(ZONE, TOKEN))
+    assert harness.zone == content()
 
 
 def test_foreign_marker_is_taken_over_only_from_the_named_owner(tmp_path: Path) -> None:
-    theirs = "dnslb owner=theirs epoch=1 term=1 nonce=n"
-    bridge = OctodnsHarness(tmp_path, {**content(), "_dnslb": {"TXT": [300, [theirs]]}})
+    foreign_marker = "dnslb owner=theirs epoch=1 term=1 nonce=n"
+    harness = OctodnsHarness(tmp_path, {**content(), "_dnslb": {"TXT": [300, [foreign_marker]]}})
     with pytest.raises(ProviderRefusal, match="belongs to the owner id 'theirs'"):
-        bridge.fence(lambda fence: fence.take(ZONE, TOKEN))
+        harness.fence(lambda fence: fence.take(ZONE, TOKEN))
     with pytest.raises(ProviderRefusal):
-        bridge.fence(lambda fence: fence.take(ZONE, TOKEN, Takeover(over="somebody")))
-    bridge.fence(lambda fence: fence.take(ZONE, TOKEN, Takeover(over="theirs")))
-    assert bridge.fence(lambda fence: fence.read(ZONE)) == TOKEN
+        harness.fence(lambda fence: fence.take(ZONE, TOKEN, Takeover(previous_owner="somebody")))
+    harness.fence(lambda fence: fence.take(ZONE, TOKEN, Takeover(previous_owner="theirs")))
+    assert harness.fence(lambda fence: fence.read(ZONE)) == TOKEN
 
 
 def test_invalid_marker_is_an_error_until_reset(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path, {**content(), "_dnslb": {"TXT": [300, ["something else"]]}})
+    harness = OctodnsHarness(tmp_path, {**content(), "_dnslb": {"TXT": [300, ["something else"]]}})
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
-        bridge.fence(lambda fence: fence.read(ZONE))
+        harness.fence(lambda fence: fence.read(ZONE))
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
-        bridge.fence(lambda fence: fence.take(ZONE, TOKEN))
-    bridge.fence(lambda fence: fence.reset(ZONE))
-    assert bridge.fence(lambda fence: fence.read(ZONE)) is None
+        harness.fence(lambda fence: fence.take(ZONE, TOKEN))
+    harness.fence(lambda fence: fence.reset(ZONE))
+    assert harness.fence(lambda fence: fence.read(ZONE)) is None

@@ -22,76 +22,76 @@ from dnslb.providers.octodns.class_loader import SecretScrubber
 from dnslb.providers.octodns.provider import OctodnsProvider
 from dnslb.providers.octodns.worker_pool import PROCESSES_MAX, Worker, WorkerJob, WorkerPool
 from dnslb.providers.octodns.worker_protocol import ListZonesResult, ListZonesTask, ProviderClass
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.octodns.harness import (
-    AFTER,
-    BEFORE,
+    NEW_RRSET,
+    OLD_RRSET,
     SECRET,
     WWW,
     ZONE,
     OctodnsHarness,
-    has_ended,
-    prepared,
+    has_exited,
+    prepared_write,
     worker_of,
 )
 
 
 async def test_worker_exits_when_its_stdin_closes(tmp_path: Path) -> None:
-    async with prepared(OctodnsHarness(tmp_path)) as write:
+    async with prepared_write(OctodnsHarness(tmp_path)) as write:
         process = worker_of(write)._process
         assert process.stdin is not None
         await process.stdin.aclose()
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             assert await process.wait() == 1
 
 
 async def test_sigterm_and_sigint_do_not_interrupt_a_worker_write(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    async with prepared(bridge) as write:
-        for number in (signal.SIGTERM, signal.SIGINT):
-            os.kill(worker_of(write)._process.pid, number)
-        assert (await write.send()).rrsets == (AFTER,)
+    harness = OctodnsHarness(tmp_path)
+    async with prepared_write(harness) as write:
+        for signum in (signal.SIGTERM, signal.SIGINT):
+            os.kill(worker_of(write)._process.pid, signum)
+        assert (await write.send()).rrsets == (NEW_RRSET,)
 
 
 async def test_secrets_are_absent_from_worker_command_line_and_environment(tmp_path: Path) -> None:
-    async with prepared(OctodnsHarness(tmp_path, token=SECRET)) as write:
+    async with prepared_write(OctodnsHarness(tmp_path, token=SECRET)) as write:
         process = Path(f"/proc/{worker_of(write)._process.pid}")
         for name in ("cmdline", "environ"):
             assert SECRET.encode() not in (process / name).read_bytes()
 
 
 async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    right, bridge.settings = bridge.settings, {"path": str(tmp_path / "missing")}
+    harness = OctodnsHarness(tmp_path)
+    valid_settings, harness.settings = harness.settings, {"path": str(tmp_path / "missing")}
     reads: list[object] = []
 
-    def renew() -> tuple[dict[str, object], list[str]] | None:
+    def reload_settings() -> tuple[dict[str, object], list[str]] | None:
         reads.append(None)
-        return (right, [SECRET]) if len(reads) == 2 else None
+        return (valid_settings, [SECRET]) if len(reads) == 2 else None
 
-    provider = bridge.provider(renew=renew)
+    provider = harness.provider(renew=reload_settings)
     with pytest.raises(ProviderError, match="missing"):
         await provider.read(ZONE, frozenset({WWW.name}))
     reading = await provider.read(ZONE, frozenset({WWW.name}))
-    assert reading.rrsets == {WWW: BEFORE}
+    assert reading.rrsets == {WWW: OLD_RRSET}
 
 
 # --------------------------------------------------------------------- processes of other kinds
 
 
-async def ask_instead(
-    monkeypatch: pytest.MonkeyPatch, code: str, deadline_s: float = PATIENCE_S
+async def fake_worker_error(
+    monkeypatch: pytest.MonkeyPatch, code: str, deadline_s: float = WAIT_TIMEOUT_S
 ) -> str:
     """Run this program as the worker, and return the resulting error."""
     monkeypatch.setattr(process, "COMMAND", (sys.executable, "-c", code))
     worker = await Worker.start(SecretScrubber((), {}))
     try:
-        with pytest.raises(ProviderError) as raised:
+        with pytest.raises(ProviderError) as exc_info:
             await worker.run_task(ListZonesTask(), ListZonesResult, deadline_s, "Trying")
     finally:
         await worker.aclose()
-    assert has_ended(worker._process)
-    return str(raised.value)
+    assert has_exited(worker._process)
+    return str(exc_info.value)
 
 
 async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -102,16 +102,16 @@ async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.Mon
         "configure_process(); channel = DaemonChannel(); channel.set_kill_timer(1)\n"
         "while True: pass"
     )
-    assert "timed out and was killed" in await ask_instead(monkeypatch, code)
+    assert "timed out and was killed" in await fake_worker_error(monkeypatch, code)
 
 
 async def test_response_of_the_wrong_type_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     code = 'print(\'{"type": "Planned"}\')'
-    assert "a response of the wrong type" in await ask_instead(monkeypatch, code)
+    assert "a response of the wrong type" in await fake_worker_error(monkeypatch, code)
 
 
 async def test_output_without_newline_is_not_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "exited with code 0 without responding" in await ask_instead(
+    assert "exited with code 0 without responding" in await fake_worker_error(
         monkeypatch, "import sys; sys.stdin.readline(); sys.stdout.write('{}')"
     )
 
@@ -121,7 +121,7 @@ async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
 ) -> None:
     monkeypatch.setattr(process, "EXIT_S_MAX", 0.1)
     code = "import os, time; os.close(1); time.sleep(3600)"
-    assert "did not respond" in await ask_instead(monkeypatch, code)
+    assert "did not respond" in await fake_worker_error(monkeypatch, code)
 
 
 async def test_failure_to_start_the_worker_is_a_temporary_error(
@@ -137,18 +137,18 @@ async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.Monke
     pool = WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {}))
     jobs = [WorkerJob(pool) for _ in range(PROCESSES_MAX + 1)]
 
-    async def work(job: WorkerJob) -> None:
+    async def run_job(job: WorkerJob) -> None:
         with pytest.raises(ProviderError, match="sent an invalid response"):
-            await job.run_task(ListZonesTask(), ListZonesResult, PATIENCE_S, "Trying")
+            await job.run_task(ListZonesTask(), ListZonesResult, WAIT_TIMEOUT_S, "Trying")
 
     for job in jobs[:-1]:
-        await work(job)
-    with trio.move_on_after(0.05) as limit:
-        await work(jobs[-1])
-    assert limit.cancelled_caught
+        await run_job(job)
+    with trio.move_on_after(0.05) as timeout_scope:
+        await run_job(jobs[-1])
+    assert timeout_scope.cancelled_caught
     assert pool.slots.borrowed_tokens == PROCESSES_MAX
     await jobs[0].aclose()
-    await work(jobs[-1])
+    await run_job(jobs[-1])
     for job in jobs:
         await job.aclose()
         await job.aclose()
@@ -157,13 +157,15 @@ async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.Monke
 
 def test_non_utf8_setting_is_a_config_error_that_hides_the_value() -> None:
     # As an environment variable has it whose bytes are no text.
-    with pytest.raises(ConfigError, match="not valid UTF-8") as raised:
+    with pytest.raises(ConfigError, match="not valid UTF-8") as exc_info:
         OctodnsProvider("a.B", {"a": [f"{SECRET}\udc80"]}, "o")
-    shown = "".join(traceback.format_exception(raised.value))
-    assert SECRET not in shown
+    traceback_text = "".join(traceback.format_exception(exc_info.value))
+    assert SECRET not in traceback_text
 
 
 def test_octodns_is_not_loaded_into_the_daemon() -> None:
     code = "import sys, dnslb.providers.octodns.provider; print('octodns' in sys.modules)"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout == "False\n"
+    result = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+    )
+    assert result.stdout == "False\n"

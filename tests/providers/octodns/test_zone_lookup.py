@@ -23,71 +23,73 @@ from tests.providers.octodns.harness import OctodnsHarness
 pytestmark = pytest.mark.usefixtures("loaded_workers")
 
 
-class Listings(OctodnsService):
-    """A service whose listings return each of ``answers`` in turn, repeating the last."""
+class ScriptedListingService(OctodnsService):
+    """A service whose listings return each of ``responses`` in turn, repeating the last."""
 
-    def __init__(self, *answers: frozenset[str] | ProviderError) -> None:
+    def __init__(self, *responses: frozenset[str] | ProviderError) -> None:
         super().__init__(WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {})))
-        self._answers = list(answers)
+        self._responses = list(responses)
         self.count = 0
 
     async def _list_from_worker(self) -> frozenset[str]:
         self.count += 1
         await trio.sleep(1)
-        answer = self._answers.pop(0) if len(self._answers) > 1 else self._answers[0]
-        if isinstance(answer, ProviderError):
-            raise answer
-        return answer
+        response = self._responses.pop(0) if len(self._responses) > 1 else self._responses[0]
+        if isinstance(response, ProviderError):
+            raise response
+        return response
 
 
-def directory(*answers: frozenset[str] | ProviderError) -> tuple[ServiceProvider, Listings]:
-    listings = Listings(*answers)
-    return ServiceProvider(listings, "tests", Capabilities()), listings
+def directory(
+    *responses: frozenset[str] | ProviderError,
+) -> tuple[ServiceProvider, ScriptedListingService]:
+    service = ScriptedListingService(*responses)
+    return ServiceProvider(service, "tests", Capabilities()), service
 
 
-BOTH = frozenset({"example.org", "sub.example.org"})
+BOTH_ZONES = frozenset({"example.org", "sub.example.org"})
 
 
 async def test_one_listing_serves_many_names(autojump_clock: trio.testing.MockClock) -> None:
-    zones, listings = directory(BOTH)
-    found: dict[str, str | None] = {}
+    zones, service = directory(BOTH_ZONES)
+    zone_by_name: dict[str, str | None] = {}
 
     async def find(name: str) -> None:
-        found[name] = await zones.find_zone(name)
+        zone_by_name[name] = await zones.find_zone(name)
 
     async with trio.open_nursery() as nursery:
         for name in ("www.example.org", "a.sub.example.org", "example.com"):
             nursery.start_soon(find, name)
-    assert found == {
+    assert zone_by_name == {
         "www.example.org": "example.org",
         "a.sub.example.org": "sub.example.org",
         "example.com": None,
     }
-    assert listings.count == 1
+    assert service.count == 1
 
 
 async def test_cached_listing_expires_sooner_for_misses_than_for_hits(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    zones, listings = directory(frozenset({"example.org"}), BOTH)
+    zones, service = directory(frozenset({"example.org"}), BOTH_ZONES)
     assert await zones.find_zone("example.com") is None
     await trio.sleep(ZONE_MISS_AGE_S_MAX - 2)
     assert await zones.find_zone("example.com") is None
-    assert listings.count == 1
+    assert service.count == 1
     await trio.sleep(2)
     assert await zones.find_zone("a.sub.example.org") == "example.org"
-    assert listings.count == 1
+    assert service.count == 1
     assert await zones.find_zone("example.com") is None
-    assert listings.count == 2
+    assert service.count == 2
     await trio.sleep(ZONE_HIT_AGE_S_MAX)
     assert await zones.find_zone("a.sub.example.org") == "sub.example.org"
-    assert listings.count == 3
+    assert service.count == 3
 
 
 async def test_failed_or_empty_listing_is_an_error_not_a_missing_zone(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    zones, _ = directory(ProviderTemporary("no luck"), frozenset(), BOTH)
+    zones, _ = directory(ProviderTemporary("no luck"), frozenset(), BOTH_ZONES)
     with pytest.raises(ProviderTemporary, match="no luck"):
         await zones.find_zone("example.com")
     with pytest.raises(ProviderRefusal, match="lists no zones"):
@@ -98,36 +100,36 @@ async def test_failed_or_empty_listing_is_an_error_not_a_missing_zone(
 async def test_failed_listing_fails_all_waiters_without_retry(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    zones, listings = directory(ProviderTemporary("no luck"), BOTH)
-    failed = 0
+    zones, service = directory(ProviderTemporary("no luck"), BOTH_ZONES)
+    failure_count = 0
 
     async def find() -> None:
-        nonlocal failed
+        nonlocal failure_count
         try:
             await zones.find_zone("example.org")
         except ProviderTemporary:
-            failed += 1
+            failure_count += 1
 
     async with trio.open_nursery() as nursery:
         for _ in range(5):
             nursery.start_soon(find)
-    assert (failed, listings.count) == (5, 1)
+    assert (failure_count, service.count) == (5, 1)
 
 
 async def test_configured_zones_are_resolved_without_listing(tmp_path: Any) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    provider = bridge.provider(zones=["example.org"])
+    harness = OctodnsHarness(tmp_path)
+    provider = harness.provider(zones=["example.org"])
     assert await provider.find_zone("www.example.org") == "example.org"
     assert await provider.find_zone("www.example.net") is None
-    assert bridge.calls == []
+    assert harness.calls == []
 
 
 async def test_zones_are_listed_by_the_provider_class_when_not_configured(tmp_path: Any) -> None:
-    bridge = OctodnsHarness(tmp_path)
-    provider = bridge.provider()
+    harness = OctodnsHarness(tmp_path)
+    provider = harness.provider()
     assert await provider.find_zone("www.example.net") == "example.net"
     assert await provider.find_zone("www.example.org") == "example.org"
-    assert bridge.calls == ["list_zones"]
-    empty = OctodnsHarness(tmp_path, fault="lists nothing").provider()
+    assert harness.calls == ["list_zones"]
+    empty_provider = OctodnsHarness(tmp_path, fault="lists nothing").provider()
     with pytest.raises(ProviderRefusal, match="lists no zones"):
-        await empty.find_zone("www.example.org")
+        await empty_provider.find_zone("www.example.org")

@@ -13,25 +13,25 @@ from tests.system.servers.pdns import KEY, rrset
 ZONE, WWW = "example.org", "www.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 MARKER = rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300)
-BEFORE = RRset(RRsetKey(WWW, "A"), 60, ("192.0.2.1", "192.0.2.2"))
-AFTER = RRset(BEFORE.key, 60, ("192.0.2.1",))
+OLD_RRSET = RRset(RRsetKey(WWW, "A"), 60, ("192.0.2.1", "192.0.2.2"))
+NEW_RRSET = RRset(OLD_RRSET.key, 60, ("192.0.2.1",))
 
 
-def provider(url: str, **more: Any) -> PowerDnsProvider:
-    return PowerDnsProvider(PowerDnsService(url, **{"key": lambda: KEY, **more}), TOKEN.owner_id)
+def provider(url: str, **options: Any) -> PowerDnsProvider:
+    return PowerDnsProvider(PowerDnsService(url, **{"key": lambda: KEY, **options}), TOKEN.owner_id)
 
 
-async def write(it: PowerDnsProvider, before: RRset | None, after: RRset | None) -> None:
-    key = (before or after or AFTER).key
+async def write(dns_provider: PowerDnsProvider, before: RRset | None, after: RRset | None) -> None:
+    key = (before or after or NEW_RRSET).key
     plan = Plan(ZONE, (Change(key, before, after, "a test", "health", "a test"),), TOKEN.term)
-    prepared = await it.prepare(plan, TOKEN)
+    prepared_write = await dns_provider.prepare(plan, TOKEN)
     try:
-        await prepared.send()
+        await prepared_write.send()
     finally:
-        await prepared.aclose()
+        await prepared_write.aclose()
 
 
-def answer(status: int, body: bytes = b"") -> bytes:
+def http_response(status: int, body: bytes = b"") -> bytes:
     return (
         b"HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: %d\r\n\r\n"
         % (

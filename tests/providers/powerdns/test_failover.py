@@ -15,14 +15,14 @@ import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import RRset, RRsetKey
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.powerdns.harness import (
-    AFTER,
-    BEFORE,
     MARKER,
+    NEW_RRSET,
+    OLD_RRSET,
     WWW,
     ZONE,
-    answer,
+    http_response,
     provider,
     write,
 )
@@ -31,14 +31,14 @@ from tests.system.servers.pdns import Pdns, pdns, pdns_server, rrset, start_pdns
 __all__ = ["pdns", "pdns_server"]
 API = f"api.{ZONE}"
 NAMES = frozenset({WWW})
-ADDRESSES = rrset(WWW, "A", *BEFORE.values)
+ADDRESSES = rrset(WWW, "A", *OLD_RRSET.values)
 
 
 def with_disabled(rrset: dict[str, Any], content: str) -> dict[str, Any]:
     return rrset | {"records": [*rrset["records"], {"content": content, "disabled": True}]}
 
 
-def corrupt(pdns: Pdns, name: str, rtype: str) -> None:
+def store_invalid_record(pdns: Pdns, name: str, rtype: str) -> None:
     pdns.store("records", ZONE, name=name, type=rtype, content="not valid", ttl=60, disabled=0)
 
 
@@ -60,8 +60,8 @@ class Proxy:
         with suppress(trio.BrokenResourceError):
             async with stream:
                 request = b""
-                async for piece in stream:
-                    request += piece
+                async for chunk in stream:
+                    request += chunk
                     if request.endswith(b"\r\n\r\n" if request.startswith(b"GET") else b"}"):
                         await stream.send_all(await self._respond(request))
                         return
@@ -69,13 +69,13 @@ class Proxy:
     async def _respond(self, request: bytes) -> bytes:
         method, target = request.decode().split()[:2]
         self.requests.append(f"{method} {target}")
-        for ending, (status, body) in self._responses.items():
-            if target.endswith(ending):
-                return answer(status, json.dumps(body).encode())
+        for suffix, (status, body) in self._responses.items():
+            if target.endswith(suffix):
+                return http_response(status, json.dumps(body).encode())
         url = httpx.URL(self._pdns.url)
         async with await trio.open_tcp_stream(url.host, url.port or 80) as server:
             await server.send_all(request)
-            return b"".join([piece async for piece in server])
+            return b"".join([chunk async for chunk in server])
 
 
 @pytest.fixture(scope="module")
@@ -96,9 +96,9 @@ async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
         address = f"127.0.0.1:{secondary.getsockname()[1]}"
         pdns.store("domainmetadata", ZONE, kind="ALSO-NOTIFY", content=address)
         lines: list[str] = []
-        await write(provider(pdns.url, dump=lines.append), BEFORE, AFTER)
+        await write(provider(pdns.url, dump=lines.append), OLD_RRSET, NEW_RRSET)
         assert any("> PUT " in line and "/notify" in line for line in lines)
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             message = dns.message.from_wire(await secondary.recv(512))
     assert (message.opcode(), str(message.question[0].name)) == (dns.opcode.NOTIFY, f"{ZONE}.")
 
@@ -106,7 +106,7 @@ async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
 async def test_write_to_native_zone_sends_no_notify(pdns: Pdns) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER)
     lines: list[str] = []
-    await write(provider(pdns.url, dump=lines.append), BEFORE, AFTER)
+    await write(provider(pdns.url, dump=lines.append), OLD_RRSET, NEW_RRSET)
     assert not any("/notify" in line for line in lines)
 
 
@@ -114,29 +114,32 @@ async def test_failed_notify_is_logged_and_does_not_fail_the_write(
     pdns: Pdns, nursery: trio.Nursery, caplog: pytest.LogCaptureFixture
 ) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER, kind="Master")
-    await write(provider(await Proxy(pdns, {"/notify": (403, "no")}).start(nursery)), BEFORE, AFTER)
-    assert pdns.records(ZONE)[WWW, "A"] == (60, list(AFTER.values))
+    await write(
+        provider(await Proxy(pdns, {"/notify": (403, "no")}).start(nursery)), OLD_RRSET, NEW_RRSET
+    )
+    assert pdns.records(ZONE)[WWW, "A"] == (60, list(NEW_RRSET.values))
     assert "xfr-cycle-interval" in caplog.text
 
 
 async def test_consecutive_writes_raise_an_epoch_serial(pdns: Pdns) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER, kind="Master", soa_edit_api="EPOCH")
-    it = provider(pdns.url)
-    await write(it, BEFORE, AFTER)
-    first = pdns.ask("GET", f"/{ZONE}.")["serial"]
+    dns_provider = provider(pdns.url)
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    first_serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
     pdns.change(ZONE, ADDRESSES)
-    assert pdns.ask("GET", f"/{ZONE}.")["serial"] > first
+    assert pdns.call_api("GET", f"/{ZONE}.")["serial"] > first_serial
 
 
 async def test_primary_zone_on_server_that_never_notifies_is_not_ready(other_pdns: Pdns) -> None:
     name = "www.example.net"
     other_pdns.add("example.net", rrset(name, "A", "192.0.2.1"), kind="Master")
-    it = provider(other_pdns.url)
+    dns_provider = provider(other_pdns.url)
     assert (
-        "primary=yes" in (await it.read("example.net", frozenset({name}))).blockers[name, "A"].fix
+        "primary=yes"
+        in (await dns_provider.read("example.net", frozenset({name}))).blockers[name, "A"].fix
     )
-    other_pdns.ask("PUT", "/example.net.", {"kind": "Native"})
-    assert (await it.read("example.net", frozenset({name}))).blockers == {}
+    other_pdns.call_api("PUT", "/example.net.", {"kind": "Native"})
+    assert (await dns_provider.read("example.net", frozenset({name}))).blockers == {}
 
 
 # ----------------------------------------------------------------------------------------- DNSSEC
@@ -145,36 +148,36 @@ async def test_primary_zone_on_server_that_never_notifies_is_not_ready(other_pdn
 async def test_signed_zone_is_written_if_the_server_rectifies_by_default(pdns: Pdns) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER, dnssec=True)
     assert (await provider(pdns.url).read(ZONE, NAMES)).blockers == {}
-    await write(provider(pdns.url), BEFORE, AFTER)
+    await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
 
 
 async def test_signed_zone_with_api_rectify_off_is_not_written(pdns: Pdns) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER, dnssec=True, api_rectify=False)
     with pytest.raises(ProviderRefusal, match=r"set-meta example\.org API-RECTIFY 1"):
-        await write(provider(pdns.url), BEFORE, AFTER)
-    assert pdns.records(ZONE)[WWW, "A"] == (60, list(BEFORE.values))
+        await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
+    assert pdns.records(ZONE)[WWW, "A"] == (60, list(OLD_RRSET.values))
 
 
 async def test_server_default_without_rectify_is_refused_until_the_zone_overrides_it(
     other_pdns: Pdns,
 ) -> None:
     other_pdns.add(ZONE, ADDRESSES, MARKER, dnssec=True)
-    it = provider(other_pdns.url)
+    dns_provider = provider(other_pdns.url)
     with pytest.raises(ProviderRefusal, match="API-RECTIFY 1"):
-        await it.read(ZONE, NAMES)
+        await dns_provider.read(ZONE, NAMES)
     other_pdns.store("domainmetadata", ZONE, kind="API-RECTIFY", content="1")
-    await write(it, BEFORE, AFTER)
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
-@pytest.mark.parametrize("denied", [(), ("/metadata", "/config", "/localhost")])
+@pytest.mark.parametrize("denied_paths", [(), ("/metadata", "/config", "/localhost")])
 async def test_presigned_zone_is_refused(
-    pdns: Pdns, nursery: trio.Nursery, denied: tuple[str, ...]
+    pdns: Pdns, nursery: trio.Nursery, denied_paths: tuple[str, ...]
 ) -> None:
     signature = f"SOA 13 2 60 20300101000000 20200101000000 1 {ZONE}. AAAA"
     pdns.add(ZONE, ADDRESSES, MARKER)
     pdns.store("records", ZONE, name=ZONE, type="RRSIG", content=signature, ttl=60, disabled=0)
     pdns.store("domainmetadata", ZONE, kind="PRESIGNED", content="1")
-    url = await Proxy(pdns, dict.fromkeys(denied, (403, "no"))).start(nursery)
+    url = await Proxy(pdns, dict.fromkeys(denied_paths, (403, "no"))).start(nursery)
     with pytest.raises(ProviderRefusal, match="is presigned"):
         await provider(url).read(ZONE, NAMES)
 
@@ -183,10 +186,10 @@ async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER, kind="Master", dnssec=True)
-    denied = dict.fromkeys(("/metadata", "/config", "/localhost"), (403, "no"))
-    it = provider(await Proxy(pdns, dict(denied)).start(nursery))
-    assert (await it.read(ZONE, NAMES)).blockers == {}
-    await write(it, BEFORE, AFTER)
+    denials = dict.fromkeys(("/metadata", "/config", "/localhost"), (403, "no"))
+    dns_provider = provider(await Proxy(pdns, dict(denials)).start(nursery))
+    assert (await dns_provider.read(ZONE, NAMES)).blockers == {}
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 # ----------------------------------------------------------------- disabled and malformed records
@@ -200,44 +203,44 @@ async def test_disabled_standby_is_enabled_when_published(
 ) -> None:
     pdns.add(ZONE, with_disabled(rrset(WWW, rtype, main), standby), MARKER)
     key = RRsetKey(WWW, rtype)
-    it = provider(pdns.url)
-    before = (await it.read(ZONE, NAMES)).rrsets[key]
-    await write(it, before, RRset(key, 60, (standby,)))
+    dns_provider = provider(pdns.url)
+    old_rrset = (await dns_provider.read(ZONE, NAMES)).rrsets[key]
+    await write(dns_provider, old_rrset, RRset(key, 60, (standby,)))
     assert pdns.records(ZONE)[key] == (60, [standby])
 
 
-@pytest.mark.parametrize("bad", [f"other.{ZONE}", ZONE])
+@pytest.mark.parametrize("corrupt_name", [f"other.{ZONE}", ZONE])
 async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_records_stay(
-    pdns: Pdns, bad: str
+    pdns: Pdns, corrupt_name: str
 ) -> None:
     pdns.add(ZONE, with_disabled(ADDRESSES, "192.0.2.9"), MARKER)
-    corrupt(pdns, bad, "MX")
-    it = provider(pdns.url)
-    reading = await it.read(ZONE, NAMES)
-    assert (reading.rrsets, reading.blockers) == ({BEFORE.key: BEFORE}, {})
-    assert await it.name_servers(ZONE) == ("ns.example.net",)
-    await write(it, BEFORE, AFTER)
-    pdns.change(ZONE, rrset(bad, "MX"))
+    store_invalid_record(pdns, corrupt_name, "MX")
+    dns_provider = provider(pdns.url)
+    reading = await dns_provider.read(ZONE, NAMES)
+    assert (reading.rrsets, reading.blockers) == ({OLD_RRSET.key: OLD_RRSET}, {})
+    assert await dns_provider.name_servers(ZONE) == ("ns.example.net",)
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    pdns.change(ZONE, rrset(corrupt_name, "MX"))
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
 
 
 async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(pdns: Pdns) -> None:
     pdns.add(ZONE, ADDRESSES, MARKER)
-    corrupt(pdns, API, "A")
-    it = provider(pdns.url)
-    reading = await it.read(ZONE, NAMES | {API})
+    store_invalid_record(pdns, API, "A")
+    dns_provider = provider(pdns.url)
+    reading = await dns_provider.read(ZONE, NAMES | {API})
     assert {key.name for key in reading.blockers} == {API}
     assert "pdnsutil check-zone example.org" in reading.blockers[API, "A"].fix
     assert (API, "A") in reading.rrsets
-    await write(it, BEFORE, AFTER)
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> None:
     wildcard = rrset(f"*.{ZONE}", "MX", "10 mail.example.net.")
     pdns.add(ZONE, wildcard, rrset(f"sub.{ZONE}", "NS", "ns.example.net."), MARKER)
-    corrupt(pdns, f"other.{ZONE}", "A")
+    store_invalid_record(pdns, f"other.{ZONE}", "A")
     reading = await provider(pdns.url).read(ZONE, NAMES | {f"a.sub.{ZONE}"})
-    assert {name: one.rtypes for name, one in reading.wildcards.items()} == {WWW: ("MX",)}
+    assert {name: match.rtypes for name, match in reading.wildcards.items()} == {WWW: ("MX",)}
     assert {key.name for key in reading.blockers} == {f"a.sub.{ZONE}"}
 
 
@@ -245,10 +248,12 @@ async def test_version_4_zone_is_not_written_if_disabled_records_cannot_be_liste
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     pdns.add(ZONE, with_disabled(ADDRESSES, "192.0.2.9"), MARKER)
-    corrupt(pdns, API, "A")
+    store_invalid_record(pdns, API, "A")
     no_search = {"/localhost": (200, {"version": "4.9.0"}), "max=10000": (200, [])}
     with pytest.raises(ProviderTemporary, match="cannot list the disabled records"):
-        await write(provider(await Proxy(pdns, dict(no_search)).start(nursery)), BEFORE, AFTER)
+        await write(
+            provider(await Proxy(pdns, dict(no_search)).start(nursery)), OLD_RRSET, NEW_RRSET
+        )
 
 
 # ------------------------------------------------------------------------------------- PowerDNS 5
@@ -262,9 +267,11 @@ async def test_version_5_is_read_by_name_with_the_marker_last(
     pdns.add(ZONE, ADDRESSES, MARKER)
     proxy = Proxy(pdns, VERSION_5)
     assert (await provider(await proxy.start(nursery)).read(ZONE, NAMES)).rrsets
-    read = [one.partition("?")[2] for one in proxy.requests if f"/zones/{ZONE}" in one]
-    assert sorted(read[:-1]) == [f"rrset_name={ZONE}.", f"rrset_name={WWW}."]
-    assert read[-1] == f"rrset_name=_dnslb.{ZONE}."
+    queries = [
+        request.partition("?")[2] for request in proxy.requests if f"/zones/{ZONE}" in request
+    ]
+    assert sorted(queries[:-1]) == [f"rrset_name={ZONE}.", f"rrset_name={WWW}."]
+    assert queries[-1] == f"rrset_name=_dnslb.{ZONE}."
 
 
 async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
@@ -272,21 +279,21 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
 ) -> None:
     """The responses about variants have the form that PowerDNS 5.1.4 gives them."""
     pdns.add(ZONE, ADDRESSES, rrset(API, "A", "192.0.2.1"), MARKER)
-    inside = f"{ZONE}..inside"
-    names = (f"{ZONE}.", inside, f"{ZONE}..deleted", "example.net..inside")
-    variant = {"id": inside, "name": inside}
+    variant_id = f"{ZONE}..inside"
+    names = (f"{ZONE}.", variant_id, f"{ZONE}..deleted", "example.net..inside")
+    variant = {"id": variant_id, "name": variant_id}
     responses = VERSION_5 | {
         "/zones?dnssec=false": (200, [{"id": name, "name": name} for name in names]),
-        f"/{inside}?rrset_name={WWW}.": (200, variant | {"rrsets": [ADDRESSES]}),
-        f"/{inside}?rrset_name={API}.": (200, variant | {"rrsets": []}),
+        f"/{variant_id}?rrset_name={WWW}.": (200, variant | {"rrsets": [ADDRESSES]}),
+        f"/{variant_id}?rrset_name={API}.": (200, variant | {"rrsets": []}),
         f"..deleted?rrset_name={WWW}.": (404, "Not Found"),
         f"..deleted?rrset_name={API}.": (404, "Not Found"),
     }
-    it = provider(await Proxy(pdns, responses).start(nursery))
-    blockers = (await it.read(ZONE, NAMES | {API})).blockers
-    assert list(blockers) == [BEFORE.key]
-    assert f"({inside})" in blockers[BEFORE.key].cause
-    await write(it, BEFORE, AFTER)
+    dns_provider = provider(await Proxy(pdns, responses).start(nursery))
+    blockers = (await dns_provider.read(ZONE, NAMES | {API})).blockers
+    assert list(blockers) == [OLD_RRSET.key]
+    assert f"({variant_id})" in blockers[OLD_RRSET.key].cause
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
 async def test_closed_connection_names_webserver_allow_from(nursery: trio.Nursery) -> None:

@@ -18,16 +18,16 @@ from dnslb.errors import (
 )
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.system.file_io_timeouts import SecretFile
-from dnslb.providers.common.redaction import HIDDEN
+from dnslb.providers.common.redaction import REDACTED
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
 from tests.providers.powerdns.harness import (
-    AFTER,
-    BEFORE,
     MARKER,
+    NEW_RRSET,
+    OLD_RRSET,
     TOKEN,
     WWW,
     ZONE,
-    answer,
+    http_response,
     provider,
     write,
 )
@@ -40,40 +40,42 @@ __all__ = ["pdns", "pdns_server"]
 
 
 async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
-    www = rrset(WWW, "A", *BEFORE.values, "192.0.2.9")
+    www = rrset(WWW, "A", *OLD_RRSET.values, "192.0.2.9")
     www["records"][2]["disabled"] = True
     www["comments"] = [{"content": "do not touch", "account": "ops"}]
     pdns.add(ZONE, www, MARKER)
-    await write(provider(pdns.url), BEFORE, AFTER)
+    await write(provider(pdns.url), OLD_RRSET, NEW_RRSET)
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
-    await write(provider(pdns.url), AFTER, None)
+    await write(provider(pdns.url), NEW_RRSET, None)
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9"])
-    (kept,) = [r for r in pdns.ask("GET", f"/{ZONE}.")["rrsets"] if r["name"] == f"{WWW}."]
-    assert [comment["content"] for comment in kept["comments"]] == ["do not touch"]
+    (stored_rrset,) = [
+        r for r in pdns.call_api("GET", f"/{ZONE}.")["rrsets"] if r["name"] == f"{WWW}."
+    ]
+    assert [comment["content"] for comment in stored_rrset["comments"]] == ["do not touch"]
 
 
 async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
-    new = RRset(RRsetKey("new.example.org", "A"), 60, AFTER.values)
+    new_rrset = RRset(RRsetKey("new.example.org", "A"), 60, NEW_RRSET.values)
 
-    class Overtaken(PowerDnsService):
+    class RacingService(PowerDnsService):
         async def change(self, *arguments: Any) -> None:
             pdns.change(ZONE, rrset("new.example.org", "CNAME", "elsewhere.example.net."))
             await super().change(*arguments)
 
-    pdns.add(ZONE, rrset(WWW, "A", *BEFORE.values), MARKER)
-    it = PowerDnsProvider(Overtaken(pdns.url, lambda: KEY), TOKEN.owner_id)
+    pdns.add(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER)
+    dns_provider = PowerDnsProvider(RacingService(pdns.url, lambda: KEY), TOKEN.owner_id)
     changes = (
-        Change(BEFORE.key, BEFORE, AFTER, "t", "health"),
-        Change(new.key, None, new, "t", "health"),
+        Change(OLD_RRSET.key, OLD_RRSET, NEW_RRSET, "t", "health"),
+        Change(new_rrset.key, None, new_rrset, "t", "health"),
     )
-    prepared = await it.prepare(Plan(ZONE, changes, TOKEN.term), TOKEN)
+    prepared_write = await dns_provider.prepare(Plan(ZONE, changes, TOKEN.term), TOKEN)
     with pytest.raises(ProviderRefusal, match="Conflicts with pre-existing RRset"):
-        await prepared.send()
-    assert pdns.records(ZONE)[WWW, "A"] == (60, list(BEFORE.values))
+        await prepared_write.send()
+    assert pdns.records(ZONE)[WWW, "A"] == (60, list(OLD_RRSET.values))
 
 
 @pytest.mark.parametrize(
-    ("name", "record", "words"),
+    ("name", "record", "message"),
     [
         ("a.b.example.org", rrset("b.example.org", "NS", "ns.example.net."), "below the NS"),
         ("a.d.example.org", rrset("d.example.org", "DNAME", "example.net."), "below the DNAME"),
@@ -82,13 +84,13 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
     ],
 )
 async def test_names_with_conflicting_record_types_are_refused(
-    pdns: Pdns, name: str, record: dict[str, Any], words: str
+    pdns: Pdns, name: str, record: dict[str, Any], message: str
 ) -> None:
     pdns.add(ZONE, record, MARKER)
-    it = provider(pdns.url)
-    assert words in (await it.read(ZONE, frozenset({name}))).blockers[name, "A"].cause
-    with pytest.raises(ProviderRefusal, match=words):
-        await write(it, None, RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",)))
+    dns_provider = provider(pdns.url)
+    assert message in (await dns_provider.read(ZONE, frozenset({name}))).blockers[name, "A"].cause
+    with pytest.raises(ProviderRefusal, match=message):
+        await write(dns_provider, None, RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",)))
 
 
 async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
@@ -116,36 +118,38 @@ async def test_primary_zone_is_ready_only_if_a_write_increases_its_serial(
     pdns: Pdns, soa_edit_api: str, soa_edit: str, is_ready: bool
 ) -> None:
     pdns.add(ZONE, MARKER, kind="Master")
-    pdns.ask("PUT", f"/{ZONE}.", {"soa_edit_api": soa_edit_api, "soa_edit": soa_edit})
-    it = provider(pdns.url)
-    await write(it, None, BEFORE)
-    serial = pdns.ask("GET", f"/{ZONE}.")["serial"]
-    await write(it, BEFORE, AFTER)
-    assert pdns.records(ZONE)[WWW, "A"] == (60, list(AFTER.values))
-    assert (pdns.ask("GET", f"/{ZONE}.")["serial"] > serial) == is_ready
-    blocker = (await it.read(ZONE, frozenset({WWW}))).blockers.get(BEFORE.key)
+    pdns.call_api("PUT", f"/{ZONE}.", {"soa_edit_api": soa_edit_api, "soa_edit": soa_edit})
+    dns_provider = provider(pdns.url)
+    await write(dns_provider, None, OLD_RRSET)
+    serial = pdns.call_api("GET", f"/{ZONE}.")["serial"]
+    await write(dns_provider, OLD_RRSET, NEW_RRSET)
+    assert pdns.records(ZONE)[WWW, "A"] == (60, list(NEW_RRSET.values))
+    assert (pdns.call_api("GET", f"/{ZONE}.")["serial"] > serial) == is_ready
+    blocker = (await dns_provider.read(ZONE, frozenset({WWW}))).blockers.get(OLD_RRSET.key)
     assert (blocker is None) == is_ready
     assert is_ready or "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
 
 
 async def test_zone_with_underscore_and_mixed_case_is_found(pdns: Pdns) -> None:
     pdns.add("_sites.Example.org")
-    it = provider(pdns.url)
-    assert await it.find_zone("www._sites.example.org") == "_sites.example.org"
-    assert (await it.read("_sites.example.org", frozenset({"www._sites.example.org"}))).rrsets == {}
-    assert await it.name_servers("_sites.example.org") == ("ns.example.net",)
+    dns_provider = provider(pdns.url)
+    assert await dns_provider.find_zone("www._sites.example.org") == "_sites.example.org"
+    assert (
+        await dns_provider.read("_sites.example.org", frozenset({"www._sites.example.org"}))
+    ).rrsets == {}
+    assert await dns_provider.name_servers("_sites.example.org") == ("ns.example.net",)
 
 
 async def test_created_and_deleted_zones_are_noticed(pdns: Pdns) -> None:
     pdns.add("example.net")
-    it = provider(pdns.url)
+    dns_provider = provider(pdns.url)
     with pytest.raises(ProviderRefusal, match=r"has no zone example\.org"):
-        await it.read(ZONE, frozenset({WWW}))
+        await dns_provider.read(ZONE, frozenset({WWW}))
     pdns.add(ZONE)
-    assert (await it.read(ZONE, frozenset({WWW}))).rrsets == {}
-    pdns.ask("DELETE", f"/{ZONE}.")
+    assert (await dns_provider.read(ZONE, frozenset({WWW}))).rrsets == {}
+    pdns.call_api("DELETE", f"/{ZONE}.")
     with pytest.raises(ProviderRefusal, match=r"has no zone example\.org"):
-        await it.read(ZONE, frozenset({WWW}))
+        await dns_provider.read(ZONE, frozenset({WWW}))
 
 
 async def test_server_without_zones_is_refused_with_url_hint(pdns: Pdns) -> None:
@@ -159,18 +163,18 @@ async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Pa
     with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check that powerdns-key"):
         await provider(pdns.url, key=lambda: keys[-1]).find_zone(WWW)
     file = SecretFile(tmp_path / "key", lambda: keys.append(KEY) is None)
-    it = provider(pdns.url, key=lambda: keys[-1], key_file=file)
-    assert await it.find_zone(WWW) == ZONE
+    dns_provider = provider(pdns.url, key=lambda: keys[-1], key_file=file)
+    assert await dns_provider.find_zone(WWW) == ZONE
 
 
 async def test_dump_shows_requests_but_not_the_api_key(pdns: Pdns) -> None:
-    pdns.add(ZONE, rrset(WWW, "A", *BEFORE.values), MARKER)
+    pdns.add(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER)
     lines: list[str] = []
-    await write(provider(pdns.url, dump=lines.append), BEFORE, AFTER)
-    shown = "\n".join(lines)
-    assert "> PATCH " in shown
-    assert "192.0.2.2" in shown
-    assert KEY not in shown
+    await write(provider(pdns.url, dump=lines.append), OLD_RRSET, NEW_RRSET)
+    dump = "\n".join(lines)
+    assert "> PATCH " in dump
+    assert "192.0.2.2" in dump
+    assert KEY not in dump
 
 
 # ---------------------------------------------------------------------- a server that goes wrong
@@ -190,14 +194,16 @@ Serve = Callable[..., Any]
 async def serve(nursery: trio.Nursery) -> Serve:
     """Run a server that responds as PowerDNS does, except to requests with this method."""
 
-    async def start(method: bytes, wrong: bytes) -> str:
+    async def start(method: bytes, bad_response: bytes) -> str:
         async def handle(stream: trio.SocketStream) -> None:
             async with stream:
                 request = await stream.receive_some(65_536)
-                right = RECORDS if b"/zones/" in request else ZONES
+                valid_body = RECORDS if b"/zones/" in request else ZONES
                 if b"/zones" not in request:
-                    right = b'{"version": "4.7.3"}'
-                await stream.send_all(wrong if request.startswith(method) else answer(200, right))
+                    valid_body = b'{"version": "4.7.3"}'
+                await stream.send_all(
+                    bad_response if request.startswith(method) else http_response(200, valid_body)
+                )
 
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         nursery.start_soon(trio.serve_listeners, handle, [listener])
@@ -206,48 +212,48 @@ async def serve(nursery: trio.Nursery) -> Serve:
     return start
 
 
-ECHO = f'{{"error": "what is {KEY}?"}}'.encode()
-HTML = b"<html>gateway</html>"
+KEY_ECHO_BODY = f'{{"error": "what is {KEY}?"}}'.encode()
+HTML_BODY = b"<html>gateway</html>"
 
 
 @pytest.mark.parametrize(
-    ("wrong", "read", "written"),
+    ("bad_response", "read_error", "write_error"),
     [
-        (answer(401, b"Unauthorized"), ProviderRefusal, ProviderRefusal),
-        (answer(404, b"Not Found"), ProviderRefusal, ProviderRefusal),
-        (answer(422, ECHO), ProviderRefusal, ProviderRefusal),
-        (answer(302), ProviderRefusal, ProviderRefusal),
-        (answer(500, ECHO), ProviderTemporary, OutcomeUnknown),
-        (answer(502, HTML), ProviderTemporary, OutcomeUnknown),
+        (http_response(401, b"Unauthorized"), ProviderRefusal, ProviderRefusal),
+        (http_response(404, b"Not Found"), ProviderRefusal, ProviderRefusal),
+        (http_response(422, KEY_ECHO_BODY), ProviderRefusal, ProviderRefusal),
+        (http_response(302), ProviderRefusal, ProviderRefusal),
+        (http_response(500, KEY_ECHO_BODY), ProviderTemporary, OutcomeUnknown),
+        (http_response(502, HTML_BODY), ProviderTemporary, OutcomeUnknown),
         (b"", ProviderTemporary, OutcomeUnknown),
-        (answer(200, b"x" * 9)[:-5], ProviderTemporary, OutcomeUnknown),
+        (http_response(200, b"x" * 9)[:-5], ProviderTemporary, OutcomeUnknown),
     ],
     ids=["key", "nothing", "refused", "elsewhere", "trouble", "gateway", "hangs-up", "cut-off"],
 )
 async def test_api_failure_is_never_treated_as_empty_zone_or_successful_write(
-    serve: Serve, wrong: bytes, read: type[DnslbError], written: type[DnslbError]
+    serve: Serve, bad_response: bytes, read_error: type[DnslbError], write_error: type[DnslbError]
 ) -> None:
-    with pytest.raises(read) as raised:
-        await provider(await serve(b"GET", wrong)).find_zone(WWW)
-    said = [str(raised.value)]
-    with pytest.raises(written) as raised:
-        await write(provider(await serve(b"PATCH", wrong)), BEFORE, AFTER)
-    said.append(str(raised.value))
-    for sentence in said:
+    with pytest.raises(read_error) as exc_info:
+        await provider(await serve(b"GET", bad_response)).find_zone(WWW)
+    messages = [str(exc_info.value)]
+    with pytest.raises(write_error) as exc_info:
+        await write(provider(await serve(b"PATCH", bad_response)), OLD_RRSET, NEW_RRSET)
+    messages.append(str(exc_info.value))
+    for sentence in messages:
         assert sentence.removeprefix("request to ").startswith("PowerDNS at http://127.0.0.1:")
         assert KEY not in sentence
-        assert (HIDDEN in sentence) is (ECHO in wrong)
+        assert (REDACTED in sentence) is (KEY_ECHO_BODY in bad_response)
 
 
-@pytest.mark.parametrize("body", [b"", HTML, b"{}", b"[1]", b'[{"name": 1}]', b"[" * 10_000])
+@pytest.mark.parametrize("body", [b"", HTML_BODY, b"{}", b"[1]", b'[{"name": 1}]', b"[" * 10_000])
 async def test_invalid_response_body_is_a_temporary_error(serve: Serve, body: bytes) -> None:
     with pytest.raises(ProviderTemporary, match="invalid response"):
-        await provider(await serve(b"GET", answer(200, body))).find_zone(WWW)
+        await provider(await serve(b"GET", http_response(200, body))).find_zone(WWW)
 
 
 async def test_write_missing_from_read_back_has_unknown_outcome(serve: Serve) -> None:
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
-        await write(provider(await serve(b"PATCH", answer(204))), BEFORE, AFTER)
+        await write(provider(await serve(b"PATCH", http_response(204))), OLD_RRSET, NEW_RRSET)
 
 
 def test_plain_http_to_a_remote_host_is_rejected() -> None:
@@ -257,4 +263,4 @@ def test_plain_http_to_a_remote_host_is_rejected() -> None:
 
 async def test_response_that_is_not_json_points_to_the_url(serve: Serve) -> None:
     with pytest.raises(ProviderTemporary, match="the body is not JSON; check powerdns-url"):
-        await provider(await serve(b"GET", answer(200, HTML))).find_zone(WWW)
+        await provider(await serve(b"GET", http_response(200, HTML_BODY))).find_zone(WWW)

@@ -36,32 +36,32 @@ class Route53Harness:
         self.zone_id = aws.add_zone(ZONE)
         aws.add_zone(INNER_ZONE)
         aws.put(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
-        for one in RECORDS:
-            aws.put(*one.key, one.ttl, one.values)
+        for record_set in RECORDS:
+            aws.put(*record_set.key, record_set.ttl, record_set.values)
         aws.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
         aws.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
         self.mark(TOKEN)
-        self.dumped: list[str] = []
-        self.started: list[Route53Provider] = []
+        self.dump_lines: list[str] = []
+        self.started_providers: list[Route53Provider] = []
         self.restart()
 
     def restart(self, zone_ids: Mapping[str, str] = {}, profile: str | None = None) -> None:
         """Replace the provider with one that remembers nothing."""
         credentials = AwsCredentials(self.aws.url, profile)
-        unlimited = RateLimit(10_000, 1.0)
+        high_limit = RateLimit(10_000, 1.0)
         self.api = Route53Api(
-            self.aws.url, credentials, zone_ids, dump=self.dumped.append, limit=unlimited
+            self.aws.url, credentials, zone_ids, dump=self.dump_lines.append, limit=high_limit
         )
         self.provider = Route53Provider(self.api, TOKEN.owner_id)
-        self.started.append(self.provider)
+        self.started_providers.append(self.provider)
 
     def mark(self, token: FencingToken) -> None:
         self.aws.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
-    def fill(self, count: int) -> None:
+    def add_filler_names(self, count: int) -> None:
         """Add ``count`` names that sort between the ownership marker and www."""
-        for number in range(count):
-            self.aws.add(f"host{number}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
+        for i in range(count):
+            self.aws.add(f"host{i}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         self.aws.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
@@ -73,7 +73,9 @@ class Route53Harness:
         del self.aws.backend.zones[self.zone_id]
 
     async def foreign(self) -> object:
-        return {key: one for key, one in self.aws.rrsets().items() if key[0] not in NAMES}
+        return {
+            key: record_set for key, record_set in self.aws.rrsets().items() if key[0] not in NAMES
+        }
 
 
 def use_fake_aws_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -88,7 +90,7 @@ async def backend(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Route53Harne
     use_fake_aws_credentials(monkeypatch)
     aws = MotoRoute53()
     with aws.serving():
-        made = Route53Harness(aws)
-        yield made
-        for provider in made.started:
+        harness = Route53Harness(aws)
+        yield harness
+        for provider in harness.started_providers:
             await provider.aclose()

@@ -23,16 +23,16 @@ from tests.providers.route53.harness import Route53Harness, backend
 
 __all__ = ["backend"]
 UNUSED_SECRET = "a-secret-that-dnslb-has-never-seen"
-FAILING = f"echo + key={UNUSED_SECRET} >&2; exit 1"
+FAILING_SCRIPT = f"echo + key={UNUSED_SECRET} >&2; exit 1"
 
 
 @pytest.fixture
 def script(backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
     """The profile's credential_process, which issues credentials that are due for a refresh."""
-    expires = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
+    expires_at = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
     keys = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "SessionToken": "session-token"}
-    issued = json.dumps({"Version": 1, "Expiration": expires, **keys})
-    (path := tmp_path / "issue").write_text(f"echo '{issued}'")
+    credentials_json = json.dumps({"Version": 1, "Expiration": expires_at, **keys})
+    (path := tmp_path / "issue").write_text(f"echo '{credentials_json}'")
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = sh {path}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
     backend.aws.keys = {KEY_ID: (SECRET, "session-token")}
@@ -48,13 +48,13 @@ def unblock() -> Iterator[threading.Event]:
 
 
 def hang_until(event: threading.Event, monkeypatch: pytest.MonkeyPatch) -> None:
-    issue = ProcessProvider._retrieve_credentials_using
+    real_retrieve = ProcessProvider._retrieve_credentials_using
 
-    def wait_first(*arguments: Any) -> Any:
+    def blocking_retrieve(*arguments: Any) -> Any:
         event.wait()
-        return issue(*arguments)
+        return real_retrieve(*arguments)
 
-    monkeypatch.setattr(ProcessProvider, "_retrieve_credentials_using", wait_first)
+    monkeypatch.setattr(ProcessProvider, "_retrieve_credentials_using", blocking_retrieve)
 
 
 async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
@@ -65,7 +65,7 @@ async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
 ) -> None:
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_S_MAX", 60.0)
     await backend.provider.read(ZONE, NAMES)
-    await trio.Path(script).write_text(FAILING)
+    await trio.Path(script).write_text(FAILING_SCRIPT)
     assert (await backend.provider.read(ZONE, NAMES)).rrsets
     assert "credential_process" in caplog.text
     assert UNUSED_SECRET not in caplog.text
@@ -96,10 +96,10 @@ async def test_rejection_is_reported_if_reloading_the_credentials_hangs(
 async def test_output_of_a_failed_credential_process_is_not_shown(
     backend: Route53Harness, script: Path
 ) -> None:
-    await trio.Path(script).write_text(FAILING)
-    with pytest.raises(ProviderTemporary, match="credential_process") as raised:
+    await trio.Path(script).write_text(FAILING_SCRIPT)
+    with pytest.raises(ProviderTemporary, match="credential_process") as exc_info:
         await backend.provider.read(ZONE, NAMES)
-    assert UNUSED_SECRET not in f"{raised.value} {raised.value.__cause__}"
+    assert UNUSED_SECRET not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
 @pytest.mark.parametrize("variable", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])
@@ -107,9 +107,9 @@ async def test_credential_with_a_line_break_is_explained_and_not_shown(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, variable: str
 ) -> None:
     monkeypatch.setenv(variable, f"{UNUSED_SECRET}\n")
-    with pytest.raises(ProviderRefusal, match="line break") as raised:
+    with pytest.raises(ProviderRefusal, match="line break") as exc_info:
         await backend.provider.read(ZONE, NAMES)
-    assert UNUSED_SECRET not in f"{raised.value} {backend.dumped}"
+    assert UNUSED_SECRET not in f"{exc_info.value} {backend.dump_lines}"
 
 
 async def test_echoed_authorization_header_is_redacted(
@@ -119,12 +119,12 @@ async def test_echoed_authorization_header_is_redacted(
         return error(400, "IncompleteSignature", f"Authorization={call.headers['Authorization']}")
 
     monkeypatch.setattr(backend.aws, "handle", echo)
-    with pytest.raises(ProviderRefusal) as raised:
+    with pytest.raises(ProviderRefusal) as exc_info:
         await backend.provider.read(ZONE, NAMES)
     signature = backend.aws.calls[0].headers["Authorization"].rpartition("=")[2]
-    shown = f"{raised.value} {backend.dumped}"
-    assert KEY_ID not in shown
-    assert signature not in shown
+    output = f"{exc_info.value} {backend.dump_lines}"
+    assert KEY_ID not in output
+    assert signature not in output
 
 
 @pytest.mark.long
@@ -133,15 +133,15 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
 ) -> None:
     from moto.moto_server.werkzeug_app import create_backend_app
 
-    sts, presented = create_backend_app("sts").test_client(), list[str]()
-    route53, is_up = backend.aws.handle, True
+    sts, presented_tokens = create_backend_app("sts").test_client(), list[str]()
+    handle_route53, is_up = backend.aws.handle, True
 
     def handle(call: Call) -> Reply:
         if call.path != "/":
-            return route53(call)
+            return handle_route53(call)
         if not is_up:
             return error(400, "InvalidIdentityToken", "The OIDC provider is unreachable")
-        presented.extend(parse_qs(call.body.decode())["WebIdentityToken"])
+        presented_tokens.extend(parse_qs(call.body.decode())["WebIdentityToken"])
         text = sts.post(
             data=call.body + b"&DurationSeconds=55",  # So short that each use is due for a refresh.
             content_type=call.headers["Content-Type"],
@@ -164,8 +164,8 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
         (tmp_path / "token").write_text(token)
         backend.aws.keys = {}
         assert (await backend.provider.read(ZONE, NAMES)).rrsets
-        assert presented[-1] == token
+        assert presented_tokens[-1] == token
     is_up = False
     assert (await backend.provider.read(ZONE, NAMES)).rrsets
-    shown = "\n".join(backend.dumped)
-    assert not any(secret in shown for pair in backend.aws.keys.values() for secret in pair)
+    dump = "\n".join(backend.dump_lines)
+    assert not any(secret in dump for pair in backend.aws.keys.values() for secret in pair)

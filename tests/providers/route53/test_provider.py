@@ -26,11 +26,11 @@ from tests.conformance.fence import fence_of
 from tests.conformance.provider import (
     API,
     NAMES,
-    NEW,
+    NEW_NAME,
     TOKEN,
     WWW,
     ZONE,
-    carry_out,
+    apply_plan,
     plan_for,
     rrset,
     write,
@@ -45,7 +45,7 @@ from tests.providers.route53.harness import (
 )
 
 __all__ = ["backend"]
-WITHDRAWN = rrset(WWW, "192.0.2.1")
+FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
 SOA = (
     f"<ResourceRecordSet><Name>{ZONE}.</Name><Type>SOA</Type><TTL>1</TTL><ResourceRecords>"
     "<ResourceRecord><Value>ns. me. 1 1 1 1 1</Value></ResourceRecord></ResourceRecords>"
@@ -53,16 +53,20 @@ SOA = (
 )
 
 
-def page(sets: str = SOA, end: str = "<IsTruncated>false</IsTruncated>") -> Reply:
-    inner = f"<ResourceRecordSets>{sets}</ResourceRecordSets>{end}"
-    return Reply(200, f"<ListResourceRecordSetsResponse>{inner}</ListResourceRecordSetsResponse>")
+def page(rrsets_xml: str = SOA, pagination_xml: str = "<IsTruncated>false</IsTruncated>") -> Reply:
+    xml = f"<ResourceRecordSets>{rrsets_xml}</ResourceRecordSets>{pagination_xml}"
+    return Reply(200, f"<ListResourceRecordSetsResponse>{xml}</ListResourceRecordSetsResponse>")
 
 
-async def fail_over(backend: Route53Harness, *wanted: RRset) -> list[str]:
-    """Read the names, write ``wanted``, and return the method and start name of each write call."""
-    reading = await backend.provider.read(ZONE, frozenset(one.key.name for one in wanted))
+async def fail_over(backend: Route53Harness, *rrsets: RRset) -> list[str]:
+    """Read the names, write ``rrsets``, and return the method and start name of each write call."""
+    reading = await backend.provider.read(
+        ZONE, frozenset(record_set.key.name for record_set in rrsets)
+    )
     backend.aws.calls.clear()
-    await carry_out(backend.provider, plan_for(reading, {one.key: one for one in wanted}))
+    await apply_plan(
+        backend.provider, plan_for(reading, {record_set.key: record_set for record_set in rrsets})
+    )
     return [f"{call.method} {call.query.get('name', '')}".strip() for call in backend.aws.calls]
 
 
@@ -71,31 +75,31 @@ def addresses(backend: Route53Harness, name: str = WWW) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("others", "calls"),
+    ("filler_count", "calls"),
     [(0, ["GET", "POST", "GET"]), (2000, [f"GET {MARKER}.", "POST", f"GET {WWW}."])],
 )
 async def test_failover_takes_three_calls(
-    backend: Route53Harness, others: int, calls: list[str]
+    backend: Route53Harness, filler_count: int, calls: list[str]
 ) -> None:
-    backend.fill(others)
-    assert await fail_over(backend, WITHDRAWN) == calls
+    backend.add_filler_names(filler_count)
+    assert await fail_over(backend, FAILOVER_RRSET) == calls
     assert addresses(backend) == ["192.0.2.1"]
 
 
 async def test_fifty_names_share_one_batch(backend: Route53Harness) -> None:
-    backend.fill(50)
-    wanted = [rrset(f"host{number}.{ZONE}", "198.51.100.1") for number in range(50)]
-    assert await fail_over(backend, *wanted) == ["GET", "POST", "GET"]
+    backend.add_filler_names(50)
+    rrsets = [rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
+    assert await fail_over(backend, *rrsets) == ["GET", "POST", "GET"]
 
 
 @pytest.mark.long
 async def test_change_beyond_the_batch_limit_is_split_and_pages_are_followed(
     backend: Route53Harness,
 ) -> None:
-    backend.fill(400)
+    backend.add_filler_names(400)
     values = [f"192.0.2.{host}" for host in range(1, 9)]
-    wanted = [rrset(f"host{number}.{ZONE}", *values) for number in range(150)]
-    assert await fail_over(backend, *wanted) == [
+    rrsets = [rrset(f"host{i}.{ZONE}", *values) for i in range(150)]
+    assert await fail_over(backend, *rrsets) == [
         *(f"GET {MARKER}.", "POST", "POST", "GET"),
         f"GET {backend.aws.calls[-1].query['name']}",
     ]
@@ -114,7 +118,7 @@ async def test_takeover_between_read_and_batch_changes_nothing(
 
     monkeypatch.setattr(backend.api, "send", take_over_first)
     with pytest.raises(ProviderConflict, match="another writer changed"):
-        await fail_over(backend, WITHDRAWN)
+        await fail_over(backend, FAILOVER_RRSET)
     assert addresses(backend) == ["192.0.2.1", "192.0.2.2"]
 
 
@@ -124,7 +128,7 @@ async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
     backend.aws.unchanged_set = "rejected"
     await fence_of(backend).take(ZONE, TOKEN)
     assert "will send unconditional updates" in caplog.text
-    assert await fail_over(backend, WITHDRAWN) == ["GET", "POST", "GET"]
+    assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "GET"]
 
 
 @pytest.mark.parametrize(
@@ -154,9 +158,11 @@ async def test_condition_probe_leaves_a_foreign_txt_record_alone(backend: Route5
 # ---------------------------------------------------------------------------- zones and records
 
 
-@pytest.mark.parametrize("others", [0, 700])
-async def test_wildcard_is_created_and_withdrawn(backend: Route53Harness, others: int) -> None:
-    backend.fill(others)
+@pytest.mark.parametrize("filler_count", [0, 700])
+async def test_wildcard_is_created_and_withdrawn(
+    backend: Route53Harness, filler_count: int
+) -> None:
+    backend.add_filler_names(filler_count)
     await fail_over(backend, rrset(f"*.{ZONE}", "192.0.2.1", "192.0.2.2"))
     await fail_over(backend, rrset(f"*.{ZONE}", "192.0.2.2"))
     assert addresses(backend, rf"\052.{ZONE}") == ["192.0.2.2"]
@@ -173,30 +179,30 @@ async def test_wildcard_is_created_and_withdrawn(backend: Route53Harness, others
 async def test_special_record_set_blocks_only_its_name(
     backend: Route53Harness, values: list[str], fields: dict[str, object], feature: str
 ) -> None:
-    backend.aws.add(NEW, "A", 60, values, **fields)
+    backend.aws.add(NEW_NAME, "A", 60, values, **fields)
     reading = await backend.provider.read(ZONE, NAMES)
-    assert {key.name for key in reading.blockers} == {NEW}
-    assert f"uses {feature}" in reading.blockers[RRsetKey(NEW, "A")].cause
+    assert {key.name for key in reading.blockers} == {NEW_NAME}
+    assert f"uses {feature}" in reading.blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match=feature):
-        await fail_over(backend, rrset(NEW, "192.0.2.8"))
+        await fail_over(backend, rrset(NEW_NAME, "192.0.2.8"))
     assert backend.aws.writes == []
-    await fail_over(backend, WITHDRAWN)
+    await fail_over(backend, FAILOVER_RRSET)
 
 
 async def test_ambiguous_zone_is_refused_until_its_id_is_configured(
     backend: Route53Harness,
 ) -> None:
-    private = backend.aws.add_zone(ZONE, private=True)
+    private_zone_id = backend.aws.add_zone(ZONE, private=True)
     backend.aws.put(MARKER, "TXT", 0, ())
-    with pytest.raises(ProviderRefusal, match=rf"{private} \(private\).*route53-zones"):
+    with pytest.raises(ProviderRefusal, match=rf"{private_zone_id} \(private\).*route53-zones"):
         await backend.provider.read(ZONE, NAMES)
-    backend.aws.denied = {"ListHostedZones"}
-    backend.restart({ZONE: private})
-    public = backend.aws.rrsets()
+    backend.aws.denied_actions = {"ListHostedZones"}
+    backend.restart({ZONE: private_zone_id})
+    public_rrsets = backend.aws.rrsets()
     await fence_of(backend).take(ZONE, TOKEN)
-    await fail_over(backend, WITHDRAWN)
+    await fail_over(backend, FAILOVER_RRSET)
     assert (await backend.api.hosted_zone(ZONE)).is_private
-    assert backend.aws.rrsets() == public
+    assert backend.aws.rrsets() == public_rrsets
 
 
 async def test_id_of_another_zone_is_refused(backend: Route53Harness) -> None:
@@ -211,7 +217,7 @@ async def test_second_zone_of_the_same_name_does_not_stop_a_running_provider(
     await backend.provider.read(ZONE, NAMES)
     backend.aws.add_zone(ZONE, private=True)
     await backend.api.zones.get(0.0)
-    await fail_over(backend, WITHDRAWN)
+    await fail_over(backend, FAILOVER_RRSET)
     assert addresses(backend) == ["192.0.2.1"]
     assert "route53-zones" in caplog.text
 
@@ -233,11 +239,11 @@ async def test_name_servers_are_read_once(backend: Route53Harness) -> None:
 
 
 async def test_next_page_starts_at_the_set_identifier(backend: Route53Harness) -> None:
-    end = (
+    pagination_xml = (
         f"<IsTruncated>true</IsTruncated><NextRecordName>{API}.</NextRecordName>"
         "<NextRecordType>A</NextRecordType><NextRecordIdentifier>a b+/</NextRecordIdentifier>"
     )
-    backend.aws.faults.append(Fault("GET", "/rrset", page(end=end)))
+    backend.aws.faults.append(Fault("GET", "/rrset", page(pagination_xml=pagination_xml)))
     assert RRsetKey(WWW, "A") in (await backend.provider.read(ZONE, NAMES)).rrsets
     assert backend.aws.calls[-1].query == {"name": f"{API}.", "type": "A", "identifier": "a b+/"}
 
@@ -251,11 +257,11 @@ async def test_next_page_starts_at_the_set_identifier(backend: Route53Harness) -
         Reply(200, ""),
         Reply(200, "<html>Sign in</html>"),
         Reply(502, "Bad gateway"),
-        page(sets=""),
-        page(end=""),
-        page(end="<IsTruncated>true</IsTruncated>"),
-        page(end="<IsTruncated>true</IsTruncated><NextRecordName>a.</NextRecordName>"),
-        page(sets=SOA.replace("<TTL>1", "<TTL>x")),
+        page(rrsets_xml=""),
+        page(pagination_xml=""),
+        page(pagination_xml="<IsTruncated>true</IsTruncated>"),
+        page(pagination_xml="<IsTruncated>true</IsTruncated><NextRecordName>a.</NextRecordName>"),
+        page(rrsets_xml=SOA.replace("<TTL>1", "<TTL>x")),
     ],
     ids=["empty", "html", "502", "no SOA", "no end", "no next", "loop", "bad TTL"],
 )
@@ -286,7 +292,7 @@ async def test_failed_batch_is_classified(
     await fence_of(backend).take(ZONE, TOKEN)
     backend.aws.faults.append(Fault("POST", "/rrset/", reply, times=2))
     with pytest.raises(kind):
-        await fail_over(backend, WITHDRAWN)
+        await fail_over(backend, FAILOVER_RRSET)
 
 
 @pytest.mark.parametrize("code", ["Throttling", "PriorRequestNotComplete"])
@@ -295,15 +301,15 @@ async def test_throttled_batch_is_repeated(
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001, 0.001))
     backend.aws.faults.append(Fault("POST", "/rrset/", error(400, code, "busy"), times=2))
-    assert await fail_over(backend, WITHDRAWN) == ["GET", "POST", "POST", "POST", "GET"]
+    assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "POST", "POST", "GET"]
 
 
 async def test_no_call_is_made_before_retry_after(backend: Route53Harness) -> None:
     backend.aws.faults.append(Fault("GET", "", Reply(429, "slow down", {"Retry-After": "120"})))
     for _ in range(2):
-        with pytest.raises(ProviderTemporary) as raised:
+        with pytest.raises(ProviderTemporary) as exc_info:
             await backend.provider.read(ZONE, NAMES)
-        assert 60 < (raised.value.retry_after_s or 0) <= 120
+        assert 60 < (exc_info.value.retry_after_s or 0) <= 120
     assert len(backend.aws.calls) == 1
 
 
@@ -312,7 +318,7 @@ async def test_no_call_is_made_before_retry_after(backend: Route53Harness) -> No
     ["ListHostedZones", "GetHostedZone", "ListResourceRecordSets", "ChangeResourceRecordSets"],
 )
 async def test_missing_permission_is_named(backend: Route53Harness, action: str) -> None:
-    backend.aws.denied = {action}
+    backend.aws.denied_actions = {action}
     backend.restart({ZONE: backend.zone_id} if action == "GetHostedZone" else {})
     with pytest.raises(ProviderRefusal, match=f"must allow route53:{action} on"):
         await backend.provider.rehearse(ZONE, NAMES)
@@ -321,13 +327,13 @@ async def test_missing_permission_is_named(backend: Route53Harness, action: str)
 async def test_rehearsal_changes_nothing_and_finds_a_name_that_the_policy_omits(
     backend: Route53Harness,
 ) -> None:
-    before = backend.aws.rrsets()
-    backend.aws.writable = {MARKER, *NAMES}
+    rrsets_before = backend.aws.rrsets()
+    backend.aws.writable_names = {MARKER, *NAMES}
     assert "IAM allows" in await backend.provider.rehearse(ZONE, NAMES)
-    backend.aws.writable = {MARKER}
+    backend.aws.writable_names = {MARKER}
     with pytest.raises(ProviderRefusal, match=f"for {MARKER} TXT, {API} A"):
         await backend.provider.rehearse(ZONE, [API])
-    assert backend.aws.rrsets() == before
+    assert backend.aws.rrsets() == rrsets_before
 
 
 # ---------------------------------------------------------------------------------- credentials
@@ -346,28 +352,30 @@ async def test_rotated_key_is_read_from_the_profile_after_a_rejection(
     backend.restart(profile="dns")
     await backend.provider.read(ZONE, NAMES)
     rotate("NEW")
-    await write(backend.provider, {WITHDRAWN.key: WITHDRAWN}, NAMES)
+    await write(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, NAMES)
     assert addresses(backend) == ["192.0.2.1"]
 
 
 async def test_expiring_credentials_are_refreshed(
     backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def issue(token: str, expires: str) -> None:
+    def issue_credentials(token: str, expires_at: str) -> None:
         backend.aws.keys = {KEY_ID: (SECRET, token)}
         keys = {"AccessKeyId": KEY_ID, "SecretAccessKey": SECRET, "SessionToken": token}
-        (tmp_path / "issued").write_text(json.dumps({"Version": 1, "Expiration": expires, **keys}))
+        (tmp_path / "issued").write_text(
+            json.dumps({"Version": 1, "Expiration": expires_at, **keys})
+        )
 
     command = shlex.join(["cat", str(tmp_path / "issued")])
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = {command}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_S_MAX", 60.0)
-    issue("first-token", (datetime.now(UTC) + timedelta(minutes=5)).isoformat())
+    issue_credentials("first-token", (datetime.now(UTC) + timedelta(minutes=5)).isoformat())
     backend.restart(profile="dns")
     await backend.provider.read(ZONE, NAMES)
-    issue("second-token", "2999-01-01T00:00:00Z")
-    assert await fail_over(backend, WITHDRAWN) == ["GET", "POST", "GET"]
-    assert not any(text.startswith("< 403") for text in backend.dumped)
+    issue_credentials("second-token", "2999-01-01T00:00:00Z")
+    assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "GET"]
+    assert not any(text.startswith("< 403") for text in backend.dump_lines)
 
 
 async def test_wrong_secret_is_explained_and_no_secret_is_shown(
@@ -376,11 +384,11 @@ async def test_wrong_secret_is_explained_and_no_secret_is_shown(
     token = "session/token+value=="
     monkeypatch.setenv("AWS_SESSION_TOKEN", token)
     backend.aws.keys = {KEY_ID: ("another secret", token)}
-    with pytest.raises(ProviderRefusal, match="check the AWS secret access key") as raised:
+    with pytest.raises(ProviderRefusal, match="check the AWS secret access key") as exc_info:
         await backend.provider.read(ZONE, NAMES)
-    shown = "\n".join([str(raised.value), *backend.dumped])
-    assert "x-amz-security-token:***" in shown
-    assert not any(secret in shown for secret in (token, SECRET, "Signature="))
+    output = "\n".join([str(exc_info.value), *backend.dump_lines])
+    assert "x-amz-security-token:***" in output
+    assert not any(secret in output for secret in (token, SECRET, "Signature="))
 
 
 @pytest.mark.parametrize(
@@ -415,8 +423,8 @@ async def test_signing_region_follows_the_partition(
     monkeypatch: pytest.MonkeyPatch, host: str, region: str
 ) -> None:
     use_fake_aws_credentials(monkeypatch)
-    signed = await AwsCredentials(f"https://{host}").sign("GET", f"https://{host}/", b"")
-    assert f"/{region}/route53/aws4_request" in signed.headers["Authorization"]
+    signed_request = await AwsCredentials(f"https://{host}").sign("GET", f"https://{host}/", b"")
+    assert f"/{region}/route53/aws4_request" in signed_request.headers["Authorization"]
 
 
 def test_missing_botocore_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:

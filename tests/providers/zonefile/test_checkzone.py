@@ -15,12 +15,12 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ServerSerial
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
-from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, NewZoneFileCheck
+from dnslb.providers.zonefile.checkzone import ALERTS_MAX, KIND, NewZoneFileCheck
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
 from dnslb.providers.zonefile.named_read_access import NamedProcess
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from dnslb.providers.zonefile.reload_verification import QuerySerials
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import needs_program, require_program
 from tests.providers.alert_recorder import AlertRecorder
 
@@ -33,12 +33,12 @@ $TTL 300
 ns1 A 127.0.0.1
 www 60 A 192.0.2.1
 """
-BROKEN = TEXT + "mail A 192.0.2.300\n"
-GDNSD = TEXT + "geo 30 DYNA weighted!w\ncdn 30/10 DYNC geoip!c\n"
-UNDERSCORE = TEXT + "my_app A 192.0.2.5\n"
+BROKEN_TEXT = TEXT + "mail A 192.0.2.300\n"
+GDNSD_TEXT = TEXT + "geo 30 DYNA weighted!w\ncdn 30/10 DYNC geoip!c\n"
+UNDERSCORE_TEXT = TEXT + "my_app A 192.0.2.5\n"
 
 
-class Kept:
+class FakeZoneListener:
     """`dnslb.ports.ZoneChangeListener` of an instance that keeps ``zones``."""
 
     def __init__(self, *zones: str) -> None:
@@ -57,36 +57,40 @@ class ZoneDirectory:
     def __init__(self, directory: Path, nursery: trio.Nursery) -> None:
         self.directory = directory
         self.nursery = nursery
-        self.board = AlertRecorder()
-        self.news = Kept(ZONE)
+        self.recorder = AlertRecorder()
+        self.listener = FakeZoneListener(ZONE)
         self.provider = ZoneFileProvider(directory)
 
-    def start(self, ask: QuerySerials | None = None) -> None:
+    def start(self, query_serials: QuerySerials | None = None) -> None:
         self.provider = ZoneFileProvider(
-            self.directory, clock=FakeClock(wall_at=0.0), query_serials=ask
+            self.directory, clock=FakeClock(wall_at=0.0), query_serials=query_serials
         )
-        self.nursery.start_soon(self.provider.run, self.board)
-        self.nursery.start_soon(self.provider.watch, self.news)
+        self.nursery.start_soon(self.provider.run, self.recorder)
+        self.nursery.start_soon(self.provider.watch, self.listener)
 
-    async def put(self, text: str, zone: str = ZONE) -> None:
+    async def write_externally(self, text: str, zone: str = ZONE) -> None:
         """Write the file externally, and read the zone."""
         (self.directory / f"{zone}.zone").write_text(text)
         await self.provider.read(zone, frozenset({f"www.{zone}"}))
 
-    async def replace_address(self, before: int, after: int) -> None:
+    async def replace_address(self, old_octet: int, new_octet: int) -> None:
         key = RRsetKey(f"www.{ZONE}", "A")
-        old, new = (RRset(key, 60, (f"192.0.2.{i}",)) for i in (before, after))
-        plan = Plan(ZONE, (Change(key, old, new, "a test", "health"),), 0)
-        prepared = await self.provider.prepare(plan, TOKEN)
-        await prepared.send()
-        await prepared.aclose()
+        old_rrset, new_rrset = (RRset(key, 60, (f"192.0.2.{i}",)) for i in (old_octet, new_octet))
+        plan = Plan(ZONE, (Change(key, old_rrset, new_rrset, "a test", "health"),), 0)
+        prepared_write = await self.provider.prepare(plan, TOKEN)
+        await prepared_write.send()
+        await prepared_write.aclose()
 
-    def rows(self) -> dict[str, tuple[str, str]]:
+    def alerts(self) -> dict[str, tuple[str, str]]:
         """Return each alert's severity and text by subject."""
-        return {subject: row for (kind, subject), row in self.board.rows.items() if kind == KIND}
+        return {
+            subject: alert
+            for (kind, subject), alert in self.recorder.alerts.items()
+            if kind == KIND
+        }
 
 
-def found_but_nice(program: str) -> str | None:
+def which_except_nice(program: str) -> str | None:
     return None if program == "nice" else shutil.which(program)
 
 
@@ -96,9 +100,9 @@ async def zone_dir(
 ) -> ZoneDirectory:
     for name in ("POLL_S", "RECHECK_S", "WRITE_PAUSE_S"):
         monkeypatch.setattr(checkzone_module, name, 0.01)
-    monkeypatch.setattr(checkzone_module, "SHARE_MAX", 1.0)
+    monkeypatch.setattr(checkzone_module, "TIME_SHARE_MAX", 1.0)
     # At the lowest priority its turn may not come for minutes beside other tests.
-    monkeypatch.setattr(checkzone_module, "_find_program", found_but_nice)
+    monkeypatch.setattr(checkzone_module, "_find_program", which_except_nice)
     return ZoneDirectory(tmp_path, nursery)
 
 
@@ -107,8 +111,8 @@ def real() -> None:
     require_program("named-checkconf")
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(PATIENCE_S):
+async def wait_until(condition: Callable[[], bool]) -> None:
+    with trio.fail_after(WAIT_TIMEOUT_S):
         while not condition():  # noqa: ASYNC110 - of files and processes there is no event
             await trio.sleep(0.01)
 
@@ -116,21 +120,21 @@ async def until(condition: Callable[[], bool]) -> None:
 @pytest.mark.usefixtures("real")
 async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneDirectory) -> None:
     zone_dir.start()
-    await zone_dir.put(BROKEN)
-    await until(lambda: bool(zone_dir.rows()))
-    severity, sentence = zone_dir.rows()[ZONE]
+    await zone_dir.write_externally(BROKEN_TEXT)
+    await wait_until(lambda: bool(zone_dir.alerts()))
+    severity, sentence = zone_dir.alerts()[ZONE]
     assert severity == "critical"
     assert f"cannot load {zone_dir.directory}/{ZONE}.zone: line 6: near '192.0.2.300'" in sentence
     await zone_dir.replace_address(1, 2)
     assert "192.0.2.2\n" in (zone_dir.directory / f"{ZONE}.zone").read_text()
     await trio.sleep(0.1)
-    assert zone_dir.rows()
-    await zone_dir.put(TEXT)
-    await until(lambda: not zone_dir.rows())
-    await zone_dir.put(BROKEN)
-    await until(lambda: bool(zone_dir.rows()))
-    zone_dir.news.kept = []  # the zone has left the configuration, or another instance writes
-    await until(lambda: not zone_dir.rows())
+    assert zone_dir.alerts()
+    await zone_dir.write_externally(TEXT)
+    await wait_until(lambda: not zone_dir.alerts())
+    await zone_dir.write_externally(BROKEN_TEXT)
+    await wait_until(lambda: bool(zone_dir.alerts()))
+    zone_dir.listener.kept = []  # the zone has left the configuration, or another instance writes
+    await wait_until(lambda: not zone_dir.alerts())
 
 
 @pytest.mark.usefixtures("real")
@@ -140,15 +144,15 @@ async def test_included_file_is_found_where_named_finds_it(
     """Below its own directory, which is mostly one above that of the zone files."""
     zone_dir.directory = tmp_path / "zones"
     (zone_dir.directory / "more").mkdir(parents=True)
-    included = zone_dir.directory / "more" / "mail"
-    included.write_text("mail A 192.0.2.300\n")
+    included_file = zone_dir.directory / "more" / "mail"
+    included_file.write_text("mail A 192.0.2.300\n")
     zone_dir.start()
-    await zone_dir.put(TEXT + "$INCLUDE zones/more/mail\n")
-    await until(lambda: bool(zone_dir.rows()))
-    assert "zones/more/mail:1: near '192.0.2.300'" in zone_dir.rows()[ZONE][1]
-    included.write_text("mail A 192.0.2.30\n")
+    await zone_dir.write_externally(TEXT + "$INCLUDE zones/more/mail\n")
+    await wait_until(lambda: bool(zone_dir.alerts()))
+    assert "zones/more/mail:1: near '192.0.2.300'" in zone_dir.alerts()[ZONE][1]
+    included_file.write_text("mail A 192.0.2.30\n")
     await zone_dir.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
-    await until(lambda: not zone_dir.rows())
+    await wait_until(lambda: not zone_dir.alerts())
 
 
 async def test_built_in_parser_validates_when_check_tools_are_missing(
@@ -156,11 +160,13 @@ async def test_built_in_parser_validates_when_check_tools_are_missing(
 ) -> None:
     monkeypatch.setattr(checkzone_module, "_find_program", lambda program: None)
     zone_dir.start()
-    await zone_dir.put(BROKEN)
-    await until(lambda: bool(zone_dir.rows()))
-    assert f"{ZONE}.zone: line 6: '192.0.2.300' is not a valid address" in zone_dir.rows()[ZONE][1]
-    await zone_dir.put(TEXT)
-    await until(lambda: not zone_dir.rows())
+    await zone_dir.write_externally(BROKEN_TEXT)
+    await wait_until(lambda: bool(zone_dir.alerts()))
+    assert (
+        f"{ZONE}.zone: line 6: '192.0.2.300' is not a valid address" in zone_dir.alerts()[ZONE][1]
+    )
+    await zone_dir.write_externally(TEXT)
+    await wait_until(lambda: not zone_dir.alerts())
 
 
 @pytest.mark.usefixtures("real")
@@ -188,8 +194,8 @@ def test_our_own_reader_agrees_with_the_tools(tmp_path: Path, line: str, is_brok
     text, file = f"{TEXT}{line}\n", tmp_path / "zone"
     file.write_text(text)
     command = ["named-checkzone", "-k", "fail", "-i", "local", ZONE, str(file)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode != 0) == is_broken, done.stdout
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (result.returncode != 0) == is_broken, result.stdout
     assert bool(list(find_zone_errors(text, ZONE, "the file"))) == is_broken
 
 
@@ -205,32 +211,37 @@ async def test_existing_errors_do_not_block_adding_a_name(
     key = RRsetKey(f"new.{ZONE}", "A")
     await zone_dir.provider.read(ZONE, frozenset({key.name}))
     change = Change(key, None, RRset(key, 60, ("192.0.2.9",)), "a test", "health")
-    prepared = await zone_dir.provider.prepare(Plan(ZONE, (change,), 0), TOKEN)
-    await prepared.send()
-    await prepared.aclose()
+    prepared_write = await zone_dir.provider.prepare(Plan(ZONE, (change,), 0), TOKEN)
+    await prepared_write.send()
+    await prepared_write.aclose()
     assert "192.0.2.9\n" in file.read_text()
 
 
 @pytest.mark.usefixtures("real")
 async def test_rrset_above_the_record_limit_raises_alert(zone_dir: ZoneDirectory) -> None:
     """Its tools do not count them."""
-    zone_dir.news.kept = [ZONE, "good.example"]
+    zone_dir.listener.kept = [ZONE, "good.example"]
     zone_dir.start()
-    lots = "lots TXT 0\n" + "".join(f"  TXT {i}\n" for i in range(100))
-    await zone_dir.put(f"{TEXT}{lots}", "good.example")
-    await zone_dir.put(f"{TEXT}{lots}  TXT more\n")
-    await until(lambda: bool(zone_dir.rows()))
+    many_records = "lots TXT 0\n" + "".join(f"  TXT {i}\n" for i in range(100))
+    await zone_dir.write_externally(f"{TEXT}{many_records}", "good.example")
+    await zone_dir.write_externally(f"{TEXT}{many_records}  TXT more\n")
+    await wait_until(lambda: bool(zone_dir.alerts()))
     assert (
-        f"line 107: lots.{ZONE} has more than 100 records of type TXT" in zone_dir.rows()[ZONE][1]
+        f"line 107: lots.{ZONE} has more than 100 records of type TXT" in zone_dir.alerts()[ZONE][1]
     )
-    assert list(zone_dir.rows()) == [ZONE]
+    assert list(zone_dir.alerts()) == [ZONE]
 
 
 def test_name_above_the_type_limit_is_reported() -> None:
     """Its tools do not count them either."""
-    types = "".join(f"lots TYPE{65300 + i} \\# 1 00\n" for i in range(101))
-    assert list(find_limit_violations(TEXT + types[: types.rindex("lots")], ZONE, "the file")) == []
-    ((line, reason),) = find_limit_violations(TEXT + types, ZONE, "the file")
+    many_types = "".join(f"lots TYPE{65300 + i} \\# 1 00\n" for i in range(101))
+    assert (
+        list(
+            find_limit_violations(TEXT + many_types[: many_types.rindex("lots")], ZONE, "the file")
+        )
+        == []
+    )
+    ((line, reason),) = find_limit_violations(TEXT + many_types, ZONE, "the file")
     assert line == TEXT.count("\n") + 101
     assert reason == f"lots.{ZONE} has more than 100 record types (max-types-per-name)"
 
@@ -238,54 +249,54 @@ def test_name_above_the_type_limit_is_reported() -> None:
 async def test_file_unreadable_by_named_raises_alert(
     zone_dir: ZoneDirectory, reachable: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    other = NamedProcess(os.getuid() + 1, frozenset({os.getgid() + 1}))
-    monkeypatch.setattr(checkzone_module, "running_named_processes", lambda: [other])
+    other_user_process = NamedProcess(os.getuid() + 1, frozenset({os.getgid() + 1}))
+    monkeypatch.setattr(checkzone_module, "running_named_processes", lambda: [other_user_process])
     zone_dir.directory = reachable
     file = zone_dir.directory / f"{ZONE}.zone"
     zone_dir.start()
-    await zone_dir.put(TEXT)
+    await zone_dir.write_externally(TEXT)
     file.chmod(0o600)  # by an editor with a strict umask
     await zone_dir.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
-    await until(lambda: bool(zone_dir.rows()))
-    assert "has no permission to read this file" in zone_dir.rows()[ZONE][1]
+    await wait_until(lambda: bool(zone_dir.alerts()))
+    assert "has no permission to read this file" in zone_dir.alerts()[ZONE][1]
     file.chmod(0o644)
     await zone_dir.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
-    await until(lambda: not zone_dir.rows())
+    await wait_until(lambda: not zone_dir.alerts())
 
 
 def servers(serial: int | None) -> QuerySerials:
-    async def ask(zone: str) -> list[ServerSerial]:
+    async def query_serials(zone: str) -> list[ServerSerial]:
         await trio.lowlevel.checkpoint()
         return [ServerSerial("ns1", "127.0.0.1", serial, f"returns serial {serial}", True)]
 
-    return ask
+    return query_serials
 
 
 @pytest.mark.usefixtures("real")
 @pytest.mark.parametrize(
     ("text", "ask", "severity"),
     [
-        (UNDERSCORE, None, "warning"),
-        (f"{UNDERSCORE}mail A 192.0.2.300\n", None, "critical"),
-        (UNDERSCORE, servers(6), "critical"),
+        (UNDERSCORE_TEXT, None, "warning"),
+        (f"{UNDERSCORE_TEXT}mail A 192.0.2.300\n", None, "critical"),
+        (UNDERSCORE_TEXT, servers(6), "critical"),
         # Its server is configured to accept such names.
-        (UNDERSCORE, servers(7), None),
+        (UNDERSCORE_TEXT, servers(7), None),
         # No server accepts this, because the serial was not raised.
-        (BROKEN, servers(7), "critical"),
-        (GDNSD, servers(7), None),
-        (GDNSD, servers(6), "critical"),
+        (BROKEN_TEXT, servers(7), "critical"),
+        (GDNSD_TEXT, servers(7), None),
+        (GDNSD_TEXT, servers(6), "critical"),
     ],
 )
 async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
     zone_dir: ZoneDirectory, text: str, ask: QuerySerials | None, severity: str | None
 ) -> None:
-    zone_dir.news.kept = [ZONE, "broken.example"]
+    zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start(ask)
-    await zone_dir.put(text)
+    await zone_dir.write_externally(text)
     await trio.sleep(0.1)
-    await zone_dir.put(BROKEN, "broken.example")  # comes later
-    await until(lambda: "broken.example" in zone_dir.rows())
-    assert zone_dir.rows().get(ZONE, (None,))[0] == severity
+    await zone_dir.write_externally(BROKEN_TEXT, "broken.example")  # comes later
+    await wait_until(lambda: "broken.example" in zone_dir.alerts())
+    assert zone_dir.alerts().get(ZONE, (None,))[0] == severity
 
 
 @pytest.mark.usefixtures("real")
@@ -294,47 +305,49 @@ async def test_file_is_accepted_once_the_server_has_loaded_our_write(
     zone_dir: ZoneDirectory, tmp_path: Path, restarts: bool
 ) -> None:
     """The write comes before the first check, and may come from the process before this one."""
-    memory, written = tmp_path / "versions.json", list[int]()
+    state_file, written_serials = tmp_path / "versions.json", list[int]()
 
-    async def ask(zone: str) -> Collection[ServerSerial]:
-        return await servers(written[0] if zone == ZONE else None)(zone)
+    async def query_serials(zone: str) -> Collection[ServerSerial]:
+        return await servers(written_serials[0] if zone == ZONE else None)(zone)
 
-    zone_dir.provider = ZoneFileProvider(zone_dir.directory, query_serials=ask, state_file=memory)
-    await zone_dir.put(TEXT + "@ ALIAS lb.example.net.\n")
+    zone_dir.provider = ZoneFileProvider(
+        zone_dir.directory, query_serials=query_serials, state_file=state_file
+    )
+    await zone_dir.write_externally(TEXT + "@ ALIAS lb.example.net.\n")
     await zone_dir.replace_address(1, 2)
     _, serial = zone_dir.provider.serials(ZONE) or (0, 0)
-    written.append(serial)
+    written_serials.append(serial)
     if restarts:
-        async with trio.open_nursery() as saving:
-            saving.start_soon(zone_dir.provider.run, AlertRecorder())
-            await until(memory.exists)
-            saving.cancel_scope.cancel()
+        async with trio.open_nursery() as save_nursery:
+            save_nursery.start_soon(zone_dir.provider.run, AlertRecorder())
+            await wait_until(state_file.exists)
+            save_nursery.cancel_scope.cancel()
         zone_dir.provider = ZoneFileProvider(
-            zone_dir.directory, query_serials=ask, state_file=memory
+            zone_dir.directory, query_serials=query_serials, state_file=state_file
         )
         await zone_dir.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
-    zone_dir.news.kept = [ZONE, "broken.example"]
-    await zone_dir.put(BROKEN, "broken.example")
-    zone_dir.nursery.start_soon(zone_dir.provider.run, zone_dir.board)
-    zone_dir.nursery.start_soon(zone_dir.provider.watch, zone_dir.news)
-    await until(lambda: "broken.example" in zone_dir.rows())
-    assert ZONE not in zone_dir.rows()
+    zone_dir.listener.kept = [ZONE, "broken.example"]
+    await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
+    zone_dir.nursery.start_soon(zone_dir.provider.run, zone_dir.recorder)
+    zone_dir.nursery.start_soon(zone_dir.provider.watch, zone_dir.listener)
+    await wait_until(lambda: "broken.example" in zone_dir.alerts())
+    assert ZONE not in zone_dir.alerts()
 
 
 @pytest.mark.usefixtures("real")
 async def test_alerts_for_many_broken_files_are_capped(zone_dir: ZoneDirectory) -> None:
-    zone_dir.news.kept = [f"z{i}.example" for i in range(ROWS_MAX + 3)]
+    zone_dir.listener.kept = [f"z{i}.example" for i in range(ALERTS_MAX + 3)]
     zone_dir.start()
-    for zone in zone_dir.news.kept:
-        await zone_dir.put(BROKEN, zone)
-    await until(
+    for zone in zone_dir.listener.kept:
+        await zone_dir.write_externally(BROKEN_TEXT, zone)
+    await wait_until(
         lambda: (
-            zone_dir.rows()
+            zone_dir.alerts()
             .get("more", ("", ""))[1]
             .startswith("name servers cannot load the files of 3 more")
         )
     )
-    assert len(zone_dir.rows()) == ROWS_MAX + 1
+    assert len(zone_dir.alerts()) == ALERTS_MAX + 1
 
 
 class Program:
@@ -342,20 +355,20 @@ class Program:
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         directory.mkdir()
-        self.asked, self.door = directory / "asked", directory / "door"
-        program, genuine = directory / "named-checkconf", shutil.which("named-checkconf")
+        self.call_log, self.gate_file = directory / "asked", directory / "door"
+        program, real_program = directory / "named-checkconf", shutil.which("named-checkconf")
         program.write_text(
-            f"#!/bin/sh\necho x >> {self.asked}\n"
-            f"while ! [ -e {self.door} ]; do sleep 0.01; done\n"
-            f'exec {genuine} "$@"\n'
+            f"#!/bin/sh\necho x >> {self.call_log}\n"
+            f"while ! [ -e {self.gate_file} ]; do sleep 0.01; done\n"
+            f'exec {real_program} "$@"\n'
         )
         program.chmod(0o755)
-        self.asked.touch()
+        self.call_log.touch()
         monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
 
     @property
-    def runs(self) -> int:
-        return len(self.asked.read_text().split())
+    def run_count(self) -> int:
+        return len(self.call_log.read_text().split())
 
 
 @pytest.fixture
@@ -367,58 +380,60 @@ async def test_file_changed_during_validation_is_validated_again(
     zone_dir: ZoneDirectory, program: Program
 ) -> None:
     zone_dir.start()
-    await zone_dir.put(BROKEN)
-    await until(lambda: program.runs == 1)
-    await zone_dir.put(TEXT)
-    program.door.touch()
-    await until(lambda: program.runs == 2)
+    await zone_dir.write_externally(BROKEN_TEXT)
+    await wait_until(lambda: program.run_count == 1)
+    await zone_dir.write_externally(TEXT)
+    program.gate_file.touch()
+    await wait_until(lambda: program.run_count == 2)
     await trio.sleep(0.1)
-    assert not zone_dir.rows()
+    assert not zone_dir.alerts()
 
 
 async def test_running_validation_does_not_delay_writes(
     zone_dir: ZoneDirectory, program: Program
 ) -> None:
     zone_dir.start()
-    await zone_dir.put(BROKEN)
-    await until(lambda: program.runs == 1)
+    await zone_dir.write_externally(BROKEN_TEXT)
+    await wait_until(lambda: program.run_count == 1)
     await zone_dir.replace_address(1, 2)  # does not wait
-    await until(lambda: program.runs > 1)
-    program.door.touch()
-    await until(lambda: bool(zone_dir.rows()))
+    await wait_until(lambda: program.run_count > 1)
+    program.gate_file.touch()
+    await wait_until(lambda: bool(zone_dir.alerts()))
 
 
 async def test_valid_file_is_not_revalidated_after_own_writes(
     zone_dir: ZoneDirectory, program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkzone_module, "RECHECK_S", 1000.0)
-    program.door.touch()
-    zone_dir.news.kept = [ZONE, "broken.example"]
+    program.gate_file.touch()
+    zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start()
-    await zone_dir.put(TEXT)
-    await zone_dir.put(BROKEN, "broken.example")
-    await until(lambda: bool(zone_dir.rows()))
-    runs = program.runs
+    await zone_dir.write_externally(TEXT)
+    await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
+    await wait_until(lambda: bool(zone_dir.alerts()))
+    runs_before = program.run_count
     await zone_dir.replace_address(1, 2)
     await trio.sleep(0.2)
-    assert program.runs == runs
+    assert program.run_count == runs_before
 
 
 @pytest.mark.usefixtures("real")
 async def test_new_files_are_validated_in_a_batch_and_the_broken_one_is_reported(
     tmp_path: Path,
 ) -> None:
-    check, told = NewZoneFileCheck(), dict[str, str | None]()
-    old = tmp_path / "old"
-    old.write_text(TEXT)
+    check, error_by_zone = NewZoneFileCheck(), dict[str, str | None]()
+    old_file = tmp_path / "old"
+    old_file.write_text(TEXT)
 
-    async def look(number: int) -> None:
-        zone, new = f"z{number}.example", tmp_path / f"new{number}"
-        new.write_text(BROKEN if number == 5 else TEXT)
-        told[zone] = await check.find_new_error(zone, new, old, tmp_path, any_name=False)
+    async def validate_zone(index: int) -> None:
+        zone, new_file = f"z{index}.example", tmp_path / f"new{index}"
+        new_file.write_text(BROKEN_TEXT if index == 5 else TEXT)
+        error_by_zone[zone] = await check.find_new_error(
+            zone, new_file, old_file, tmp_path, any_name=False
+        )
 
     async with trio.open_nursery() as nursery:
-        for number in range(9):
-            nursery.start_soon(look, number)
-    assert len(told) == 9
-    assert {zone for zone, complaint in told.items() if complaint} == {"z5.example"}
+        for index in range(9):
+            nursery.start_soon(validate_zone, index)
+    assert len(error_by_zone) == 9
+    assert {zone for zone, error in error_by_zone.items() if error} == {"z5.example"}

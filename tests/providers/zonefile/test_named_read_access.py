@@ -13,10 +13,10 @@ from dnslb.providers.zonefile.named_read_access import (
     running_named_processes,
 )
 
-ME, MINE = os.getuid(), os.getgid()
-OTHER = NamedProcess(ME + 1, frozenset({MINE + 1}))
-COLLEAGUE = NamedProcess(ME + 1, frozenset({MINE + 1, MINE}))
-SELF = NamedProcess(ME, frozenset({MINE}))
+OWN_UID, OWN_GID = os.getuid(), os.getgid()
+OTHER_USER = NamedProcess(OWN_UID + 1, frozenset({OWN_GID + 1}))
+GROUP_MEMBER = NamedProcess(OWN_UID + 1, frozenset({OWN_GID + 1, OWN_GID}))
+SELF = NamedProcess(OWN_UID, frozenset({OWN_GID}))
 
 
 @pytest.fixture
@@ -27,47 +27,47 @@ def file(reachable: Path) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("mode", "servers", "refused"),
+    ("mode", "servers", "denied_process"),
     [
-        (0o644, [OTHER], None),
-        (0o640, [OTHER], OTHER),
-        (0o640, [COLLEAGUE], None),
-        (0o604, [COLLEAGUE], COLLEAGUE),  # what the group may not, others do not grant
+        (0o644, [OTHER_USER], None),
+        (0o640, [OTHER_USER], OTHER_USER),
+        (0o640, [GROUP_MEMBER], None),
+        (0o604, [GROUP_MEMBER], GROUP_MEMBER),  # what the group may not, others do not grant
         (0o600, [SELF], None),
-        (0o600, [OTHER, SELF], None),
+        (0o600, [OTHER_USER, SELF], None),
         (0o600, [], None),
     ],
 )
 def test_file_mode_determines_which_server_cannot_read_it(
-    file: Path, mode: int, servers: list[NamedProcess], refused: NamedProcess | None
+    file: Path, mode: int, servers: list[NamedProcess], denied_process: NamedProcess | None
 ) -> None:
     file.chmod(mode)
-    assert find_denied_process(servers, file) == refused
+    assert find_denied_process(servers, file) == denied_process
 
 
 def test_server_without_access_to_the_directory_is_ignored(file: Path) -> None:
     file.chmod(0o600)
     file.parent.chmod(0o700)
-    assert find_denied_process([OTHER], file) is None
+    assert find_denied_process([OTHER_USER], file) is None
 
 
 def test_missing_file_is_not_a_permission_problem(tmp_path: Path) -> None:
-    assert find_denied_process([OTHER], tmp_path / "missing") is None
+    assert find_denied_process([OTHER_USER], tmp_path / "missing") is None
 
 
 def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path) -> None:
-    for number, name, spaces, rights in (
+    for pid, name, namespace_pids, capabilities in (
         (1, "named", "1", "0000000001000400"),
         (2, "named", "2", "00000000010004c4"),  # CAP_DAC_READ_SEARCH
         (3, "named", "3\t1", "0"),  # in a container
         (4, "knotd", "4", "0"),
     ):
-        process = tmp_path / str(number)
+        process = tmp_path / str(pid)
         process.mkdir()
         (process / "comm").write_text(f"{name}\n")
         (process / "status").write_text(
             f"Name:\t{name}\nUid:\t0\t53\t53\t53\nGid:\t0\t54\t54\t54\nGroups:\t54 99 \n"
-            f"NSpid:\t{spaces}\nCapEff:\t{rights}\n"
+            f"NSpid:\t{namespace_pids}\nCapEff:\t{capabilities}\n"
         )
     assert list(running_named_processes(tmp_path)) == [NamedProcess(53, frozenset({54, 99}))]
 

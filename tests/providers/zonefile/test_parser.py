@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.zonefile.parser import Include, IndirectRecord, ZoneText, parse
+from dnslb.providers.zonefile.parser import IndirectRecord, ReadInclude, ZoneText, parse
 
 SOA = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 60 NS ns1\n"
 WWW = "www 60 A 192.0.2.1\n"
 NAMES = frozenset({"www.example.org", "api.example.org"})
 
 
-def read(text: str, include: Include | None = None) -> ZoneText:
+def parse_zone(text: str, include: ReadInclude | None = None) -> ZoneText:
     """Parse ``text`` as a UTF-8 file."""
     text = text.encode().decode("latin-1")
     zone = parse(text, "example.org", "the zone", NAMES, include)
@@ -29,7 +29,9 @@ def test_utf_16_file_is_refused_with_encoding_hint(encoding: str) -> None:
 
 def values(text: str) -> list[tuple[str, int, str]]:
     """Label, TTL and address of each record at NAMES."""
-    return [(e.owner.split(".")[0], e.ttl, e.value) for e in read(text).records if e.rtype == "A"]
+    return [
+        (e.owner.split(".")[0], e.ttl, e.value) for e in parse_zone(text).records if e.rtype == "A"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -65,15 +67,15 @@ def test_syntax_that_makes_managed_names_ambiguous_is_refused(
     text: str, expected: str | None
 ) -> None:
     if expected is None:
-        read(text)
+        parse_zone(text)
         return
-    with pytest.raises(ProviderRefusal, match=expected) as caught:
-        read(text)
-    assert "\n" not in str(caught.value)
+    with pytest.raises(ProviderRefusal, match=expected) as exc_info:
+        parse_zone(text)
+    assert "\n" not in str(exc_info.value)
 
 
 @pytest.mark.parametrize(
-    "foreign",
+    "foreign_line",
     [
         "büro 60 TXT x",
         'à 60 TXT "the second byte of this name is a space in Latin-1"',
@@ -97,9 +99,9 @@ def test_syntax_that_makes_managed_names_ambiguous_is_refused(
     ],
 )
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
-@pytest.mark.parametrize("mark", ["", "\ufeff"])
-def test_foreign_records_are_not_validated(foreign: str, newline: str, mark: str) -> None:
-    text = f"{mark}{SOA}{foreign}\n{WWW}{foreign}\nAPI 5m IN A 192.0.2.2 ; last"
+@pytest.mark.parametrize("bom", ["", "\ufeff"])
+def test_foreign_records_are_not_validated(foreign_line: str, newline: str, bom: str) -> None:
+    text = f"{bom}{SOA}{foreign_line}\n{WWW}{foreign_line}\nAPI 5m IN A 192.0.2.2 ; last"
     assert values(text.replace("\n", newline)) == [
         ("www", 60, "192.0.2.1"),
         ("api", 300, "192.0.2.2"),
@@ -156,8 +158,8 @@ def test_delegations_are_found_in_records_generate_and_include() -> None:
     text = (
         SOA + "Sub 60 NS ns\nalias 60 DNAME example.net.\n$GENERATE 8-9 n$ NS ns$\n$INCLUDE more\n"
     )
-    cuts = read(text, lambda name: "other 60 NS ns\n").cuts
-    assert cuts == {
+    delegations = parse_zone(text, lambda name: "other 60 NS ns\n").zone_cuts
+    assert delegations == {
         "sub.example.org": "NS",
         "alias.example.org": "DNAME",
         "n8.example.org": "NS",
@@ -168,7 +170,7 @@ def test_delegations_are_found_in_records_generate_and_include() -> None:
 
 def test_apex_name_servers_are_collected_including_from_included_files() -> None:
     text = SOA + " NS ( NS2.example.net. ) ; elsewhere\n$INCLUDE more\nsub NS ns4\n"
-    assert read(text, lambda name: "@ NS ns3\n").servers == (
+    assert parse_zone(text, lambda name: "@ NS ns3\n").servers == (
         "ns1.example.org",
         "ns2.example.net",
         "ns3.example.org",
@@ -177,11 +179,11 @@ def test_apex_name_servers_are_collected_including_from_included_files() -> None
 
 def test_generated_records_at_our_names_are_known() -> None:
     text = SOA + "$GENERATE 0-9 ${0,1,x}w 60 A 10.0.0.$\n$GENERATE 1-1 ww${-1,0,d}w A 10.0.0.$\n"
-    assert read(text).indirect == ()
+    assert parse_zone(text).indirect == ()
     text = SOA + "$GENERATE 1-3 ap$ A 10.0.0.$\n$GENERATE 18-18 ${0,0,x}pi A 10.0.0.$\n"
-    assert read(text).indirect == ()
+    assert parse_zone(text).indirect == ()
     text = SOA + "$GENERATE 10-11 ${0,0,x}pi 60 A 10.0.0.$\n"
-    assert read(text).indirect == (
+    assert parse_zone(text).indirect == (
         IndirectRecord("api.example.org", "A", 60, "10.0.0.10", "$GENERATE"),
     )
 
@@ -191,17 +193,17 @@ def test_included_files_are_searched_for_our_names() -> None:
         "a": "www 5 A 192.0.2.1\n$INCLUDE b sub\n",
         "b": "mail A 192.0.2.2\napi.example.org. 6 A 192.0.2.3\n",
     }
-    zone = read(SOA + '$INCLUDE "a"\n', files.__getitem__)
-    assert [(made.owner, made.ttl, made.by) for made in zone.indirect] == [
+    zone = parse_zone(SOA + '$INCLUDE "a"\n', files.__getitem__)
+    assert [(record.owner, record.ttl, record.source) for record in zone.indirect] == [
         ("www.example.org", 5, "the included file a"),
         ("api.example.org", 6, "the included file b"),
     ]
     with pytest.raises(ProviderRefusal, match="line 1: the SOA record is in a"):
-        read("$INCLUDE a\n", lambda name: SOA)
+        parse_zone("$INCLUDE a\n", lambda name: SOA)
     with pytest.raises(ProviderRefusal, match=r"a, line 1: cannot follow .INCLUDE a"):
-        read(SOA + "$INCLUDE a\n", lambda name: "$INCLUDE a\n")
+        parse_zone(SOA + "$INCLUDE a\n", lambda name: "$INCLUDE a\n")
 
 
 def test_signed_zone_file_is_detected() -> None:
-    assert read(SOA + "a 60 NSEC b A\n").signed == "NSEC"
-    assert read(SOA + "; NSEC\na 60 TXT NSEC\n").signed == ""
+    assert parse_zone(SOA + "a 60 NSEC b A\n").dnssec_rtype == "NSEC"
+    assert parse_zone(SOA + "; NSEC\na 60 TXT NSEC\n").dnssec_rtype == ""

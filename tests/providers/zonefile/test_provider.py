@@ -78,12 +78,12 @@ async def test_zone_file_is_found_under_other_common_file_names(tmp_path: Path, 
 
 
 async def test_explicitly_configured_zone_file_takes_precedence(file: Path, tmp_path: Path) -> None:
-    other = tmp_path / "elsewhere"
-    other.write_text(TEXT)
-    provider = ZoneFileProvider(file.parent, named={ZONE: other})
+    other_file = tmp_path / "elsewhere"
+    other_file.write_text(TEXT)
+    provider = ZoneFileProvider(file.parent, zone_paths={ZONE: other_file})
     assert await provider.find_zone(KEY.name) == ZONE
     await write(provider)
-    assert "192.0.2.2" in other.read_text()
+    assert "192.0.2.2" in other_file.read_text()
     assert file.read_text() == TEXT
 
 
@@ -107,15 +107,15 @@ def plan_of(before: RRset, after: RRset) -> Plan:
     return Plan(ZONE, (Change(KEY, before, after, "a test", "health"),), 0)
 
 
-TO_2 = plan_of(rrset("192.0.2.1"), rrset("192.0.2.2"))
+FAILOVER_PLAN = plan_of(rrset("192.0.2.1"), rrset("192.0.2.2"))
 
 
-async def write(provider: ZoneFileProvider, plan: Plan = TO_2) -> tuple[str, ...]:
-    prepared = await provider.prepare(plan, TOKEN)
+async def write(provider: ZoneFileProvider, plan: Plan = FAILOVER_PLAN) -> tuple[str, ...]:
+    prepared_write = await provider.prepare(plan, TOKEN)
     try:
-        notices = (await prepared.send()).notices
+        notices = (await prepared_write.send()).notices
     finally:
-        await prepared.aclose()
+        await prepared_write.aclose()
     assert await provider.review(plan) is None
     return notices
 
@@ -128,13 +128,13 @@ async def test_write_preserves_mode_and_owner_and_leaves_no_temporary_file(file:
     file.chmod(0o640)
     if os.getuid() == 0:
         os.chown(file, 12345, 54321)
-    before = file.stat()
+    old_stat = file.stat()
     await write(provider_of(file))
-    after = file.stat()
+    new_stat = file.stat()
     assert file.read_text() == TEXT.replace("192.0.2.1\n", "192.0.2.2\n").replace(" 7 ", " 8 ")
-    assert after.st_ino != before.st_ino
-    assert stat.S_IMODE(after.st_mode) == 0o640
-    assert (after.st_uid, after.st_gid) == (before.st_uid, before.st_gid)
+    assert new_stat.st_ino != old_stat.st_ino
+    assert stat.S_IMODE(new_stat.st_mode) == 0o640
+    assert (new_stat.st_uid, new_stat.st_gid) == (old_stat.st_uid, old_stat.st_gid)
     assert only_the_zone_is_left(file)
 
 
@@ -154,8 +154,8 @@ async def test_large_file_is_written_as_intended_without_reading_it_whole_again(
     file.write_text(TEXT + filler)
     assert file.stat().st_size > FULL_CHECK_BYTES_MAX
     await write(provider_of(file))
-    changed = TEXT.replace("192.0.2.1\n", "192.0.2.2\n").replace(" 7 ", " 8 ")
-    assert file.read_text() == changed + filler
+    expected_text = TEXT.replace("192.0.2.1\n", "192.0.2.2\n").replace(" 7 ", " 8 ")
+    assert file.read_text() == expected_text + filler
 
 
 async def test_serial_stays_ahead_of_what_was_served_before(file: Path) -> None:
@@ -172,35 +172,35 @@ async def test_address_in_an_included_file_is_read_and_never_duplicated(file: Pa
     file.write_text(TEXT.replace("www 60 A 192.0.2.1\n", "$INCLUDE common\n"))
     with pytest.raises(ProviderRefusal, match=r"'common', .* was not found .* an absolute path"):
         await provider.read(ZONE, NAMES)
-    common = file.parent.parent / "common"  # below the directory of `named`
-    common.write_text("www 60 A 192.0.2.1\n")
+    included_file = file.parent.parent / "common"  # below the directory of `named`
+    included_file.write_text("www 60 A 192.0.2.1\n")
     assert (await provider.read(ZONE, NAMES)).rrsets == {KEY: rrset("192.0.2.1")}
     with pytest.raises(ProviderRefusal, match="comes from the included file common"):
         await write(provider)
-    common.write_text("mail 60 A 192.0.2.1\n")
+    included_file.write_text("mail 60 A 192.0.2.1\n")
     assert (await provider.read(ZONE, NAMES)).rrsets == {}
     (file.parent / "common").write_text("www 60 A 192.0.2.1\n")
     with pytest.raises(ProviderRefusal, match="is ambiguous"):
         await provider_of(file).read(ZONE, NAMES)
 
 
-@pytest.mark.parametrize("made", ["missing", "directory", "link to nothing", "pipe", "loop"])
-async def test_unusable_zone_file_is_an_error(file: Path, made: str) -> None:
+@pytest.mark.parametrize("file_kind", ["missing", "directory", "link to nothing", "pipe", "loop"])
+async def test_unusable_zone_file_is_an_error(file: Path, file_kind: str) -> None:
     file.unlink()
-    if made == "directory":
+    if file_kind == "directory":
         file.mkdir()
-    elif made == "link to nothing":
+    elif file_kind == "link to nothing":
         file.symlink_to("nowhere")
-    elif made == "pipe":
+    elif file_kind == "pipe":
         os.mkfifo(file)
-    elif made == "loop":
+    elif file_kind == "loop":
         file.symlink_to(file.name)
     provider = provider_of(file)
     with pytest.raises(ProviderRefusal, match=r"example\.org\.zone"):
         await provider.read(ZONE, NAMES)
     with pytest.raises(ProviderRefusal):
-        await provider.prepare(TO_2, TOKEN)
-    if made != "missing":  # a broken link must not send us to the zone above
+        await provider.prepare(FAILOVER_PLAN, TOKEN)
+    if file_kind != "missing":  # a broken link must not send us to the zone above
         with pytest.raises(ProviderRefusal):
             await provider.find_zone(KEY.name)
 
@@ -219,7 +219,9 @@ async def test_delegated_name_is_refused(file: Path) -> None:
     assert await provider.find_zone(KEY.name) == ZONE
 
 
-DUMPED = TEXT.replace("$TTL 300\n", "$ORIGIN .\n$TTL 300\t; 5 minutes\n$ORIGIN example.org.\n")
+NAMED_DUMP_TEXT = TEXT.replace(
+    "$TTL 300\n", "$ORIGIN .\n$TTL 300\t; 5 minutes\n$ORIGIN example.org.\n"
+)
 
 
 def put_journal(file: Path, serial: int) -> None:
@@ -230,17 +232,19 @@ def put_journal(file: Path, serial: int) -> None:
 
 async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: Path) -> None:
     provider = provider_of(file)
-    prepared = await provider.prepare(TO_2, TOKEN)
+    prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     put_journal(file, 8)
     with pytest.raises(ProviderRefusal, match=r"up to serial 8.* serial 7.* serial above 8"):
         await provider.read(ZONE, NAMES)
     with pytest.raises(ProviderRefusal, match="has a BIND journal"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
     assert file.read_text() == TEXT
 
 
-@pytest.mark.parametrize("text", [DUMPED, "example.org.\t\t\t\t      60 IN SOA\tns1" + TEXT[27:]])
+@pytest.mark.parametrize(
+    "text", [NAMED_DUMP_TEXT, "example.org.\t\t\t\t      60 IN SOA\tns1" + TEXT[27:]]
+)
 async def test_file_written_by_named_is_refused_if_it_has_a_journal(file: Path, text: str) -> None:
     file.write_text(text)
     await provider_of(file).read(ZONE, NAMES)  # without a journal, an operator put it here
@@ -279,75 +283,77 @@ async def test_older_serial_is_noticed_and_raised(file: Path) -> None:
     file.write_text(TEXT.replace(" 7 ", " 8 ").replace("192.0.2.99", "192.0.2.98"))
     reading = await provider.read(ZONE, NAMES)
     assert reading.serial_fell
-    deployed, standing = file.read_text(), reading.rrsets[KEY]
-    renewal = Change(KEY, standing, standing, "a test", "drift", renews=True)
+    deployed_text, current_rrset = file.read_text(), reading.rrsets[KEY]
+    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", renews=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
-    assert file.read_text() == deployed.replace(" 8 ", " 10 ")
+    assert file.read_text() == deployed_text.replace(" 8 ", " 10 ")
     assert not (await provider.read(ZONE, NAMES)).serial_fell
 
 
-@pytest.mark.parametrize("restarted", [False, True])
+@pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("serial", ["0", "7", "8"])
 async def test_content_change_without_serial_increase_is_detected_and_fixed(
-    file: Path, tmp_path: Path, serial: str, restarted: bool
+    file: Path, tmp_path: Path, serial: str, is_restarted: bool
 ) -> None:
     """A deployment from git, also while dnslb was stopped. The serial before was 8."""
-    memory = tmp_path / "versions"
-    provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=memory)
+    state_file = tmp_path / "versions"
+    provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
     await write(provider)
     assert not (await provider.read(ZONE, NAMES)).serial_fell
-    if restarted:
+    if is_restarted:
         await provider.aclose()
-        provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=memory)
+        provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
         assert not (await provider.read(ZONE, NAMES)).serial_fell
-    deployed = file.read_text().replace(" 8 ", f" {serial} ").replace("192.0.2.99", "192.0.2.98")
-    file.write_text(deployed)
+    deployed_text = (
+        file.read_text().replace(" 8 ", f" {serial} ").replace("192.0.2.99", "192.0.2.98")
+    )
+    file.write_text(deployed_text)
     reading = await provider.read(ZONE, NAMES)
     assert reading.serial_fell
-    standing = reading.rrsets[KEY]
-    renewal = Change(KEY, standing, standing, "a test", "drift", renews=True)
+    current_rrset = reading.rrsets[KEY]
+    renewal = Change(KEY, current_rrset, current_rrset, "a test", "drift", renews=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
-    assert file.read_text() == deployed.replace(f" {serial} ", " 9 ")
+    assert file.read_text() == deployed_text.replace(f" {serial} ", " 9 ")
     assert not (await provider.read(ZONE, NAMES)).serial_fell
 
 
 async def test_included_file_change_without_serial_increase_is_detected(file: Path) -> None:
-    more = file.parent / "more"
-    more.write_text("mail A 192.0.2.99\n")
+    included_file = file.parent / "more"
+    included_file.write_text("mail A 192.0.2.99\n")
     file.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
     provider = provider_of(file)
     assert not (await provider.read(ZONE, NAMES)).serial_fell
-    more.write_text("mail A 192.0.2.98\n")
+    included_file.write_text("mail A 192.0.2.98\n")
     assert (await provider.read(ZONE, NAMES)).serial_fell
 
 
 async def test_corrupt_serial_cache_is_ignored_and_rewritten(file: Path, tmp_path: Path) -> None:
-    memory = tmp_path / "versions"
-    for damaged in ("", "[]", '{"example.org": 7}', '{"example.org": [1, 2, 3, 4, 5]}'):
-        memory.write_text(damaged)
-        provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=memory)
+    state_file = tmp_path / "versions"
+    for corrupt_text in ("", "[]", '{"example.org": 7}', '{"example.org": [1, 2, 3, 4, 5]}'):
+        state_file.write_text(corrupt_text)
+        provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
         assert not (await provider.read(ZONE, NAMES)).serial_fell
         await provider.aclose()
-        assert "[7, " in memory.read_text()
+        assert "[7, " in state_file.read_text()
 
 
 async def test_serial_that_was_not_increased_raises_a_warning(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    board, in_the_way = AlertRecorder(), {ZONE: 7}
+    recorder, stale_serials = AlertRecorder(), {ZONE: 7}
     zones = [ZONE, "good.example"]
-    ignored = StaleSerialMonitor(lambda: zones, in_the_way.get, Path("zones").joinpath, Clock())
+    monitor = StaleSerialMonitor(lambda: zones, stale_serials.get, Path("zones").joinpath, Clock())
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ignored.run, board)
+        nursery.start_soon(monitor.run, recorder)
         await trio.sleep(12)
-        assert board.rows == {}
+        assert recorder.alerts == {}
         await trio.sleep(10)
-        ((severity, sentence),) = board.rows.values()
+        ((severity, sentence),) = recorder.alerts.values()
         assert severity == "warning"
         assert "its SOA serial was not increased above 7" in sentence
-        in_the_way.clear()
+        stale_serials.clear()
         await trio.sleep(10)
-        assert board.rows == {}
+        assert recorder.alerts == {}
         nursery.cancel_scope.cancel()
 
 
@@ -358,12 +364,12 @@ async def test_read_only_or_hard_linked_file_is_refused(
     with pytest.raises(ProviderRefusal, match="2 hard links"):
         await write(provider_of(file))
     monkeypatch.setattr(os, "access", lambda path, mode: False)
-    for user, cure in (
+    for user, advice in (
         (0, "make it writable"),
         (file.stat().st_uid + 1, "make the dnslb user its owner"),
     ):
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
-        with pytest.raises(ProviderRefusal, match=f"read-only for the dnslb user; {cure}"):
+        with pytest.raises(ProviderRefusal, match=f"read-only for the dnslb user; {advice}"):
             await write(provider_of(file))
     assert file.read_text() == TEXT
 
@@ -371,21 +377,23 @@ async def test_read_only_or_hard_linked_file_is_refused(
 async def test_edit_of_other_records_between_reading_and_writing_is_kept(file: Path) -> None:
     provider = provider_of(file)
     await provider.read(ZONE, NAMES)
-    edited = TEXT.replace("192.0.2.99", "192.0.2.98")
-    file.write_text(edited)
+    edited_text = TEXT.replace("192.0.2.99", "192.0.2.98")
+    file.write_text(edited_text)
     await write(provider)
-    assert file.read_text() == edited.replace("192.0.2.1\n", "192.0.2.2\n").replace(" 7 ", " 8 ")
+    assert file.read_text() == edited_text.replace("192.0.2.1\n", "192.0.2.2\n").replace(
+        " 7 ", " 8 "
+    )
 
 
 async def test_any_edit_after_the_preparation_is_a_conflict(file: Path) -> None:
     provider = provider_of(file)
-    prepared = await provider.prepare(TO_2, TOKEN)
+    prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     status = file.stat()
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.98"))
     os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))  # same size, same time
     with pytest.raises(ProviderConflict, match="modified by another process"):
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
     assert "192.0.2.98" in file.read_text()
     assert only_the_zone_is_left(file)
 
@@ -398,27 +406,27 @@ async def test_recently_modified_file_is_not_read_until_it_is_stable(
     await provider.read(ZONE, NAMES)
     file.write_text("\n".join(TEXT.splitlines()[:3]) + "\n")  # half a file, yet a valid zone
     os.utime(file, (1_000_000.0, 1_000_000.0))
-    waits: list[float] = []
+    sleeps_s: list[float] = []
 
     async def keep_editing(seconds: float) -> None:
-        waits.append(seconds)
+        sleeps_s.append(seconds)
         os.utime(file, (clock.now().wall, clock.now().wall))
 
     async def stop_editing(seconds: float) -> None:
         clock.jump_wall(seconds)
 
     monkeypatch.setattr(trio, "sleep", keep_editing)
-    with pytest.raises(ProviderTemporary, match="modified less than 1 s ago") as caught:
+    with pytest.raises(ProviderTemporary, match="modified less than 1 s ago") as exc_info:
         await provider.read(ZONE, NAMES)
-    assert (caught.value.retry_after_s, waits) == (1.0, [1.0] * 5)
+    assert (exc_info.value.retry_after_s, sleeps_s) == (1.0, [1.0] * 5)
     with pytest.raises(ProviderTemporary):
-        await provider.prepare(TO_2, TOKEN)
+        await provider.prepare(FAILOVER_PLAN, TOKEN)
     monkeypatch.setattr(trio, "sleep", stop_editing)
     assert (await provider.read(ZONE, NAMES)).rrsets == {}
 
 
-def failing(error: int, calls: list[str], name: str) -> Callable[..., object]:
-    def fail(*arguments: object, **keywords: object) -> object:
+def failing_stub(error: int, calls: list[str], name: str) -> Callable[..., object]:
+    def fail(*arguments: object, **kwargs: object) -> object:
         calls.append(name)
         raise OSError(error, os.strerror(error))
 
@@ -433,10 +441,10 @@ async def test_failure_at_any_step_leaves_the_old_file(
     provider = provider_of(file)
     await provider.read(ZONE, NAMES)
     calls: list[str] = []
-    genuine, fail = os.open, failing(error, calls, step)
+    real_open, fail = os.open, failing_stub(error, calls, step)
 
     def open_or_fail(path: Path, flags: int, mode: int = 0o777) -> object:
-        return fail() if flags & os.O_CREAT else genuine(path, flags, mode)
+        return fail() if flags & os.O_CREAT else real_open(path, flags, mode)
 
     with monkeypatch.context() as patch:
         patch.setattr(os, step, open_or_fail if step == "open" else fail)
@@ -454,12 +462,12 @@ async def test_directory_that_cannot_be_synced_is_an_unknown_outcome(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     provider = provider_of(file)
-    prepared = await provider.prepare(TO_2, TOKEN)
+    prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fsync", failing(errno.EIO, [], "fsync"))
+        patch.setattr(os, "fsync", failing_stub(errno.EIO, [], "fsync"))
         with pytest.raises(OutcomeUnknown, match="directory could not be synced"):
-            await prepared.send()
-    await prepared.aclose()
+            await prepared_write.send()
+    await prepared_write.aclose()
     assert (await provider.read(ZONE, NAMES)).rrsets == {KEY: rrset("192.0.2.2")}
 
 
@@ -468,19 +476,21 @@ async def test_every_error_of_reading_is_a_provider_error(
 ) -> None:
     for error in (errno.EACCES, errno.EIO, errno.EMFILE, errno.ESTALE):
         with monkeypatch.context() as patch:
-            patch.setattr(os, "read", failing(error, [], "read"))
+            patch.setattr(os, "read", failing_stub(error, [], "read"))
             with pytest.raises(ProviderError, match=os.strerror(error)):
                 await provider_of(file).read(ZONE, NAMES)
 
 
 async def test_stale_temporary_files_are_removed(file: Path) -> None:
-    old, young = (file.with_name(f".{file.name}.dnslb-{name}") for name in ("old", "young"))
-    for left in (old, young):
-        left.touch()
-    os.utime(old, (1, 1))
+    stale_file, recent_file = (
+        file.with_name(f".{file.name}.dnslb-{name}") for name in ("old", "young")
+    )
+    for temp_file in (stale_file, recent_file):
+        temp_file.touch()
+    os.utime(stale_file, (1, 1))
     await write(provider_of(file))
-    assert not old.exists()
-    assert young.exists()
+    assert not stale_file.exists()
+    assert recent_file.exists()
 
 
 def command(code: str) -> str:
@@ -488,21 +498,21 @@ def command(code: str) -> str:
 
 
 async def test_reload_command_runs_after_the_write(file: Path, tmp_path: Path) -> None:
-    said = tmp_path / "said"
-    code = f'import sys; open("{said}", "w").write(sys.argv[1] + open(sys.argv[2]).read())'
+    output_file = tmp_path / "said"
+    code = f'import sys; open("{output_file}", "w").write(sys.argv[1] + open(sys.argv[2]).read())'
     assert await write(provider_of(file, command(code))) == ()
-    assert said.read_text() == ZONE + file.read_text()
+    assert output_file.read_text() == ZONE + file.read_text()
     assert "192.0.2.2" in file.read_text()
 
 
-def changes(name: str, count: int, before: int = 0) -> Plan:
-    """``name`` from ``before`` to ``count`` addresses."""
+def changes(name: str, count: int, old_count: int = 0) -> Plan:
+    """``name`` from ``old_count`` to ``count`` addresses."""
     key = RRsetKey(f"{name}.{ZONE}", "A")
-    old, new = (
+    old_rrset, new_rrset = (
         RRset(key, 60, tuple(sorted(f"198.51.100.{i}" for i in range(n)))) if n else None
-        for n in (before, count)
+        for n in (old_count, count)
     )
-    return Plan(ZONE, (Change(key, old, new, "a test", "health", "a test"),), 0)
+    return Plan(ZONE, (Change(key, old_rrset, new_rrset, "a test", "health", "a test"),), 0)
 
 
 async def test_name_that_makes_servers_refuse_the_zone_is_not_written(file: Path) -> None:
@@ -523,40 +533,40 @@ async def test_more_records_than_servers_load_are_not_written(file: Path) -> Non
     with pytest.raises(
         ProviderRefusal, match=r"would have 101 records.* more than 100 in one RRset"
     ):
-        await write(provider, changes("many", 101, before=100))
-    more = "".join(f"lots 60 A 198.51.100.{i}\n" for i in range(150))
-    file.write_text(TEXT + more)  # so their server loads that many
-    await write(provider, changes("lots", 120, before=150))
+        await write(provider, changes("many", 101, old_count=100))
+    many_records = "".join(f"lots 60 A 198.51.100.{i}\n" for i in range(150))
+    file.write_text(TEXT + many_records)  # so their server loads that many
+    await write(provider, changes("lots", 120, old_count=150))
     assert file.read_text().count("lots") == 120
 
 
 async def test_previously_loaded_records_can_be_restored_despite_server_limits(file: Path) -> None:
     """The file itself records this, so it survives time, restarts and a change of writer."""
-    many = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
-    file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n{many}")
-    await write(provider_of(file), changes("my_app", 0, before=1))
-    await write(provider_of(file), changes("many", 100, before=101))
-    without = file.read_text()
-    assert "my_app" not in without
+    many_records = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
+    file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n{many_records}")
+    await write(provider_of(file), changes("my_app", 0, old_count=1))
+    await write(provider_of(file), changes("many", 100, old_count=101))
+    withdrawn_text = file.read_text()
+    assert "my_app" not in withdrawn_text
     for _ in range(2):
         await write(provider_of(file), changes("my_app", 1))
-        await write(provider_of(file), changes("many", 101, before=100))
-        await write(provider_of(file), changes("my_app", 0, before=1))
-        await write(provider_of(file), changes("many", 100, before=101))
-    assert len(file.read_text().splitlines()) == len(without.splitlines())
+        await write(provider_of(file), changes("many", 101, old_count=100))
+        await write(provider_of(file), changes("my_app", 0, old_count=1))
+        await write(provider_of(file), changes("many", 100, old_count=101))
+    assert len(file.read_text().splitlines()) == len(withdrawn_text.splitlines())
 
 
 async def test_previously_loaded_record_can_be_restored_after_file_redeployment(
     file: Path, tmp_path: Path
 ) -> None:
     """A deployment while the name is out of DNS brings neither the record nor the comment."""
-    memory = tmp_path / "memory"
+    state_file = tmp_path / "memory"
     file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n")
-    provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=memory)
-    await write(provider, changes("my_app", 0, before=1))
+    provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
+    await write(provider, changes("my_app", 0, old_count=1))
     await provider.aclose()
     file.write_text(TEXT)
-    provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=memory)
+    provider = ZoneFileProvider(file.parent, clock=FakeClock(), state_file=state_file)
     await write(provider, changes("my_app", 1))
     assert "my_app" in file.read_text()
 
@@ -569,14 +579,14 @@ async def test_drift_repair_can_restore_a_name_with_an_underscore(file: Path) ->
 
 async def test_more_types_than_servers_load_are_not_written(file: Path) -> None:
     provider = provider_of(file)
-    others = [f"full 60 TYPE{65300 + i} \\# 1 00\n" for i in range(101)]
-    file.write_text(TEXT + "".join(others[:99]))
+    other_records = [f"full 60 TYPE{65300 + i} \\# 1 00\n" for i in range(101)]
+    file.write_text(TEXT + "".join(other_records[:99]))
     await write(provider, changes("full", 1))
     aaaa = RRset(RRsetKey(f"full.{ZONE}", "AAAA"), 60, ("2001:db8::1",))
     plan = Plan(ZONE, (Change(aaaa.key, None, aaaa, "a test", "health"),), 0)
     with pytest.raises(ProviderRefusal, match=r"full\.example\.org would have 101 record types"):
         await write(provider, plan)
-    file.write_text(TEXT + "".join(others))  # so their server loads that many
+    file.write_text(TEXT + "".join(other_records))  # so their server loads that many
     await write(provider, plan)
     assert "2001:db8::1" in file.read_text()
 
@@ -587,11 +597,11 @@ def checkzone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
     It complains about files with the word "bad", and about each address 192.0.2.99.
     """
-    program, asked = tmp_path / "bin" / "named-checkzone", tmp_path / "asked"
+    program, call_log = tmp_path / "bin" / "named-checkzone", tmp_path / "asked"
     program.parent.mkdir()
     program.write_text(
         "#!/bin/sh\n"
-        f'echo "$*" >> {asked}\n'
+        f'echo "$*" >> {call_log}\n'
         'for file; do :; done; code=0; zone="zone $5/IN"\n'
         'if grep -q "192.0.2.99" "$file"; then echo "$zone: an old fault"; code=1; fi\n'
         'if grep -q "^bad" "$file"; then echo "$file:9: bad.$5: a new fault"; code=1; fi\n'
@@ -599,8 +609,8 @@ def checkzone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     )
     program.chmod(0o755)
     monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
-    asked.touch()
-    return asked
+    call_log.touch()
+    return call_log
 
 
 async def test_file_with_a_new_name_is_validated_before_it_is_installed(
@@ -610,12 +620,12 @@ async def test_file_with_a_new_name_is_validated_before_it_is_installed(
     await write(provider)  # other addresses in place of some: no server can refuse that
     assert checkzone.read_text() == ""
     await write(provider, changes("good", 1))  # what was wrong before does not stand in the way
-    first = checkzone.read_text().splitlines()
-    assert [line.split()[:5] for line in first] == [["-k", "fail", "-i", "local", ZONE]] * 2
-    written = file.read_text()
+    first_calls = checkzone.read_text().splitlines()
+    assert [line.split()[:5] for line in first_calls] == [["-k", "fail", "-i", "local", ZONE]] * 2
+    written_text = file.read_text()
     with pytest.raises(ProviderRefusal, match=r"this change, .*: bad\.example\.org: a new fault"):
         await write(provider, changes("bad", 1))
-    assert file.read_text() == written
+    assert file.read_text() == written_text
     assert only_the_zone_is_left(file)
 
 
@@ -626,7 +636,7 @@ async def test_validation_is_cached_until_the_file_is_edited_externally(
     provider = provider_of(file)
     for _ in range(3):
         await write(provider, changes("good", 1))
-        await write(provider, changes("good", 0, before=1))
+        await write(provider, changes("good", 0, old_count=1))
     assert len(checkzone.read_text().splitlines()) == 2  # once for its coming, once for its going
     file.write_text(file.read_text() + "more A 192.0.2.97\n")
     await write(provider, changes("good", 1))
@@ -641,10 +651,10 @@ async def test_real_named_checkzone_is_understood(file: Path) -> None:
     provider = provider_of(file)
     await write(provider, changes("other", 1))
     with pytest.raises(ProviderRefusal, match=r"written: NS 'good\.example\.org' has no address"):
-        await write(provider, changes("good", 0, before=1))
+        await write(provider, changes("good", 0, old_count=1))
 
 
-async def until(condition: Callable[[], bool]) -> None:
+async def wait_until(condition: Callable[[], bool]) -> None:
     with trio.fail_after(60):
         while not condition():  # noqa: ASYNC110 - of files and processes there is no event
             await trio.sleep(0.01)
@@ -653,117 +663,119 @@ async def until(condition: Callable[[], bool]) -> None:
 async def test_failed_reload_raises_critical_alert_until_it_succeeds(
     file: Path, tmp_path: Path
 ) -> None:
-    door, runs = tmp_path / "door", tmp_path / "runs"
+    gate_file, run_log = tmp_path / "door", tmp_path / "runs"
     code = (
-        f'import os, sys; open("{runs}", "a").write("x"); '
-        f'sys.exit(0 if os.path.exists("{door}") else "the door is shut")'
+        f'import os, sys; open("{run_log}", "a").write("x"); '
+        f'sys.exit(0 if os.path.exists("{gate_file}") else "the door is shut")'
     )
-    provider, board = provider_of(file, command(code)), AlertRecorder()
+    provider, recorder = provider_of(file, command(code)), AlertRecorder()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(provider.run, board)
+        nursery.start_soon(provider.run, recorder)
         await trio.testing.wait_all_tasks_blocked()
         (notice,) = await write(provider)
         assert (
             'failed (exit code 1) for example.org (output "the door is shut"); the zone file was '
             "updated, but the name server may still serve the old records" in notice
         )
-        await until(lambda: bool(board.rows))
-        assert list(board.rows.values()) == [("critical", notice)]
-        await until(lambda: len(runs.read_text()) > 1)
+        await wait_until(lambda: bool(recorder.alerts))
+        assert list(recorder.alerts.values()) == [("critical", notice)]
+        await wait_until(lambda: len(run_log.read_text()) > 1)
         assert "192.0.2.2" in file.read_text()
-        door.touch()
-        await until(lambda: not board.rows)
+        gate_file.touch()
+        await wait_until(lambda: not recorder.alerts)
         nursery.cancel_scope.cancel()
 
 
 async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(file: Path) -> None:
     """The advice could not be followed for a zone that no longer exists."""
-    provider, board = provider_of(file, command("import sys; sys.exit(1)")), AlertRecorder()
+    provider, recorder = provider_of(file, command("import sys; sys.exit(1)")), AlertRecorder()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(provider.run, board)
+        nursery.start_soon(provider.run, recorder)
         await trio.testing.wait_all_tasks_blocked()
         await write(provider)
-        row = ("reload-failed", "file-reload-command")
-        await until(lambda: row in board.rows)
+        alert_key = ("reload-failed", "file-reload-command")
+        await wait_until(lambda: alert_key in recorder.alerts)
         file.unlink()
-        await until(lambda: row not in board.rows)
+        await wait_until(lambda: alert_key not in recorder.alerts)
         nursery.cancel_scope.cancel()
 
 
 async def test_zones_that_are_written_together_share_a_reload(tmp_path: Path) -> None:
-    runs, door = tmp_path / "runs", tmp_path / "door"
+    run_log, gate_file = tmp_path / "runs", tmp_path / "door"
     code = (
-        f'import os, time; open("{runs}", "a").write("x")\n'
-        f'while not os.path.exists("{door}"): time.sleep(0.01)'
+        f'import os, time; open("{run_log}", "a").write("x")\n'
+        f'while not os.path.exists("{gate_file}"): time.sleep(0.01)'
     )
     zones = [f"z{i}.example" for i in range(50)]
     for zone in zones:
         (tmp_path / f"{zone}.zone").write_text(TEXT)
     provider = ZoneFileProvider(tmp_path, f"{sys.executable} -c '{code}'", clock=FakeClock())
-    ended: list[str] = []
+    finished_zones: list[str] = []
 
     async def write_zone(zone: str) -> None:
         key = RRsetKey(f"www.{zone}", "A")
-        before, after = (RRset(key, 60, (f"192.0.2.{i}",)) for i in (1, 2))
-        await write(provider, Plan(zone, (Change(key, before, after, "a test", "health"),), 0))
-        ended.append(zone)
+        old_rrset, new_rrset = (RRset(key, 60, (f"192.0.2.{i}",)) for i in (1, 2))
+        await write(
+            provider, Plan(zone, (Change(key, old_rrset, new_rrset, "a test", "health"),), 0)
+        )
+        finished_zones.append(zone)
 
     async with trio.open_nursery() as nursery:
         for zone in zones:
             nursery.start_soon(write_zone, zone)
-        written = (tmp_path / f"{zone}.zone" for zone in zones)
-        await until(lambda: all("192.0.2.2" in file.read_text() for file in written))
+        zone_files = (tmp_path / f"{zone}.zone" for zone in zones)
+        await wait_until(lambda: all("192.0.2.2" in file.read_text() for file in zone_files))
         await trio.sleep(0.1)
-        assert not ended  # each waits for a run that began after its write
-        door.touch()
-    assert len(runs.read_text()) < 5
+        assert not finished_zones  # each waits for a run that began after its write
+        gate_file.touch()
+    assert len(run_log.read_text()) < 5
 
 
 async def test_reload_still_runs_after_its_waiter_has_given_up(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    door, runs = tmp_path / "door", tmp_path / "runs"
+    gate_file, run_log = tmp_path / "door", tmp_path / "runs"
     code = (
-        f'import os, time; open("{runs}", "a").write("x")\n'
-        f'while not os.path.exists("{door}"): time.sleep(0.01)\n'
-        f'open("{runs}", "a").write("y")'
+        f'import os, time; open("{run_log}", "a").write("x")\n'
+        f'while not os.path.exists("{gate_file}"): time.sleep(0.01)\n'
+        f'open("{run_log}", "a").write("y")'
     )
     monkeypatch.setattr(provider_module, "RELOAD_S_MAX", 0.5)
     provider = provider_of(file, command(code))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.run, AlertRecorder())
         assert await write(provider) == ()  # a command that is busy holds up no other write
-        door.touch()
-        await until(lambda: runs.exists() and runs.read_text().endswith("y"))
+        gate_file.touch()
+        await wait_until(lambda: run_log.exists() and run_log.read_text().endswith("y"))
         nursery.cancel_scope.cancel()
 
 
 async def test_cancelled_reload_runs_at_shutdown(file: Path, tmp_path: Path) -> None:
-    runs = tmp_path / "runs"
-    provider = provider_of(file, f"sh -c 'echo $1 >> {runs}' - {{zone}}")
-    prepared = await provider.prepare(TO_2, TOKEN)
+    run_log = tmp_path / "runs"
+    provider = provider_of(file, f"sh -c 'echo $1 >> {run_log}' - {{zone}}")
+    prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     with trio.CancelScope() as scope:
         scope.cancel()
-        await prepared.send()
-    await prepared.aclose()
+        await prepared_write.send()
+    await prepared_write.aclose()
     await provider.aclose()
-    assert "192.0.2.2" not in file.read_text() or runs.read_text() == f"{ZONE}\n"
+    assert "192.0.2.2" not in file.read_text() or run_log.read_text() == f"{ZONE}\n"
 
 
-def runs_in(log: Path) -> list[str]:
+def logged_runs(log: Path) -> list[str]:
     return log.read_text().split() if log.exists() else []
 
 
-async def caught_up(provider: ZoneFileProvider, log: Path, *, runs: int) -> None:
+async def wait_for_reloads(provider: ZoneFileProvider, log: Path, *, runs: int) -> None:
     """Lets ``provider`` begin, as at a start, until the command has run ``runs`` times."""
     await provider.read(ZONE, NAMES)
     async with trio.open_nursery() as nursery:
-        news = News()
-        nursery.start_soon(provider.watch, news)
-        end = news.looks + 6
-        await until(lambda: news.looks >= end and len(runs_in(log)) >= runs)
+        listener = FakeZoneListener()
+        nursery.start_soon(provider.watch, listener)
+        last_poll = listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= last_poll and len(logged_runs(log)) >= runs)
         nursery.cancel_scope.cancel()
-    assert len(runs_in(log)) == runs
+    assert len(logged_runs(log)) == runs
     await provider.aclose()
 
 
@@ -771,23 +783,23 @@ async def test_unconfirmed_reload_is_repeated_at_startup(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(provider_module, "CATCH_UP_S", 0.01)
-    log, memory = tmp_path / "runs", tmp_path / "versions"
+    log, state_file = tmp_path / "runs", tmp_path / "versions"
 
-    def started(command: str | None) -> ZoneFileProvider:
-        return ZoneFileProvider(file.parent, command, clock=FakeClock(), state_file=memory)
+    def make_provider(command: str | None) -> ZoneFileProvider:
+        return ZoneFileProvider(file.parent, command, clock=FakeClock(), state_file=state_file)
 
-    first, second = (f"sh -c 'echo $1 >> {log}' {name} {{zone}}" for name in "ab")
-    await write(started(None))  # without a command, and then killed
-    await caught_up(started(first), log, runs=1)
-    await caught_up(started(first), log, runs=1)  # nothing is left to do
-    await caught_up(started(second), log, runs=2)
+    first_command, second_command = (f"sh -c 'echo $1 >> {log}' {name} {{zone}}" for name in "ab")
+    await write(make_provider(None))  # without a command, and then killed
+    await wait_for_reloads(make_provider(first_command), log, runs=1)
+    await wait_for_reloads(make_provider(first_command), log, runs=1)  # nothing is left to do
+    await wait_for_reloads(make_provider(second_command), log, runs=2)
     file.write_text(file.read_text().replace(" 8 ", " 9 "))  # by another member
-    await caught_up(started(second), log, runs=3)
-    provider = started(None)
+    await wait_for_reloads(make_provider(second_command), log, runs=3)
+    provider = make_provider(None)
     await provider.read(ZONE, NAMES)
-    provider.use_reload_command(first)
-    await caught_up(provider, log, runs=4)
-    assert runs_in(log) == [ZONE] * 4
+    provider.use_reload_command(first_command)
+    await wait_for_reloads(provider, log, runs=4)
+    assert logged_runs(log) == [ZONE] * 4
 
 
 async def test_startup_reload_runs_once_if_the_command_covers_all_zones(
@@ -797,65 +809,68 @@ async def test_startup_reload_runs_once_if_the_command_covers_all_zones(
     log, zones = tmp_path / "runs", [f"z{i}.example" for i in range(9)]
     for zone in zones:
         (tmp_path / f"{zone}.zone").write_text(TEXT)
-    provider, news = ZoneFileProvider(tmp_path, f"sh -c 'echo all >> {log}'"), News()
-    monkeypatch.setattr(news, "zones", lambda: zones)
+    provider, listener = (
+        ZoneFileProvider(tmp_path, f"sh -c 'echo all >> {log}'"),
+        FakeZoneListener(),
+    )
+    monkeypatch.setattr(listener, "zones", lambda: zones)
     for zone in zones:
         await provider.read(zone, frozenset({zone}))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        await until(lambda: runs_in(log) == ["all"])
+        nursery.start_soon(provider.watch, listener)
+        await wait_until(lambda: logged_runs(log) == ["all"])
         await trio.sleep(0.05)
         nursery.cancel_scope.cancel()
-    assert runs_in(log) == ["all"]
+    assert logged_runs(log) == ["all"]
 
 
-class News:
+class FakeZoneListener:
     """Implements `dnslb.ports.ZoneChangeListener`."""
 
     def __init__(self) -> None:
-        self.told: list[str] = []
-        self.looks = 0
+        self.changed_zones: list[str] = []
+        self.poll_count = 0
 
     def zones(self) -> list[str]:
-        self.looks += 1
+        self.poll_count += 1
         return [ZONE]
 
     def report_changed(self, zones: Collection[str]) -> None:
-        self.told += zones
+        self.changed_zones += zones
 
 
 async def test_external_change_is_detected_once(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(disk_module, "POLL_S", 0.01)
-    provider, news = provider_of(file), News()
+    provider, listener = provider_of(file), FakeZoneListener()
 
-    async def several_looks() -> list[str]:
+    async def collect_changes() -> list[str]:
         """Poll several times, and return the resulting notifications."""
-        told, end = len(news.told), news.looks + 6
-        await until(lambda: news.looks >= end)
-        return news.told[told:]
+        start_index, last_poll = len(listener.changed_zones), listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= last_poll)
+        return listener.changed_zones[start_index:]
 
     file.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
     (file.parent / "more").write_text("mail A 192.0.2.99\n")
     await provider.read(ZONE, NAMES)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        assert await several_looks() == []
+        nursery.start_soon(provider.watch, listener)
+        assert await collect_changes() == []
         await write(provider)
-        assert await several_looks() == []
+        assert await collect_changes() == []
         for change in (
             lambda: (file.parent / "more").write_text("mail A 192.0.2.98\n"),
             lambda: file.write_text(TEXT),
             file.unlink,
         ):
             change()
-            assert await several_looks() == [ZONE]
-            assert await several_looks() == []
+            assert await collect_changes() == [ZONE]
+            assert await collect_changes() == []
         file.write_text(TEXT)
         await provider.read(ZONE, NAMES)
-        await several_looks()  # one may have come between
-        assert await several_looks() == []
+        await collect_changes()  # one may have come between
+        assert await collect_changes() == []
         nursery.cancel_scope.cancel()
 
 
@@ -864,20 +879,20 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
 ) -> None:
     """The leader of a cluster probes the provider with such lookups every few seconds."""
     monkeypatch.setattr(disk_module, "POLL_S", 0.01)
-    provider, news = provider_of(file), News()
+    provider, listener = provider_of(file), FakeZoneListener()
     await provider.read(ZONE, NAMES)
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.198"))
     os.utime(file, (1, 1))
     assert await provider.find_zone(KEY.name) == ZONE
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(provider.watch, news)
-        await until(lambda: news.looks >= 6)
-        assert news.told == [ZONE]
+        nursery.start_soon(provider.watch, listener)
+        await wait_until(lambda: listener.poll_count >= 6)
+        assert listener.changed_zones == [ZONE]
         await provider.read(ZONE, NAMES)
         await write(provider)
-        end = news.looks + 6
-        await until(lambda: news.looks >= end)
-        assert news.told == [ZONE]
+        last_poll = listener.poll_count + 6
+        await wait_until(lambda: listener.poll_count >= last_poll)
+        assert listener.changed_zones == [ZONE]
         nursery.cancel_scope.cancel()
 
 
@@ -887,14 +902,14 @@ async def test_the_name_servers_are_read_from_the_zone_files(file: Path) -> None
     provider = provider_of(file)
     servers = await provider.name_servers(ZONE)
     assert servers == ("ns1.example.org", "ns.example.net", "ns.elsewhere.test")
-    found = [await provider.addresses(one) for one in (*servers, "gone.example.org")]
-    assert found == [("10.0.0.1",), ("fd00::1", "10.0.0.2"), None, ()]
+    addresses = [await provider.addresses(server) for server in (*servers, "gone.example.org")]
+    assert addresses == [("10.0.0.1",), ("fd00::1", "10.0.0.2"), None, ()]
 
 
 async def test_the_first_serial_of_a_file_is_remembered(file: Path, tmp_path: Path) -> None:
     """A server with an old version can then be recognized as having one of ours."""
-    back = plan_of(rrset("192.0.2.2"), rrset("192.0.2.1"))
-    for plan, serials in ((TO_2, (7, 8)), (back, (7, 9))):
+    failback_plan = plan_of(rrset("192.0.2.2"), rrset("192.0.2.1"))
+    for plan, serials in ((FAILOVER_PLAN, (7, 8)), (failback_plan, (7, 9))):
         provider = ZoneFileProvider(file.parent, state_file=tmp_path / "memory")
         await write(provider, plan)
         assert provider.serials(ZONE) == serials
@@ -931,21 +946,21 @@ async def test_concurrent_zone_lookups_get_independent_results(tmp_path: Path) -
         "@ 60 SOA ns host 1 1 1 1 1\n@ 60 NS ns\nsub 60 NS ns.sub\nns 60 A 192.0.2.1\n"
     )
     provider = ZoneFileProvider(tmp_path)
-    found: dict[str, object] = {}
+    zone_by_name: dict[str, object] = {}
 
     async def find(name: str) -> None:
         try:
-            found[name] = await provider.find_zone(name)
+            zone_by_name[name] = await provider.find_zone(name)
         except ProviderRefusal as refusal:
-            found[name] = type(refusal)
+            zone_by_name[name] = type(refusal)
 
     async with trio.open_nursery() as nursery:
-        with trio.CancelScope() as first:
-            first.cancel()  # the caller that requested all may give up
+        with trio.CancelScope() as first_scope:
+            first_scope.cancel()  # the caller that requested all may give up
             await find("a.example.org")
         for name in ("a.example.org", "b.example.org", "c.example.net", "www.sub.example.org"):
             nursery.start_soon(find, name)
-    assert found == {
+    assert zone_by_name == {
         "a.example.org": "example.org",
         "b.example.org": "example.org",
         "c.example.net": None,

@@ -26,10 +26,10 @@ from dnslb.providers.zonefile.reload_probe import ProbedFile, ReloadProbe
 from tests.providers.alert_recorder import AlertRecorder
 
 ZONE = "example.org"
-HEAD = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\n"
+ZONE_HEADER = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\n"
 
 
-def parsed(text: str) -> ZoneText:
+def parse_zone(text: str) -> ZoneText:
     return parse(text, ZONE, "file", frozenset(), lambda name: "")
 
 
@@ -37,22 +37,24 @@ def parsed(text: str) -> ZoneText:
     "tail", ["", "www A 192.0.2.1 ; no line end", "$ORIGIN sub.example.org.\n"]
 )
 def test_marker_is_appended_once_and_then_replaced(tail: str) -> None:
-    first, second = ReloadMarker.at(1e9), ReloadMarker.at(2e9)
-    text = with_marker(parsed(with_marker(parsed(HEAD + tail), first, 60)), second, 60)
-    assert text.startswith(HEAD + tail)
-    assert marker_in(parsed(text)) == second
+    old_marker, new_marker = ReloadMarker.for_time(1e9), ReloadMarker.for_time(2e9)
+    text = with_marker(
+        parse_zone(with_marker(parse_zone(ZONE_HEADER + tail), old_marker, 60)), new_marker, 60
+    )
+    assert text.startswith(ZONE_HEADER + tail)
+    assert marker_in(parse_zone(text)) == new_marker
     (record,) = dns.zone.from_text(text, ZONE).find_rdataset("_dnslb-reload", "TXT")
-    assert record.to_text() == f'"{second.text}"'
+    assert record.to_text() == f'"{new_marker.text}"'
 
 
 def test_marker_that_is_commented_out_or_damaged_does_not_count() -> None:
-    text = with_marker(parsed(HEAD), ReloadMarker.at(1e9), 60)
-    assert marker_in(parsed(text.replace("_dnslb", "; _dnslb"))) is None
-    assert marker_in(parsed(text.replace("2001-09", "2001-19"))) is None
+    text = with_marker(parse_zone(ZONE_HEADER), ReloadMarker.for_time(1e9), 60)
+    assert marker_in(parse_zone(text.replace("_dnslb", "; _dnslb"))) is None
+    assert marker_in(parse_zone(text.replace("2001-09", "2001-19"))) is None
 
 
 def test_zone_that_is_a_dname_gets_no_marker() -> None:
-    assert not can_hold_marker(parsed(f"{HEAD}@ DNAME example.net.\n"))
+    assert not can_hold_marker(parse_zone(f"{ZONE_HEADER}@ DNAME example.net.\n"))
 
 
 class SimulatedClock(Clock):
@@ -71,11 +73,11 @@ class Site:
         self.is_paused = False
         self.writes = 0
         self.probe = ReloadProbe(
-            self._ask, self._file, None, self.clock, timeout_s=timeout_s, dry_run=dry_run
+            self._query_servers, self._file, None, self.clock, timeout_s=timeout_s, dry_run=dry_run
         )
         self.probe.set_listener(self)
 
-    async def _ask(self, zone: str, name: str) -> list[ServedText]:
+    async def _query_servers(self, zone: str, name: str) -> list[ServedText]:
         return [self.server] if self.server else []
 
     def _file(self, zone: str) -> ProbedFile:
@@ -86,7 +88,7 @@ class Site:
 
     def report_changed(self, zones: Collection[str]) -> None:
         if zones and self.probe.wants_write(ZONE) and not self.is_paused:
-            self.marker, self.writes = ReloadMarker.at(self.clock.now().wall), self.writes + 1
+            self.marker, self.writes = ReloadMarker.for_time(self.clock.now().wall), self.writes + 1
             self.probe.note_written(ZONE, self.marker)
             if self.loads_at_once:
                 self.load()
@@ -107,8 +109,8 @@ class Site:
         return self.probe.blocker(ZONE) is not None
 
     @property
-    def note(self) -> str:
-        severity, sentence = self.alerts.rows.get(("reload-untested", "zone files"), ("info", ""))
+    def untested_message(self) -> str:
+        severity, sentence = self.alerts.alerts.get(("reload-untested", "zone files"), ("info", ""))
         assert severity == "info"
         return sentence
 
@@ -120,10 +122,10 @@ async def test_server_that_reloads_by_itself_raises_no_alarm(
     site = Site(timeout_s=timeout_s)
     await site.run(delay_s)
     assert not site.is_blocked
-    assert "waiting for the test record" in site.note
+    assert "waiting for the test record" in site.untested_message
     site.load()
     await site.run(600)
-    assert (site.is_blocked, site.note, site.writes) == (False, "", 1)
+    assert (site.is_blocked, site.untested_message, site.writes) == (False, "", 1)
 
 
 async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
@@ -139,7 +141,7 @@ async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
     site.load()
     site.probe.set_command(ReloadCommand("true"))
     await site.run(300)
-    assert (site.is_blocked, site.note, site.writes) == (False, "", 3)
+    assert (site.is_blocked, site.untested_message, site.writes) == (False, "", 3)
 
 
 async def test_blocker_ends_when_the_server_starts_to_reload_in_time(
@@ -157,7 +159,7 @@ async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
     autojump_clock: MockClock,
 ) -> None:
     site = Site(dry_run=True)
-    site.marker = ReloadMarker.at(site.clock.now().wall - 100)
+    site.marker = ReloadMarker.for_time(site.clock.now().wall - 100)
     with pytest.raises(WriteBlocked, match="no name server served the test record"):
         await site.probe.caveat(ZONE)
     await site.run(5)
@@ -166,15 +168,15 @@ async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
     assert "no file-reload-command is set" in (await site.probe.caveat(ZONE)).text
 
 
-@pytest.mark.parametrize(("dry_run", "why"), [(True, "dry run"), (False, "paused")])
+@pytest.mark.parametrize(("dry_run", "reason"), [(True, "dry run"), (False, "paused")])
 async def test_zone_that_may_not_be_written_is_reported_as_untested(
-    autojump_clock: MockClock, dry_run: bool, why: str
+    autojump_clock: MockClock, dry_run: bool, reason: str
 ) -> None:
     site = Site(dry_run=dry_run)
     site.is_paused = not dry_run
     await site.run(200)
     assert (site.is_blocked, site.writes) == (False, 0)
-    assert why in site.note
+    assert reason in site.untested_message
 
 
 @pytest.mark.parametrize("server", [None, ServedText(77, (), is_guessed=True)])
@@ -185,7 +187,7 @@ async def test_nothing_is_written_if_no_server_has_this_zone(
     site.server = server
     await site.run(200)
     assert (site.is_blocked, site.writes) == (False, 0)
-    assert "no server was found" in site.note
+    assert "no server was found" in site.untested_message
 
 
 async def test_marker_that_others_remove_is_written_again_without_an_alarm(
@@ -195,7 +197,7 @@ async def test_marker_that_others_remove_is_written_again_without_an_alarm(
     await site.run(5)
     site.marker, site.loads_at_once = None, True
     await site.run(200)
-    assert (site.is_blocked, site.note, site.writes) == (False, "", 2)
+    assert (site.is_blocked, site.untested_message, site.writes) == (False, "", 2)
 
 
 @pytest.mark.parametrize("loads_at_once", [True, False])
@@ -206,7 +208,7 @@ async def test_pending_test_is_reported_within_seconds_unless_the_server_reloads
     site.loads_at_once = loads_at_once
     for elapsed_s in (2, 4, 6):
         await site.run(2.001)
-        assert bool(site.note) == (elapsed_s == 6 and not loads_at_once)
+        assert bool(site.untested_message) == (elapsed_s == 6 and not loads_at_once)
 
 
 async def test_zone_is_reported_as_untested_until_its_removed_marker_is_written_again(
@@ -216,4 +218,4 @@ async def test_zone_is_reported_as_untested_until_its_removed_marker_is_written_
     await site.run(3)
     site.marker = None
     await site.run(30)
-    assert "has not run yet" in site.note
+    assert "has not run yet" in site.untested_message

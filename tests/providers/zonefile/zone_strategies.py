@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from hypothesis import strategies as st
 
 ZONE = "example.org"
-OURS = ("www", "WWW", "api", "new", "deep.sub", "www.example.org.", "@")
-THEIRS = ("mail", "ftp", "www2", "a.sub", "_dmarc", "*.wild", "ns1")
-UNREADABLE = (
+MANAGED_OWNERS = ("www", "WWW", "api", "new", "deep.sub", "www.example.org.", "@")
+FOREIGN_OWNERS = ("mail", "ftp", "www2", "a.sub", "_dmarc", "*.wild", "ns1")
+UNPARSABLE_RECORDS = (
     'b\xc3\xbcro TXT "UTF-8"',
     '\xc3\xa0 TXT "a byte of this name is a space in Latin-1"',
     "_25._tcp TLSA 3 1 1 8A9A70596E869BED72C69D97A8895DFA",
@@ -25,7 +25,7 @@ ADDRESSES = {
     "A": tuple(f"192.0.2.{n}" for n in range(1, 6)),
     "AAAA": ("2001:db8::1", "2001:db8::2", "2001:db8::ffff"),
 }
-_WRITTEN = {
+_ADDRESS_SPELLINGS = {
     "2001:db8::1": ("2001:db8::1", "2001:DB8:0::0001"),
     "2001:db8::ffff": ("2001:DB8::FFFF",),
 }
@@ -39,12 +39,12 @@ FOREIGN_DATA = (
     "SRV 0 5 80 www",
     "TYPE65280 \\# 4 0a000001",
 )
-GAPS = ("\n", "; a comment\n", "   \n", '\t; indented ( " comment\n', ";\n\n;;\n")
+FILLER_LINES = ("\n", "; a comment\n", "   \n", '\t; indented ( " comment\n', ";\n\n;;\n")
 SPACES = (" ", "\t", "   ", " \t ")
 
 
 @dataclass(frozen=True)
-class Style:
+class ZoneFileStyle:
     """A zone file's style. ``default_ttl`` is its first line, if it has one."""
 
     newline: str
@@ -54,7 +54,7 @@ class Style:
 
 
 styles = st.builds(
-    Style,
+    ZoneFileStyle,
     newline=st.sampled_from(("\n", "\n", "\r\n")),
     default_ttl=st.sampled_from(("$TTL 300\n", "$ttl 1h ; one hour\n", "")),
     soa_ttl=st.sampled_from(("", "7200 ")),
@@ -68,28 +68,30 @@ def records(draw: st.DrawFn, owner: str, data: str, *, may_inherit: bool) -> str
     three.
     """
     space = draw(st.sampled_from(SPACES))
-    inherits = may_inherit and draw(st.booleans())
+    inherits_owner = may_inherit and draw(st.booleans())
     ttl = draw(st.sampled_from(("", "60 ", "60 ", "5m ")))
-    order = draw(st.sampled_from(("{ttl}IN ", "IN {ttl}", "{ttl}", "{ttl}in ")))
+    field_order = draw(st.sampled_from(("{ttl}IN ", "IN {ttl}", "{ttl}", "{ttl}in ")))
     comment = draw(st.sampled_from(("", "", " ; why", "\t;")))
-    name = "" if inherits else owner
-    return f"{name}{space}{order.format(ttl=ttl)}{data}{comment}\n"
+    name = "" if inherits_owner else owner
+    return f"{name}{space}{field_order.format(ttl=ttl)}{data}{comment}\n"
 
 
 @st.composite
 def blocks(draw: st.DrawFn) -> str:
     """Generate consecutive records of one owner, with gaps between them."""
-    owner = draw(st.sampled_from(OURS + OURS + THEIRS))
-    rows = draw(st.lists(st.sampled_from(("A", "AAAA", "other", "other")), min_size=2, max_size=5))
+    owner = draw(st.sampled_from(MANAGED_OWNERS + MANAGED_OWNERS + FOREIGN_OWNERS))
+    record_kinds = draw(
+        st.lists(st.sampled_from(("A", "AAAA", "other", "other")), min_size=2, max_size=5)
+    )
     text = ""
-    for row in rows:
-        if row == "other":
+    for record_kind in record_kinds:
+        if record_kind == "other":
             data = draw(st.sampled_from(FOREIGN_DATA))
         else:
-            address = draw(st.sampled_from(ADDRESSES[row]))
-            data = f"{row} {draw(st.sampled_from(_WRITTEN.get(address, (address,))))}"
+            address = draw(st.sampled_from(ADDRESSES[record_kind]))
+            data = f"{record_kind} {draw(st.sampled_from(_ADDRESS_SPELLINGS.get(address, (address,))))}"
         text += draw(records(owner, data, may_inherit=bool(text)))
-        text += draw(st.sampled_from(("", "", "", *GAPS)))
+        text += draw(st.sampled_from(("", "", "", *FILLER_LINES)))
     return text
 
 

@@ -12,8 +12,8 @@ REAUTHENTICATION_ERRORS = [
 ]
 
 
-def listing(*urls: str) -> MonitorList:
+def monitor_list(*urls: str) -> MonitorList:
     return MonitorList(tuple(map(Monitor.from_url, urls)), tuple(range(len(urls))))
 
 
-OURS = listing("http://192.0.2.1:80", "tcp://192.0.2.1:80")
+OWN_MONITORS = monitor_list("http://192.0.2.1:80", "tcp://192.0.2.1:80")

@@ -31,18 +31,18 @@ from dnslb.sources.etcd.codec import (
 )
 from tests.sources.etcd.sample_data import REAUTHENTICATION_ERRORS
 
-HEAD = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
+V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
 HEADER = {"cluster_id": "77", "member_id": "1", "revision": "9", "raft_term": "2"}
 
 # Of etcd's api/v3rpc/rpctypes/error.go.
 AUTH_OFF = "etcdserver: authentication is not enabled"
 
 
-def v2(body: object, status: int = 200, **headers: str) -> ClientResponse:
-    return ClientResponse(status, headers or HEAD, json.dumps(body).encode())
+def v2_response(body: object, status: int = 200, **headers: str) -> ClientResponse:
+    return ClientResponse(status, headers or V2_HEADERS, json.dumps(body).encode())
 
 
-def v3(status: int = 200, **body: object) -> ClientResponse:
+def v3_response(status: int = 200, **body: object) -> ClientResponse:
     return ClientResponse(status, {}, json.dumps(body).encode())
 
 
@@ -52,23 +52,25 @@ def b64(text: str) -> str:
 
 class TestV2:
     def test_v2_value_is_decoded(self) -> None:
-        answer = v2({"action": "get", "node": {"key": "/a", "value": "x", "modifiedIndex": 4}})
-        assert v2_reading(answer, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "c")
+        response = v2_response(
+            {"action": "get", "node": {"key": "/a", "value": "x", "modifiedIndex": 4}}
+        )
+        assert v2_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "c")
 
     def test_v2_missing_key_decodes_as_absent(self) -> None:
-        answer = v2({"errorCode": 100, "message": "Key not found", "index": 9}, 404)
-        assert v2_reading(answer, "a") == KeyReading(KeyVersion("a", None, 0), 9, "c")
+        response = v2_response({"errorCode": 100, "message": "Key not found", "index": 9}, 404)
+        assert v2_reading(response, "a") == KeyReading(KeyVersion("a", None, 0), 9, "c")
 
     @pytest.mark.parametrize("action", ["delete", "expire", "compareAndDelete"])
     def test_v2_deleted_or_expired_key_decodes_as_absent(self, action: str) -> None:
         node = {"key": "/a", "modifiedIndex": 5}
-        assert v2_reading(v2({"action": action, "node": node}), "a").version == KeyVersion(
+        assert v2_reading(v2_response({"action": action, "node": node}), "a").version == KeyVersion(
             "a", None, 5
         )
 
     def test_v2_directory_decodes_as_empty_value(self) -> None:
         node = {"key": "/a", "dir": True, "modifiedIndex": 5}
-        assert v2_reading(v2({"action": "get", "node": node}), "a").version.value == b""
+        assert v2_reading(v2_response({"action": "get", "node": node}), "a").version.value == b""
 
     @pytest.mark.parametrize(
         ("code", "status", "kind"),
@@ -84,32 +86,32 @@ class TestV2:
         self, code: int, status: int, kind: type[SourceError]
     ) -> None:
         with pytest.raises(kind, match="that is why"):
-            v2_reading(v2({"errorCode": code, "message": "that is why"}, status), "a")
+            v2_reading(v2_response({"errorCode": code, "message": "that is why"}, status), "a")
 
     @pytest.mark.parametrize(
-        "answer",
+        "response",
         [
-            v2({"errorCode": 100}, 404, server="nginx"),
-            v2({"errorCode": 100}, 200),
-            v2({}, 404),
-            v2({}),
-            v2(None),
-            v2({"node": {"value": "x"}}),
-            v2({"node": {"value": 7, "modifiedIndex": 1}}),
-            v2({"errorCode": 100}, 404, **{"x-etcd-index": "1e3"}),
-            v2({"errorCode": 100}, 404, **{"x-etcd-index": "\uff19"}),
-            ClientResponse(404, HEAD, b"404 page not found"),
-            ClientResponse(200, HEAD, b"[" * 100_000),
-            ClientResponse(200, HEAD, b"\xff\xfe"),
-            ClientResponse(200, HEAD, b""),
+            v2_response({"errorCode": 100}, 404, server="nginx"),
+            v2_response({"errorCode": 100}, 200),
+            v2_response({}, 404),
+            v2_response({}),
+            v2_response(None),
+            v2_response({"node": {"value": "x"}}),
+            v2_response({"node": {"value": 7, "modifiedIndex": 1}}),
+            v2_response({"errorCode": 100}, 404, **{"x-etcd-index": "1e3"}),
+            v2_response({"errorCode": 100}, 404, **{"x-etcd-index": "\uff19"}),
+            ClientResponse(404, V2_HEADERS, b"404 page not found"),
+            ClientResponse(200, V2_HEADERS, b"[" * 100_000),
+            ClientResponse(200, V2_HEADERS, b"\xff\xfe"),
+            ClientResponse(200, V2_HEADERS, b""),
         ],
     )
-    def test_malformed_v2_response_raises_error(self, answer: ClientResponse) -> None:
+    def test_malformed_v2_response_raises_error(self, response: ClientResponse) -> None:
         with pytest.raises(SourceError):
-            v2_reading(answer, "a")
+            v2_reading(response, "a")
 
     def test_v2_support_is_detected_from_response(self) -> None:
-        assert v2_is_supported(v2({"errorCode": 110}, 401))
+        assert v2_is_supported(v2_response({"errorCode": 110}, 401))
         assert not v2_is_supported(
             ClientResponse(404, {"content-type": "text/plain"}, b"404 page not found")
         )
@@ -121,49 +123,58 @@ class TestV2:
 class TestV3:
     def test_v3_value_is_decoded(self) -> None:
         kv = {"key": b64("a"), "mod_revision": "4", "value": b64("x"), "version": "1"}
-        answer = v3(header=HEADER, kvs=[kv], count="1")
-        assert v3_reading(answer, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "77")
+        response = v3_response(header=HEADER, kvs=[kv], count="1")
+        assert v3_reading(response, "a") == KeyReading(KeyVersion("a", b"x", 4), 9, "77")
 
     def test_v3_omitted_value_decodes_as_empty(self) -> None:
         kv = {"key": b64("a"), "mod_revision": "4"}
-        assert v3_reading(v3(header=HEADER, kvs=[kv], count="1"), "a").version.value == b""
+        assert v3_reading(v3_response(header=HEADER, kvs=[kv], count="1"), "a").version.value == b""
 
     def test_v3_missing_key_decodes_as_absent(self) -> None:
-        assert v3_reading(v3(header=HEADER), "a") == KeyReading(KeyVersion("a", None, 0), 9, "77")
+        assert v3_reading(v3_response(header=HEADER), "a") == KeyReading(
+            KeyVersion("a", None, 0), 9, "77"
+        )
 
     @pytest.mark.parametrize(
-        "answer",
+        "response",
         [
-            v3(),
-            v3(header={}),
-            v3(header={"cluster_id": "77"}),
-            v3(header={"revision": "9"}),
-            v3(header=HEADER, count="1"),
-            v3(header=HEADER, kvs=[{"key": b64("b"), "mod_revision": "4"}]),
-            v3(header=HEADER, kvs=[{"key": b64("a"), "mod_revision": "4"}] * 2),
-            v3(header=HEADER, kvs=[{"key": "~", "mod_revision": "4"}]),
-            v3(404, header=HEADER),
-            v3(503, error="etcdserver: no leader", code=14, message="etcdserver: no leader"),
+            v3_response(),
+            v3_response(header={}),
+            v3_response(header={"cluster_id": "77"}),
+            v3_response(header={"revision": "9"}),
+            v3_response(header=HEADER, count="1"),
+            v3_response(header=HEADER, kvs=[{"key": b64("b"), "mod_revision": "4"}]),
+            v3_response(header=HEADER, kvs=[{"key": b64("a"), "mod_revision": "4"}] * 2),
+            v3_response(header=HEADER, kvs=[{"key": "~", "mod_revision": "4"}]),
+            v3_response(404, header=HEADER),
+            v3_response(
+                503, error="etcdserver: no leader", code=14, message="etcdserver: no leader"
+            ),
             ClientResponse(404, {}, b"Not Found"),
             ClientResponse(200, {}, b""),
             ClientResponse(200, {}, b"<html>"),
         ],
     )
-    def test_malformed_v3_response_raises_error(self, answer: ClientResponse) -> None:
+    def test_malformed_v3_response_raises_error(self, response: ClientResponse) -> None:
         with pytest.raises(SourceError):
-            v3_reading(answer, "a")
+            v3_reading(response, "a")
 
     def test_write_is_conditional_on_replaced_revision(self) -> None:
-        for over, revision in ((KeyVersion("a", b"x", 4), "4"), (KeyVersion("a", None, 7), "0")):
-            (compare,) = json.loads(v3_compare_and_put(over, b"y"))["compare"]
+        for old_version, revision in (
+            (KeyVersion("a", b"x", 4), "4"),
+            (KeyVersion("a", None, 7), "0"),
+        ):
+            (compare,) = json.loads(v3_compare_and_put(old_version, b"y"))["compare"]
             assert compare["mod_revision"] == revision
-        assert v3_written(v3(header=HEADER, succeeded=True)) == 9
+        assert v3_written(v3_response(header=HEADER, succeeded=True)) == 9
         with pytest.raises(CompareFailed):
-            v3_written(v3(header=HEADER))
+            v3_written(v3_response(header=HEADER))
 
     def test_watch_request_creates_one_watch_per_key(self) -> None:
-        asked = [json.loads(line)["create_request"] for line in v3_watch(["a", "b"]).splitlines()]
-        assert [one["key"] for one in asked] == [b64("a"), b64("b")]
+        requests = [
+            json.loads(line)["create_request"] for line in v3_watch(["a", "b"]).splitlines()
+        ]
+        assert [request["key"] for request in requests] == [b64("a"), b64("b")]
 
     def test_watch_put_and_delete_events_are_decoded(self) -> None:
         events = [
@@ -198,19 +209,19 @@ class TestV3:
     def test_watch_cancelled_for_authentication_is_marked_unauthorized(self, sentence: str) -> None:
         reason = f"rpc error: code = InvalidArgument desc = {sentence}"
         line = {"result": {"header": HEADER, "canceled": True, "cancel_reason": reason}}
-        with pytest.raises(EtcdRefused, match=sentence) as refused:
+        with pytest.raises(EtcdRefused, match=sentence) as exc_info:
             v3_watch_message(json.dumps(line).encode())
-        assert refused.value.unauthorized
+        assert exc_info.value.unauthorized
 
     def test_token_invalid_as_header_value_is_rejected(self) -> None:
-        assert v3_token(v3(token="abc.7")) == "abc.7"
-        assert v3_token(v3(412, error=AUTH_OFF, code=9)) == ""
+        assert v3_token(v3_response(token="abc.7")) == "abc.7"
+        assert v3_token(v3_response(412, error=AUTH_OFF, code=9)) == ""
         for token in ("a\r\nX: y", "ä", "x" * 5000):
             with pytest.raises(SourceError):
-                v3_token(v3(token=token))
+                v3_token(v3_response(token=token))
 
 
-JSON = st.recursive(
+JSON_VALUES = st.recursive(
     st.none() | st.booleans() | st.integers(-5, 500) | st.text(max_size=5),
     lambda inner: (
         st.lists(inner, max_size=3)
@@ -224,14 +235,14 @@ JSON = st.recursive(
 )
 
 
-@given(JSON, st.sampled_from([200, 201, 204, 301, 401, 404, 500, 503]))
+@given(JSON_VALUES, st.sampled_from([200, 201, 204, 301, 401, 404, 500, 503]))
 def test_only_genuine_etcd_response_decodes_as_missing_key(body: Any, status: int) -> None:
-    for read, headers in ((v2_reading, HEAD), (v2_reading, {}), (v3_reading, {})):
+    for decode, headers in ((v2_reading, V2_HEADERS), (v2_reading, {}), (v3_reading, {})):
         try:
-            reading = read(ClientResponse(status, headers, json.dumps(body).encode()), "a")
+            reading = decode(ClientResponse(status, headers, json.dumps(body).encode()), "a")
         except SourceError:
             continue
-        if reading.version.value is None and read is v2_reading:
+        if reading.version.value is None and decode is v2_reading:
             assert headers
             assert status == 404
             assert body["errorCode"] == 100
@@ -242,9 +253,9 @@ def test_only_genuine_etcd_response_decodes_as_missing_key(body: Any, status: in
 
 
 def test_value_stored_by_healthd_is_decoded() -> None:
-    found = parse_stored_report(b'{"Status":[{"IP":"a"}],"Time":1700000000}')
-    assert found.statuses == b'[{"IP":"a"}]'
-    assert found.sent_wall == 1_700_000_000
+    report = parse_stored_report(b'{"Status":[{"IP":"a"}],"Time":1700000000}')
+    assert report.statuses == b'[{"IP":"a"}]'
+    assert report.sent_wall == 1_700_000_000
     assert parse_stored_report(b'{"Status":null,"Time":5,"More":1}').statuses == b"[]"
     for value in (b"", b"[]", b'{"Time":5}', b'{"Status":[]}', b'{"Status":[],"Time":"5"}'):
         with pytest.raises(SourceError):
@@ -255,7 +266,7 @@ def test_value_stored_by_healthd_is_decoded() -> None:
 
 
 STATUSES = st.sampled_from([b"[]", b'[{"IP":"a"}]', b'[{"IP":"]}"},{"IP":"b"}]', b"null", b"{}"])
-ENDS = st.sampled_from(
+VALUE_SUFFIXES = st.sampled_from(
     [
         *(b',"Time":5}', b',"Time":1700000000}', b',"Time":0}', b',"Time":100000000000}'),
         *(b',"Time":5.5}', b',"Time":5} ', b',"Time":5,"Status":[]}', b',"Time":5}}', b"}", b""),
@@ -265,30 +276,33 @@ ENDS = st.sampled_from(
 
 
 @given(
-    STATUSES, ENDS, st.sampled_from([b'{"Status":', b'{ "Status":', b'{"Time":4,"Status":']), ENDS
+    STATUSES,
+    VALUE_SUFFIXES,
+    st.sampled_from([b'{"Status":', b'{ "Status":', b'{"Time":4,"Status":']),
+    VALUE_SUFFIXES,
 )
 def test_unchanged_value_shortcut_agrees_with_full_parse(
     statuses: bytes, first: bytes, front: bytes, then: bytes
 ) -> None:
     """The shortcut agrees with a full parse, or returns nothing. Only valid values are cached."""
-    value, other = front + statuses + first, front + statuses + then
+    value, other_value = front + statuses + first, front + statuses + then
     try:
-        read = parse_stored_report(value)
+        report = parse_stored_report(value)
     except SourceError:
         return
-    begin, _ = split_time(value)
-    other_begin, time = split_time(other)
-    if other_begin == begin and time is not None:
-        again = parse_stored_report(other)
-        assert (again.sent_wall, again.statuses) == (time, read.statuses)
+    prefix, _ = split_time(value)
+    other_prefix, time = split_time(other_value)
+    if other_prefix == prefix and time is not None:
+        other_report = parse_stored_report(other_value)
+        assert (other_report.sent_wall, other_report.statuses) == (time, report.statuses)
     if then == b',"Time":1700000000}':
         assert time == 1_700_000_000
 
 
 def test_monitor_lists_are_compared_by_parsed_content() -> None:
-    ours = b'["tcp://192.0.2.1:80","http://192.0.2.2:80"]'
-    assert is_same_list(b'[ "tcp://192.0.2.1:80",\n"http:\\/\\/192.0.2.2:80" ]', ours)
-    for other in (
+    own_list = b'["tcp://192.0.2.1:80","http://192.0.2.2:80"]'
+    assert is_same_list(b'[ "tcp://192.0.2.1:80",\n"http:\\/\\/192.0.2.2:80" ]', own_list)
+    for other_list in (
         None,
         b"",
         b"[]",
@@ -296,12 +310,12 @@ def test_monitor_lists_are_compared_by_parsed_content() -> None:
         b'["http://192.0.2.2:80","tcp://192.0.2.1:80"]',
         b"\xff",
     ):
-        assert not is_same_list(other, ours)
+        assert not is_same_list(other_list, own_list)
     assert not is_same_list(None, b"[]")
 
 
 @pytest.mark.parametrize(
-    ("status", "body", "said"),
+    ("status", "body", "message"),
     [
         (
             400,
@@ -313,10 +327,10 @@ def test_monitor_lists_are_compared_by_parsed_content() -> None:
         (404, b"404 page not found", "the v3 JSON gateway is not available"),
     ],
 )
-def test_a_refusal_in_plain_text_is_passed_on(status: int, body: bytes, said: str) -> None:
-    refused = v3_refusal(ClientResponse(status, {}, body))
-    assert str(refused).endswith(said)
-    assert refused.has_common_name is (b"CommonName" in body)
+def test_a_refusal_in_plain_text_is_passed_on(status: int, body: bytes, message: str) -> None:
+    refusal = v3_refusal(ClientResponse(status, {}, body))
+    assert str(refusal).endswith(message)
+    assert refusal.has_common_name is (b"CommonName" in body)
 
 
 def test_plain_http_to_tls_port_error_includes_server_message() -> None:

@@ -12,13 +12,13 @@ from dnslb.errors import SourceError
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.etcd import client
 from dnslb.sources.etcd.client import EtcdHttp, EtcdResponseTooLarge
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 SECRET = {"Authorization": "Basic c2VjcmV0"}
-Serve = Callable[[bytes], Awaitable["Told"]]
+Serve = Callable[[bytes], Awaitable["CannedServer"]]
 
 
-class Told:
+class CannedServer:
     """A server that sends the same response to every client, and records the requests."""
 
     def __init__(self, port: int) -> None:
@@ -28,56 +28,56 @@ class Told:
 
 @pytest.fixture
 def serve(nursery: trio.Nursery) -> Serve:
-    async def start(answer: bytes) -> Told:
+    async def start(response: bytes) -> CannedServer:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        told = Told(listener.socket.getsockname()[1])
+        server = CannedServer(listener.socket.getsockname()[1])
 
-        async def one(stream: trio.SocketStream) -> None:
+        async def handle_client(stream: trio.SocketStream) -> None:
             async with stream:
-                told.requests.append(await stream.receive_some(65536))
+                server.requests.append(await stream.receive_some(65536))
                 try:
-                    await stream.send_all(answer)
+                    await stream.send_all(response)
                     await trio.sleep_forever()
                 except trio.BrokenResourceError:
                     return
 
-        nursery.start_soon(trio.serve_listeners, one, [listener])
-        return told
+        nursery.start_soon(trio.serve_listeners, handle_client, [listener])
+        return server
 
     return start
 
 
 @pytest.fixture
 async def http() -> AsyncIterator[EtcdHttp]:
-    made = EtcdHttp(("http://127.0.0.1:1",), TlsFiles())
-    await made.refresh()
-    yield made
-    await made.aclose()
+    etcd_http = EtcdHttp(("http://127.0.0.1:1",), TlsFiles())
+    await etcd_http.refresh()
+    yield etcd_http
+    await etcd_http.aclose()
 
 
 async def test_redirect_is_not_followed_with_credentials(http: EtcdHttp, serve: Serve) -> None:
-    elsewhere = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
-    moved = f"HTTP/1.1 302 Found\r\nLocation: {elsewhere.url}/\r\nContent-Length: 0\r\n\r\n"
-    first = await serve(moved.encode())
-    answer = await http.call(first.url, "GET", "/v2/keys/ams", headers=SECRET)
-    assert answer.status == 302
-    assert b"Basic c2VjcmV0" in first.requests[0]
-    assert elsewhere.requests == []
+    other_server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+    redirect = f"HTTP/1.1 302 Found\r\nLocation: {other_server.url}/\r\nContent-Length: 0\r\n\r\n"
+    server = await serve(redirect.encode())
+    response = await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
+    assert response.status == 302
+    assert b"Basic c2VjcmV0" in server.requests[0]
+    assert other_server.requests == []
 
 
 async def test_environment_proxy_is_not_used(
     http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     proxy = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
-    direct = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+    server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
     for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY", "all_proxy"):
         monkeypatch.setenv(name, proxy.url)
     monkeypatch.delenv("NO_PROXY", raising=False)
     monkeypatch.delenv("no_proxy", raising=False)
     await http.aclose()
     await http.refresh()
-    await http.call(direct.url, "GET", "/v2/keys/ams", headers=SECRET)
-    assert len(direct.requests) == 1
+    await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
+    assert len(server.requests) == 1
     assert proxy.requests == []
 
 
@@ -85,12 +85,12 @@ async def test_oversized_response_is_aborted(
     http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 100_000)
-    endless = await serve(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
-    with pytest.raises(EtcdResponseTooLarge, match="the response exceeds 100000 bytes") as caught:
-        await http.call(endless.url, "GET", "/v2/keys/ams")
-    assert caught.value.headers["x-etcd-index"] == "9"
+    server = await serve(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
+    with pytest.raises(EtcdResponseTooLarge, match="the response exceeds 100000 bytes") as exc_info:
+        await http.call(server.url, "GET", "/v2/keys/ams")
+    assert exc_info.value.headers["x-etcd-index"] == "9"
     with pytest.raises(EtcdResponseTooLarge):
-        async with http.open(endless.url, "POST", "/v3/watch", content=b"{}") as watch:
+        async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
             await watch.read_line()
 
 
@@ -107,52 +107,52 @@ async def test_stream_is_read_by_line_and_partial_line_is_dropped(
 
 
 @pytest.mark.parametrize(
-    ("answer", "told"),
+    ("response", "message"),
     [
         (b"", "no response within 5 s"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no complete response within 10 s"),
     ],
 )
 async def test_unresponsive_server_times_out_without_leaking_credentials(
-    http: EtcdHttp, serve: Serve, answer: bytes, told: str, autojump_clock: MockClock
+    http: EtcdHttp, serve: Serve, response: bytes, message: str, autojump_clock: MockClock
 ) -> None:
     autojump_clock.autojump_threshold = 0.2  # sockets take their time
-    silent = await serve(answer)
-    with pytest.raises(SourceError, match=told) as caught:
-        await http.call(silent.url, "GET", "/v2/keys/ams", headers=SECRET)
+    server = await serve(response)
+    with pytest.raises(SourceError, match=message) as exc_info:
+        await http.call(server.url, "GET", "/v2/keys/ams", headers=SECRET)
     assert trio.current_time() < 11
-    assert silent.url in str(caught.value)
-    assert "c2VjcmV0" not in str(caught.value)
+    assert server.url in str(exc_info.value)
+    assert "c2VjcmV0" not in str(exc_info.value)
 
 
 async def test_concurrent_requests_are_limited(http: EtcdHttp, nursery: trio.Nursery) -> None:
     """With a handshake for each of a hundred agents at once, all were too late on a busy host."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-    waiting = most = 0
-    left, done = 6 * client.AT_ONCE_MAX, trio.Event()
+    in_flight = peak_in_flight = 0
+    requests_left, all_done = 6 * client.PARALLEL_REQUESTS_MAX, trio.Event()
 
-    async def answer(stream: trio.SocketStream) -> None:
-        nonlocal waiting, most, left
+    async def respond(stream: trio.SocketStream) -> None:
+        nonlocal in_flight, peak_in_flight, requests_left
         async with stream:
             while await stream.receive_some(65536):
-                waiting += 1
-                most = max(most, waiting)
+                in_flight += 1
+                peak_in_flight = max(peak_in_flight, in_flight)
                 await trio.sleep(0.01)
-                waiting -= 1
+                in_flight -= 1
                 await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
-                left -= 1
-                if not left:
-                    done.set()
+                requests_left -= 1
+                if not requests_left:
+                    all_done.set()
 
-    async def follow() -> None:
+    async def read_key() -> None:
         await http.call(url, "GET", "/v2/keys/ams")
         async with http.open(url, "GET", "/v2/keys/ams?wait=true"):
             await trio.sleep_forever()
 
-    nursery.start_soon(trio.serve_listeners, answer, [listener])
-    for _ in range(3 * client.AT_ONCE_MAX):
-        nursery.start_soon(follow)
-    with trio.fail_after(PATIENCE_S):
-        await done.wait()
-    assert most <= client.AT_ONCE_MAX
+    nursery.start_soon(trio.serve_listeners, respond, [listener])
+    for _ in range(3 * client.PARALLEL_REQUESTS_MAX):
+        nursery.start_soon(read_key)
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        await all_done.wait()
+    assert peak_in_flight <= client.PARALLEL_REQUESTS_MAX

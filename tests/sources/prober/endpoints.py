@@ -18,7 +18,7 @@ Serve = Callable[[trio.abc.Stream], Awaitable[None]]
 async def serving(serve: Serve, context: ssl.SSLContext | None = None) -> AsyncIterator[int]:
     """The port of an endpoint that treats each connection with ``serve``."""
 
-    async def treat(stream: trio.SocketStream) -> None:
+    async def handle_connection(stream: trio.SocketStream) -> None:
         with contextlib.suppress(trio.BrokenResourceError, trio.ClosedResourceError):
             async with stream:
                 if context is None:
@@ -27,20 +27,20 @@ async def serving(serve: Serve, context: ssl.SSLContext | None = None) -> AsyncI
                     await serve(trio.SSLStream(stream, context, server_side=True))
 
     async with trio.open_nursery() as nursery:
-        serve_tcp = functools.partial(trio.serve_tcp, treat, 0, host="127.0.0.1")
+        serve_tcp = functools.partial(trio.serve_tcp, handle_connection, 0, host="127.0.0.1")
         listeners: list[trio.SocketListener] = await nursery.start(serve_tcp)
         yield listeners[0].socket.getsockname()[1]
         nursery.cancel_scope.cancel()
 
 
-def shown(certificate: trustme.LeafCert) -> ssl.SSLContext:
+def tls_context(certificate: trustme.LeafCert) -> ssl.SSLContext:
     """Return a server context with this certificate."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     certificate.configure_cert(context)
     return context
 
 
-def answering(*pieces: bytes, asked: list[bytes] | None = None, closing: bool = False) -> Serve:
+def responder(*chunks: bytes, requests: list[bytes] | None = None, closing: bool = False) -> Serve:
     """Read a request and write the pieces, then close (``closing``) or wait for the client to."""
 
     async def serve(stream: trio.abc.Stream) -> None:
@@ -50,10 +50,10 @@ def answering(*pieces: bytes, asked: list[bytes] | None = None, closing: bool = 
             if not data:
                 return
             request += bytes(data)
-        if asked is not None:
-            asked.append(request)
-        for piece in pieces:
-            await stream.send_all(piece)
+        if requests is not None:
+            requests.append(request)
+        for chunk in chunks:
+            await stream.send_all(chunk)
         if not closing:
             await stream.receive_some(1)
 
@@ -72,7 +72,7 @@ async def hang(stream: trio.abc.Stream) -> None:
 
 
 @contextlib.contextmanager
-def listening() -> Iterator[int]:
+def listening_port() -> Iterator[int]:
     """Provide a port whose connections only the kernel accepts, so that no descriptor is opened."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
@@ -81,7 +81,7 @@ def listening() -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def refusing() -> Iterator[int]:
+def refusing_port() -> Iterator[int]:
     """Provide a reserved port that refuses connections."""
     with socket.socket() as sock:
         sock.bind(("127.0.0.1", 0))
@@ -89,7 +89,7 @@ def refusing() -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def silent() -> Iterator[int]:
+def timeout_port() -> Iterator[int]:
     """Provide a port on which connections time out: its backlog is full, so Linux drops
     new ones.
     """

@@ -11,7 +11,7 @@ from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 
 async def check(
@@ -34,18 +34,20 @@ async def check_all(
     monitors: Collection[Monitor], trust: TrustStore | None = None, names: Collection[str] = ()
 ) -> list[CheckResult]:
     """Run the checks concurrently, as the prober does."""
-    found: list[CheckResult] = []
+    results: list[CheckResult] = []
     async with trio.open_nursery() as nursery:
-        nap = trio.CancelScope()
-        with CheckRunner[str](nursery, trust or TrustStore(), lambda: nap.cancel()) as checker:
+        wait_scope = trio.CancelScope()
+        with CheckRunner[str](
+            nursery, trust or TrustStore(), lambda: wait_scope.cancel()
+        ) as checker:
             for monitor in monitors:
                 started = checker.start(monitor.url, monitor, names)
                 if isinstance(started, CheckResult):
-                    found.append(started)
-            with trio.fail_after(PATIENCE_S):
-                while len(found) < len(monitors):
-                    found += [told for _, told in checker.collect() if told is not None]
-                    with trio.CancelScope() as nap:
-                        if len(found) < len(monitors):
+                    results.append(started)
+            with trio.fail_after(WAIT_TIMEOUT_S):
+                while len(results) < len(monitors):
+                    results += [result for _, result in checker.collect() if result is not None]
+                    with trio.CancelScope() as wait_scope:
+                        if len(results) < len(monitors):
                             await checker.wait()
-    return found
+    return results

@@ -23,35 +23,35 @@ REFUSED = CheckResult(False, decode_reason("connection refused"))
 HANGS = None
 
 
-def tcp(number: int, **options: float) -> Monitor:
-    host = f"192.0.{number >> 8}.{number & 255}"
+def tcp(index: int, **options: float) -> Monitor:
+    host = f"192.0.{index >> 8}.{index & 255}"
     return Monitor("tcp", host, 80, **options)  # type: ignore[arg-type]
 
 
 class ProberHarness:
-    """The endpoints' responses, which take ``takes_s``, and the prober's reports."""
+    """The endpoints' responses, which take ``duration_s``, and the prober's reports."""
 
     def __init__(self, *monitors: Monitor) -> None:
         self.monitors = Watchable(MonitorList(monitors))
-        self.answers: dict[Monitor, CheckResult | None] = {}
-        self.takes_s = 0.0
+        self.results: dict[Monitor, CheckResult | None] = {}
+        self.duration_s = 0.0
         self.starts: list[tuple[float, Monitor]] = []
-        self.cancelled = 0
+        self.cancel_count = 0
         self.reports: list[Report] = []
-        self.told = trio.Event()
+        self.report_event = trio.Event()
 
     async def deliver(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
         self.reports.append(report)
-        self.told.set()
-        self.told = trio.Event()
+        self.report_event.set()
+        self.report_event = trio.Event()
 
     @property
-    def last(self) -> Report:
+    def last_report(self) -> Report:
         return self.reports[-1]
 
     @contextlib.asynccontextmanager
-    async def probed(self, **options: float) -> AsyncIterator[Prober]:
+    async def run_prober(self, **options: float) -> AsyncIterator[Prober]:
         prober = Prober(
             "fra-1",
             clock=FakeClock(),
@@ -65,16 +65,16 @@ class ProberHarness:
             nursery.cancel_scope.cancel()
 
 
-class FakeFlight:
-    def __init__(self, probing: ProberHarness) -> None:
-        self.probing = probing
+class FakeRunningCheck:
+    def __init__(self, harness: ProberHarness) -> None:
+        self.harness = harness
         self.is_over = False
         self.delayed_s = 0.0
         self.failure_so_far = None
         self.is_connected = False
 
     def cancel(self) -> None:
-        self.probing.cancelled += not self.is_over
+        self.harness.cancel_count += not self.is_over
         self.is_over = True
 
 
@@ -85,12 +85,12 @@ class FakeChecks:
     is_busy = False
 
     def __init__(
-        self, probing: ProberHarness, nursery: trio.Nursery, wake: Callable[[], None]
+        self, harness: ProberHarness, nursery: trio.Nursery, wake: Callable[[], None]
     ) -> None:
-        self._probing = probing
+        self._harness = harness
         self._nursery = nursery
         self._wake = wake
-        self._ended: list[tuple[Check, FakeFlight, CheckResult]] = []
+        self._results: list[tuple[Check, FakeRunningCheck, CheckResult]] = []
 
     def __enter__(self) -> Self:
         return self
@@ -106,18 +106,20 @@ class FakeChecks:
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
-        self._probing.starts.append((trio.current_time(), monitor))
-        result = self._probing.answers.get(monitor, SUCCESS)
-        if result is not None and self._probing.takes_s == 0:
+        self._harness.starts.append((trio.current_time(), monitor))
+        result = self._harness.results.get(monitor, SUCCESS)
+        if result is not None and self._harness.duration_s == 0:
             return result
-        flight = FakeFlight(self._probing)
+        handle = FakeRunningCheck(self._harness)
         if result is not None:
-            self._nursery.start_soon(self._answer, key, flight, result)
-        return flight
+            self._nursery.start_soon(self._finish_check, key, handle, result)
+        return handle
 
-    async def _answer(self, key: Check, flight: FakeFlight, result: CheckResult) -> None:
-        await trio.sleep(self._probing.takes_s)
-        self._ended.append((key, flight, result))
+    async def _finish_check(
+        self, key: Check, handle: FakeRunningCheck, result: CheckResult
+    ) -> None:
+        await trio.sleep(self._harness.duration_s)
+        self._results.append((key, handle, result))
         self._wake()
 
     async def explain(self, *_: object, has_passed: bool) -> str:
@@ -130,8 +132,8 @@ class FakeChecks:
         pass
 
     def collect(self) -> list[tuple[Check, CheckResult]]:
-        ended = [(key, result) for key, flight, result in self._ended if not flight.is_over]
-        for _, flight, _ in self._ended:
-            flight.is_over = True
-        self._ended.clear()
-        return ended
+        results = [(key, result) for key, handle, result in self._results if not handle.is_over]
+        for _, handle, _ in self._results:
+            handle.is_over = True
+        self._results.clear()
+        return results

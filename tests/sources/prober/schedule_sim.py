@@ -12,11 +12,11 @@ from dnslb.sources.prober.result import SUCCESS, CheckResult
 from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.schedule import Schedule
 
-Answered = tuple[CheckResult, float] | None
-Answer = Callable[[Monitor, float], Answered]
+TimedResult = tuple[CheckResult, float] | None
+Responder = Callable[[Monitor, float], TimedResult]
 
 
-class FakeFlight:
+class FakeRunningCheck:
     def __init__(self, is_connected: bool = False) -> None:
         self.cancelled = False
         self.delayed_s = 0.0
@@ -34,79 +34,81 @@ def monitor_list(*monitors: Monitor) -> MonitorList:
 class ScheduleSim:
     """Runs a schedule in simulated time.
 
-    ``answer`` gives a check's result and duration, or None if it never responds. ``connects`` is
+    ``responder`` gives a check's result and duration, or None if it never responds. ``connects`` is
     whether the endpoints accept connections meanwhile.
     """
 
     def __init__(
         self,
         monitors: MonitorList,
-        answer: Answer,
+        responder: Responder,
         *,
         concurrency: int = 1000,
-        at: float = 0.0,
+        start_at: float = 0.0,
         connects: bool = False,
     ) -> None:
-        self.now = at
+        self.now = start_at
         self.connects = connects
         self.schedule = Schedule(concurrency)
         self.starts: dict[Monitor, list[float]] = {}
-        self.news: list[tuple[float, bytes, bool]] = []
-        self.flights: list[FakeFlight] = []
-        self._answer = answer
-        self._landings: list[tuple[float, int, Check, CheckResult, FakeFlight]] = []
-        self._numbers = itertools.count()
-        self.schedule.set_monitors(monitors, at)
-        self._tell()
+        self.reports: list[tuple[float, bytes, bool]] = []
+        self.handles: list[FakeRunningCheck] = []
+        self._responder = responder
+        self._completions: list[tuple[float, int, Check, CheckResult, FakeRunningCheck]] = []
+        self._sequence = itertools.count()
+        self.schedule.set_monitors(monitors, start_at)
+        self._record_report()
 
     def run_until(self, end: float) -> None:
-        while (due := self._next_at()) <= end:
-            self.now = max(self.now, due)
+        while (due_at := self._next_at()) <= end:
+            self.now = max(self.now, due_at)
             self.step()
         self.now = end
 
     def step(self) -> None:
         schedule = self.schedule
-        while self._landings and self._landings[0][0] <= self.now:
-            _, _, check, result, flight = heapq.heappop(self._landings)
-            if not flight.cancelled:
+        while self._completions and self._completions[0][0] <= self.now:
+            _, _, check, result, handle = heapq.heappop(self._completions)
+            if not handle.cancelled:
                 schedule.record_result(check, result, self.now)
-        expired, starting = schedule.process_due(self.now)
-        for abandoned in expired:
-            abandoned.cancel()
-        for check in starting:
+        expired_handles, due_checks = schedule.process_due(self.now)
+        for expired_handle in expired_handles:
+            expired_handle.cancel()
+        for check in due_checks:
             check.sent_at = self.now
             self._start(check)
-        self._tell()
+        self._record_report()
 
     def is_complete(self) -> bool:
         return self.schedule.report.is_complete
 
     def _start(self, check: Check) -> None:
         self.starts.setdefault(check.probe.monitor, []).append(self.now)
-        answered = self._answer(check.probe.monitor, self.now)
-        flight = FakeFlight(self.connects)
-        self.flights.append(flight)
-        if answered is None:
-            check.handle = flight
-        elif answered[1] == 0:
-            self.schedule.record_result(check, answered[0], self.now)
+        outcome = self._responder(check.probe.monitor, self.now)
+        handle = FakeRunningCheck(self.connects)
+        self.handles.append(handle)
+        if outcome is None:
+            check.handle = handle
+        elif outcome[1] == 0:
+            self.schedule.record_result(check, outcome[0], self.now)
         else:
-            check.handle = flight
-            at = self.now + answered[1]
-            heapq.heappush(self._landings, (at, next(self._numbers), check, answered[0], flight))
+            check.handle = handle
+            ends_at = self.now + outcome[1]
+            heapq.heappush(
+                self._completions, (ends_at, next(self._sequence), check, outcome[0], handle)
+            )
 
     def _next_at(self) -> float:
-        landing = self._landings[0][0] if self._landings else float("inf")
-        return min(self.schedule.next_at(), landing)
+        completion_at = self._completions[0][0] if self._completions else float("inf")
+        return min(self.schedule.next_at(), completion_at)
 
-    def _tell(self) -> None:
+    def _record_report(self) -> None:
         if self.schedule.report.is_due:
             self.schedule.report.is_due = False
-            self.news.append(
+            self.reports.append(
                 (self.now, bytes(self.schedule.report.votes), self.schedule.report.is_complete)
             )
 
 
-def good(monitor: Monitor, at: float) -> tuple[CheckResult, float]:
+def always_up(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
     return SUCCESS, 0.01

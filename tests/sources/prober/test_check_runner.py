@@ -26,11 +26,11 @@ from dnslb.sources.prober.result import (
     failed,
     not_checked,
 )
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.reasons import outcome
 from tests.sources.prober import endpoints
 
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 REDIRECT = b"HTTP/1.1 302 Found\r\nLocation: /again\r\n\r\n"
 
 
@@ -49,20 +49,20 @@ class Waker:
 
 
 @contextlib.asynccontextmanager
-async def checking() -> AsyncIterator[tuple[CheckRunner[str], Waker]]:
+async def open_runner() -> AsyncIterator[tuple[CheckRunner[str], Waker]]:
     waker = Waker()
     async with trio.open_nursery() as nursery:
         with CheckRunner[str](nursery, TrustStore(), waker.wake) as checker:
             yield checker, waker
 
 
-async def collected(checker: CheckRunner[str], count: int) -> dict[str, CheckResult]:
-    found: dict[str, CheckResult] = {}
-    with trio.fail_after(PATIENCE_S):
-        while len(found) < count:
+async def collect_results(checker: CheckRunner[str], count: int) -> dict[str, CheckResult]:
+    results: dict[str, CheckResult] = {}
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        while len(results) < count:
             await checker.wait()
-            found.update(checker.collect())
-    return found
+            results.update(checker.collect())
+    return results
 
 
 def descriptors() -> set[str]:
@@ -70,49 +70,55 @@ def descriptors() -> set[str]:
 
 
 async def test_tcp_checks_are_collected_by_key() -> None:
-    with endpoints.listening() as port, endpoints.refusing() as refusing:
-        async with checking() as (checker, _):
-            before = descriptors()
-            for number in range(10):
-                checker.start(f"good {number}", monitor("tcp", port))
-                checker.start(f"bad {number}", monitor("tcp", refusing))
-            found = await collected(checker, 20)
-            assert descriptors() == before
-    assert {key.partition(" ")[0]: result.message for key, result in found.items()} == {
+    with endpoints.listening_port() as port, endpoints.refusing_port() as closed_port:
+        async with open_runner() as (checker, _):
+            fds_before = descriptors()
+            for i in range(10):
+                checker.start(f"good {i}", monitor("tcp", port))
+                checker.start(f"bad {i}", monitor("tcp", closed_port))
+            results = await collect_results(checker, 20)
+            assert descriptors() == fds_before
+    assert {key.partition(" ")[0]: result.message for key, result in results.items()} == {
         "good": "success",
         "bad": "connection refused",
     }
-    assert len(found) == 20
+    assert len(results) == 20
 
 
 async def test_http_checks_are_collected_by_key() -> None:
-    async with endpoints.serving(endpoints.answering(OK)) as port, checking() as (checker, _):
-        for number in range(5):
-            checker.start(f"good {number}", monitor("http", port, hold=False))
-            checker.start(f"bad {number}", monitor("http", port, hold=False, expect=(300, 300)))
-        found = await collected(checker, 10)
-    for key, result in found.items():
+    async with (
+        endpoints.serving(endpoints.responder(OK_RESPONSE)) as port,
+        open_runner() as (checker, _),
+    ):
+        for i in range(5):
+            checker.start(f"good {i}", monitor("http", port, hold=False))
+            checker.start(f"bad {i}", monitor("http", port, hold=False, expect=(300, 300)))
+        results = await collect_results(checker, 10)
+    for key, result in results.items():
         expected = (True, "success") if key.startswith("good") else (False, "HTTP 200")
         assert outcome(result) == expected
 
 
 async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept() -> None:
-    async with endpoints.serving(endpoints.answering(OK)) as port, checking() as (checker, _):
-        told: list[tuple[str, CheckResult | None]] = []
+    async with (
+        endpoints.serving(endpoints.responder(OK_RESPONSE)) as port,
+        open_runner() as (checker, _),
+    ):
+        results: list[tuple[str, CheckResult | None]] = []
         checker.start("a", monitor("http", port))
-        with trio.fail_after(PATIENCE_S):
-            while not told:
+        with trio.fail_after(WAIT_TIMEOUT_S):
+            while not results:
                 await checker.wait()
-                told = checker.collect()
-        assert told == [("a", SUCCESS), ("a", None)]
+                results = checker.collect()
+        assert results == [("a", SUCCESS), ("a", None)]
         assert checker.collect() == []
 
 
 async def test_checks_that_are_redirected_wake_their_collector() -> None:
-    serving = endpoints.serving(endpoints.answering(REDIRECT))
-    async with serving as port, checking() as (checker, waker):
+    server = endpoints.serving(endpoints.responder(REDIRECT))
+    async with server as port, open_runner() as (checker, waker):
         checker.start("a", monitor("http", port))
-        await woken(checker, waker)
+        await wait_for_wake(checker, waker)
         assert checker.collect() == [("a", failed("stopped after 10 redirects"))]
         assert checker.collect() == []
 
@@ -128,14 +134,14 @@ async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
         return unreadable if len(threads) == 1 else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 
     monkeypatch.setattr(TrustStore, "_build", build)
-    with endpoints.refusing() as closed:
+    with endpoints.refusing_port() as closed:
         redirect = REDIRECT.replace(b"/again", b"https://127.0.0.1:%d/" % closed)
-        serving = endpoints.serving(endpoints.answering(redirect))
-        async with serving as port, checking() as (checker, waker):
+        serving = endpoints.serving(endpoints.responder(redirect))
+        async with serving as port, open_runner() as (checker, waker):
             for expected in (None, False, False):
                 waker.woken = trio.Event()
                 checker.start("a", monitor("http", port))
-                await woken(checker, waker)
+                await wait_for_wake(checker, waker)
                 ((_, result),) = checker.collect()
                 assert result is not None
                 assert result.healthy is expected
@@ -143,7 +149,7 @@ async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
     assert threading.current_thread() not in threads
 
 
-async def woken(checker: CheckRunner[str], waker: Waker) -> None:
+async def wait_for_wake(checker: CheckRunner[str], waker: Waker) -> None:
     """Wait until a check that runs as a task has ended."""
 
     async def collect() -> None:
@@ -151,7 +157,7 @@ async def woken(checker: CheckRunner[str], waker: Waker) -> None:
             await checker.wait()
             assert checker.collect() == []
 
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(collect)
             await waker.woken.wait()
@@ -159,110 +165,110 @@ async def woken(checker: CheckRunner[str], waker: Waker) -> None:
 
 
 async def test_protocol_none_passes_immediately() -> None:
-    async with checking() as (checker, _):
+    async with open_runner() as (checker, _):
         assert checker.start("a", monitor("none", 80)) == ALWAYS_HEALTHY
     assert outcome(ALWAYS_HEALTHY) == (True, "unknown")
 
 
 async def test_cancelled_tcp_check_yields_no_result() -> None:
-    with endpoints.listening() as port:
-        async with checking() as (checker, _):
-            before = descriptors()
-            flight = checker.start("a", monitor("tcp", port))
-            assert not isinstance(flight, CheckResult)
+    with endpoints.listening_port() as port:
+        async with open_runner() as (checker, _):
+            fds_before = descriptors()
+            handle = checker.start("a", monitor("tcp", port))
+            assert not isinstance(handle, CheckResult)
             await checker.wait()
-            flight.cancel()
-            flight.cancel()
+            handle.cancel()
+            handle.cancel()
             assert checker.collect() == []
-            assert descriptors() == before
+            assert descriptors() == fds_before
 
 
 async def test_check_completes_while_forked_child_holds_its_socket() -> None:
     """Between fork and exec a child process has a copy of each descriptor."""
-    with endpoints.listening() as port:
-        async with checking() as (checker, _):
-            before = sockets()
-            flight = checker.start("cancelled", monitor("tcp", port))
-            (new,) = sockets() - before
-            copy = os.dup(new)
-            assert not isinstance(flight, CheckResult)
-            flight.cancel()
+    with endpoints.listening_port() as port:
+        async with open_runner() as (checker, _):
+            fds_before = sockets()
+            handle = checker.start("cancelled", monitor("tcp", port))
+            (new_fd,) = sockets() - fds_before
+            duplicate_fd = os.dup(new_fd)
+            assert not isinstance(handle, CheckResult)
+            handle.cancel()
             checker.start("a", monitor("tcp", port))
-            assert list(await collected(checker, 1)) == ["a"]
+            assert list(await collect_results(checker, 1)) == ["a"]
             assert checker.collect() == []
-            os.close(copy)
+            os.close(duplicate_fd)
 
 
 def sockets() -> set[int]:
     """The descriptors of those that are open."""
-    found = set()
+    fds = set()
     for descriptor in descriptors():
         with contextlib.suppress(OSError):  # that of the directory itself
             if os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:"):
-                found.add(int(descriptor))
-    return found
+                fds.add(int(descriptor))
+    return fds
 
 
 async def test_cancelled_http_check_yields_no_result() -> None:
-    async with endpoints.serving(endpoints.answering(REDIRECT)) as port:
-        async with checking() as (checker, waker):
-            before = descriptors()
-            flights = [checker.start("early", monitor("http", port))]
-            flights.append(checker.start("late", monitor("http", port)))
-            cancel(flights.pop(0))
-            await woken(checker, waker)
-            cancel(flights.pop())
+    async with endpoints.serving(endpoints.responder(REDIRECT)) as port:
+        async with open_runner() as (checker, waker):
+            fds_before = descriptors()
+            handles = [checker.start("early", monitor("http", port))]
+            handles.append(checker.start("late", monitor("http", port)))
+            cancel(handles.pop(0))
+            await wait_for_wake(checker, waker)
+            cancel(handles.pop())
             assert checker.collect() == []
-            assert descriptors() == before
+            assert descriptors() == fds_before
         assert checker.ended == []
 
 
 async def test_http_check_is_cancelled_while_it_waits_for_a_response() -> None:
-    asked: list[bytes] = []
-    serving = endpoints.serving(endpoints.answering(asked=asked))
-    async with serving as port, checking() as (checker, _):
-        flight = checker.start("a", monitor("http", port))
-        with trio.fail_after(PATIENCE_S):
-            while not asked:
+    requests: list[bytes] = []
+    server = endpoints.serving(endpoints.responder(requests=requests))
+    async with server as port, open_runner() as (checker, _):
+        handle = checker.start("a", monitor("http", port))
+        with trio.fail_after(WAIT_TIMEOUT_S):
+            while not requests:
                 assert checker.collect() == []
                 await trio.lowlevel.checkpoint()
-        cancel(flight)
+        cancel(handle)
         assert checker.collect() == []
 
 
-def cancel(flight: RunningCheck | CheckResult) -> None:
+def cancel(handle: RunningCheck | CheckResult) -> None:
     """Cancel twice, which must be the same as once."""
-    assert not isinstance(flight, CheckResult)
-    flight.cancel()
-    flight.cancel()
+    assert not isinstance(handle, CheckResult)
+    handle.cancel()
+    handle.cancel()
 
 
 async def test_nothing_is_left_open_at_the_end() -> None:
-    with endpoints.silent() as port:
-        before = descriptors()
-        async with checking() as (checker, _):
-            for number in range(5):
-                checker.start(str(number), monitor("tcp", port))
-            assert len(descriptors()) > len(before)
-        assert descriptors() == before
+    with endpoints.timeout_port() as port:
+        fds_before = descriptors()
+        async with open_runner() as (checker, _):
+            for i in range(5):
+                checker.start(str(i), monitor("tcp", port))
+            assert len(descriptors()) > len(fds_before)
+        assert descriptors() == fds_before
 
 
 async def test_full_epoll_set_yields_unknown_instead_of_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    class Full:
+    class FullEpoll:
         def register(self, *_: object) -> None:
             raise OSError(28, "No space left on device")
 
-    with endpoints.listening() as port:
-        async with checking() as (checker, _):
-            before = descriptors()
+    with endpoints.listening_port() as port:
+        async with open_runner() as (checker, _):
+            fds_before = descriptors()
             with monkeypatch.context() as patch:
-                patch.setattr(checker, "epoll", Full())
+                patch.setattr(checker, "epoll", FullEpoll())
                 result = checker.start("a", monitor("tcp", port))
             assert isinstance(result, CheckResult)
             assert result.healthy is None
-            assert descriptors() == before
+            assert descriptors() == fds_before
 
 
 async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -279,7 +285,7 @@ async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.Mon
 async def test_a_whole_check_is_bounded_by_its_time_out(
     protocol: str, autojump_clock: MockClock
 ) -> None:
-    with endpoints.silent() as port:
+    with endpoints.timeout_port() as port:
         result = await check_once(
             monitor(protocol, port, timeout_s=0.5), CheckContext(TrustStore())
         )
@@ -314,7 +320,7 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
 
 
 async def test_check_once_passes_for_tcp_http_and_none() -> None:
-    async with endpoints.serving(endpoints.answering(OK)) as port:
+    async with endpoints.serving(endpoints.responder(OK_RESPONSE)) as port:
         for protocol in ("tcp", "http", "none"):
             result = await check_once(monitor(protocol, port), CheckContext(TrustStore()))
             assert result.healthy

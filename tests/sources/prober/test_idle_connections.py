@@ -32,14 +32,14 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.idle_connections import (
     BACKOFF_S,
     CLOSINGS_MAX,
-    DROPPED_MAX,
+    DROPPED_BYTES_MAX,
     SLOW_CHECK_S,
     SPARE_CONNECTIONS,
     TRIAL_S,
     IdleConnections,
 )
 from dnslb.sources.prober.prober import Prober
-from tests.patience import PATIENCE_S as TEST_S
+from tests.patience import WAIT_TIMEOUT_S as TEST_S
 from tests.sources.prober import endpoints
 
 NEVER_S = 3600.0
@@ -76,45 +76,45 @@ def process(kind: str) -> Iterator[tuple[subprocess.Popen[str], int]]:
             server.kill()
 
 
-async def until(condition: Callable[[], bool]) -> None:
+async def wait_until(condition: Callable[[], bool]) -> None:
     with trio.fail_after(TEST_S):
         while not condition():  # noqa: ASYNC110 - counters and processes have no event
             await trio.sleep(0.01)
 
 
-class Watching:
+class ProberRun:
     """A running prober on real sockets, and its reports."""
 
     def __init__(self, prober: Prober) -> None:
         self.prober = prober
         self.votes: list[bytes] = []
-        self.told = trio.Event()
+        self.report_event = trio.Event()
 
     async def deliver(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
         self.votes.append(report.votes)
-        self.told.set()
-        self.told = trio.Event()
+        self.report_event.set()
+        self.report_event = trio.Event()
 
     async def wait_votes(self, *votes: int) -> None:
         with trio.fail_after(TEST_S):
             while not self.votes or self.votes[-1] != bytes(votes):
-                await self.told.wait()
+                await self.report_event.wait()
 
-    async def wait_held(self, count: int) -> None:
-        await until(lambda: self.prober.counts.idle_count == count)
+    async def wait_idle_count(self, count: int) -> None:
+        await wait_until(lambda: self.prober.counts.idle_count == count)
 
 
 @contextlib.asynccontextmanager
-async def watching(
-    *monitors: Monitor, trust: TrustStore | None = None, patience_s: float = TEST_S
-) -> AsyncIterator[Watching]:
-    """Run a prober. ``patience_s`` is long, because these servers are slow on a busy machine."""
-    it = Watching(Prober("fra-1", trust=trust))
-    with mock.patch.multiple(idle_connections, SLOW_CHECK_S=patience_s, TRIAL_S=patience_s):
+async def run_prober(
+    *monitors: Monitor, trust: TrustStore | None = None, timeout_s: float = TEST_S
+) -> AsyncIterator[ProberRun]:
+    """Run a prober. ``timeout_s`` is long, because these servers are slow on a busy machine."""
+    run = ProberRun(Prober("fra-1", trust=trust))
+    with mock.patch.multiple(idle_connections, SLOW_CHECK_S=timeout_s, TRIAL_S=timeout_s):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(it.prober.run, it.deliver, Watchable(MonitorList(monitors)))
-            yield it
+            nursery.start_soon(run.prober.run, run.deliver, Watchable(MonitorList(monitors)))
+            yield run
             nursery.cancel_scope.cancel()
 
 
@@ -126,47 +126,47 @@ def http(port: int, **options: object) -> Monitor:
 async def test_server_process_exit_is_detected_immediately() -> None:
     with process("ThreadingHTTPServer") as (server, port):
         names = [http(port, host_header=f"{n}.example.org") for n in range(5)]
-        async with watching(*names, Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S)) as it:
-            await it.wait_votes(*[UP] * 6)
-            await it.wait_held(1)
+        async with run_prober(*names, Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S)) as run:
+            await run.wait_votes(*[UP] * 6)
+            await run.wait_idle_count(1)
             server.send_signal(signal.SIGKILL)
-            await it.wait_votes(*[DOWN] * 6)
-            assert it.prober.counts.idle_count == 0
+            await run.wait_votes(*[DOWN] * 6)
+            assert run.prober.counts.idle_count == 0
 
 
 async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
     with process("ThreadingHTTPServer") as (server, port):
         monitor = Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S, hold=True)
-        async with watching(monitor) as it:
-            await it.wait_votes(UP)
-            await it.wait_held(1)
+        async with run_prober(monitor) as run:
+            await run.wait_votes(UP)
+            await run.wait_idle_count(1)
             server.send_signal(signal.SIGKILL)
-            await it.wait_votes(DOWN)
+            await run.wait_votes(DOWN)
 
 
 async def test_no_connection_is_kept_to_single_threaded_server() -> None:
     """It serves no other client while an idle connection is open."""
     with process("HTTPServer") as (_, port):
         monitors = [http(port, fall=1, path=path) for path in ("/one", "/other")]
-        async with watching(*monitors, patience_s=SLOW_CHECK_S) as it:
-            await it.wait_votes(UP, UP)
-            await it.wait_held(0)
+        async with run_prober(*monitors, timeout_s=SLOW_CHECK_S) as run:
+            await run.wait_votes(UP, UP)
+            await run.wait_idle_count(0)
             with trio.fail_after(TEST_S):
                 stream = await trio.open_tcp_stream("127.0.0.1", port)
                 async with stream:
                     await stream.send_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
                     assert await stream.receive_some(100)
-            assert DOWN not in b"".join(it.votes)
+            assert DOWN not in b"".join(run.votes)
 
 
 class Server:
     """Responds to each request and, with ``closes``, then closes the connection."""
 
-    def __init__(self, answer: bytes, *, closes: bool = False) -> None:
-        self.answer = answer
+    def __init__(self, response: bytes, *, closes: bool = False) -> None:
+        self.response = response
         self.closes = closes
-        self.asked: list[bytes] = []
-        self.open: dict[int, trio.abc.Stream] = {}
+        self.requests: list[bytes] = []
+        self.open_streams: dict[int, trio.abc.Stream] = {}
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         request = b""
@@ -174,72 +174,72 @@ class Server:
             if not (data := await stream.receive_some(4096)):
                 return
             request += bytes(data)
-        self.asked.append(request)
-        number = len(self.asked)
-        await stream.send_all(self.answer)
+        self.requests.append(request)
+        request_id = len(self.requests)
+        await stream.send_all(self.response)
         if not self.closes and b"Connection: close" not in request:
-            self.open[number] = stream
+            self.open_streams[request_id] = stream
             try:
                 await stream.receive_some(1)
             finally:
-                del self.open[number]
+                del self.open_streams[request_id]
 
-    async def wait_asked(self, count: int) -> None:
-        await until(lambda: len(self.asked) >= count)
+    async def wait_requests(self, count: int) -> None:
+        await wait_until(lambda: len(self.requests) >= count)
 
 
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
 async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
-    server = Server(OK)
+    server = Server(OK_RESPONSE)
     # With `fall=1`, no other check begins beside one that a busy machine makes slow.
-    async with endpoints.serving(server.serve) as port, watching(http(port, fall=1)) as it:
-        await it.wait_votes(UP)
+    async with endpoints.serving(server.serve) as port, run_prober(http(port, fall=1)) as run:
+        await run.wait_votes(UP)
         # The second check finds out whether others are served meanwhile, and replaces the first.
-        await until(lambda: len(server.asked) == 2 and [*server.open] == [2])
-        await server.open[2].aclose()
-        await server.wait_asked(3)
-        await it.wait_held(1)
-        assert set(it.votes) <= {b"\0", bytes([UP])}
+        await wait_until(lambda: len(server.requests) == 2 and [*server.open_streams] == [2])
+        await server.open_streams[2].aclose()
+        await server.wait_requests(3)
+        await run.wait_idle_count(1)
+        assert set(run.votes) <= {b"\0", bytes([UP])}
 
 
 async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> None:
     """Safety rule 4.11. How many checks are made at once is limited by the schedule."""
-    server = Server(OK)
+    server = Server(OK_RESPONSE)
     async with contextlib.AsyncExitStack() as stack:
         ports = [
             await stack.enter_async_context(endpoints.serving(server.serve)) for _ in range(50)
         ]
         # With `fall=1`, no second check begins beside one that a busy machine makes slow.
         monitors = [http(port, fall=1) for port in ports]
-        it = await stack.enter_async_context(watching(*monitors))
-        await until(lambda: it.prober.counts.passed == 100 and len(server.open) == 50)
-        for stream in [*server.open.values()]:
+        run = await stack.enter_async_context(run_prober(*monitors))
+        await wait_until(lambda: run.prober.counts.passed == 100 and len(server.open_streams) == 50)
+        for stream in [*server.open_streams.values()]:
             await trio.aclose_forcefully(stream)
-        await until(lambda: it.prober.counts.passed == 150)
-        await it.wait_held(50)
-        assert len(server.asked) == 150
-        assert DOWN not in b"".join(it.votes)
+        await wait_until(lambda: run.prober.counts.passed == 150)
+        await run.wait_idle_count(50)
+        assert len(server.requests) == 150
+        assert DOWN not in b"".join(run.votes)
 
 
 class SmallServer(Server):
-    """Disconnects clients beyond ``places``, as Node does (server.maxConnections)."""
+    """Disconnects clients beyond ``slots``, as Node does (server.maxConnections)."""
 
-    def __init__(self, places: int) -> None:
-        super().__init__(OK)
-        self.places = places
-        self.clients = self.refused = 0
+    def __init__(self, slots: int) -> None:
+        super().__init__(OK_RESPONSE)
+        self.slots = slots
+        self.client_count = self.refusals = 0
 
     async def serve(self, stream: trio.abc.Stream) -> None:
-        self.clients += 1
+        self.client_count += 1
         try:
-            if self.clients <= self.places:
+            if self.client_count <= self.slots:
                 await super().serve(stream)
             else:
-                self.refused += 1
+                self.refusals += 1
         finally:
-            self.clients -= 1
+            self.client_count -= 1
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
@@ -247,62 +247,62 @@ async def test_connection_is_not_kept_if_it_takes_last_server_slot(
     protocol: str, tmp_path: Path
 ) -> None:
     server = SmallServer(1)
-    context, trust = certified(tmp_path)
+    context, trust = make_tls(tmp_path)
     async with endpoints.serving(server.serve, context if protocol == "https" else None) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=0.1, timeout_s=60.0, fall=1)
-        async with watching(monitor, trust=trust) as it:
-            await until(lambda: server.refused > 0)
+        async with run_prober(monitor, trust=trust) as run:
+            await wait_until(lambda: server.refusals > 0)
             # The first, the one that is made again, and one that came after all that was refused.
-            await server.wait_asked(3)
-            refused = server.refused
-            await server.wait_asked(5)
-            await until(lambda: not server.clients)
-            assert (server.refused, it.prober.counts.idle_count) == (refused, 0)
-            assert DOWN not in b"".join(it.votes)
+            await server.wait_requests(3)
+            refusals = server.refusals
+            await server.wait_requests(5)
+            await wait_until(lambda: not server.client_count)
+            assert (server.refusals, run.prober.counts.idle_count) == (refusals, 0)
+            assert DOWN not in b"".join(run.votes)
 
 
 @pytest.mark.parametrize(
-    ("places", "is_held"), [(SPARE_CONNECTIONS + 1, False), (SPARE_CONNECTIONS + 2, True)]
+    ("slots", "is_kept"), [(SPARE_CONNECTIONS + 1, False), (SPARE_CONNECTIONS + 2, True)]
 )
-async def test_connection_is_kept_only_if_server_has_spare_slots(
-    places: int, is_held: bool
-) -> None:
-    server = SmallServer(places)
-    async with endpoints.serving(server.serve) as port, watching(http(port)) as it:
-        await server.wait_asked(2)
-        await until(lambda: server.clients == is_held)
-        assert it.prober.counts.idle_count == is_held
-        assert set(it.votes) <= {b"\0", bytes([UP])}
+async def test_connection_is_kept_only_if_server_has_spare_slots(slots: int, is_kept: bool) -> None:
+    server = SmallServer(slots)
+    async with endpoints.serving(server.serve) as port, run_prober(http(port)) as run:
+        await server.wait_requests(2)
+        await wait_until(lambda: server.client_count == is_kept)
+        assert run.prober.counts.idle_count == is_kept
+        assert set(run.votes) <= {b"\0", bytes([UP])}
 
 
 async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None:
     """The server accepts no more connections, and exits when its clients have disconnected."""
-    server, accepting = Server(OK), trio.CancelScope()
+    server, accept_scope = Server(OK_RESPONSE), trio.CancelScope()
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
     async def accept(clients: trio.Nursery) -> None:
-        with accepting:
+        with accept_scope:
             await trio.serve_listeners(server.serve, [listener], handler_nursery=clients)
 
     async with trio.open_nursery() as clients:
         clients.start_soon(accept, clients)
         monitor = http(listener.socket.getsockname()[1], interval_s=0.1)
-        async with watching(monitor) as it:
-            await it.wait_votes(UP)
-            await it.wait_held(1)
-            accepting.cancel()
-            await it.wait_votes(DOWN)
-            await until(lambda: not server.open)
+        async with run_prober(monitor) as run:
+            await run.wait_votes(UP)
+            await run.wait_idle_count(1)
+            accept_scope.cancel()
+            await run.wait_votes(DOWN)
+            await wait_until(lambda: not server.open_streams)
 
 
 async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
-    server = Server(OK, closes=True)
-    serving = endpoints.serving(server.serve)
-    async with serving as port, watching(http(port, interval_s=0.1)) as it:
-        await until(lambda: bool(server.asked) and b"Connection: close" in server.asked[-1])
-        assert DOWN not in b"".join(it.votes)
-    kept = [request for request in server.asked if b"Connection: keep-alive" in request]
-    assert len(kept) <= CLOSINGS_MAX + 1
+    server = Server(OK_RESPONSE, closes=True)
+    listener = endpoints.serving(server.serve)
+    async with listener as port, run_prober(http(port, interval_s=0.1)) as run:
+        await wait_until(
+            lambda: bool(server.requests) and b"Connection: close" in server.requests[-1]
+        )
+        assert DOWN not in b"".join(run.votes)
+    keep_alives = [request for request in server.requests if b"Connection: keep-alive" in request]
+    assert len(keep_alives) <= CLOSINGS_MAX + 1
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
@@ -311,37 +311,37 @@ async def test_server_can_finish_response_after_check_is_decided(
 ) -> None:
     """It would log an error for each check."""
     monkeypatch.setattr(graceful_close, "DRAIN_S_MAX", TEST_S)
-    wrote = trio.Event()
+    response_sent = trio.Event()
 
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some(4096)
         await stream.send_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")
-        await until(lambda: it.votes[-1:] == [bytes([UP])])
+        await wait_until(lambda: run.votes[-1:] == [bytes([UP])])
         for _ in range(10):
             await stream.send_all(b"x" * 1000)
             await trio.sleep(0.001)
-        wrote.set()
+        response_sent.set()
 
-    context, trust = certified(tmp_path)
+    context, trust = make_tls(tmp_path)
     async with endpoints.serving(serve, context if protocol == "https" else None) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=NEVER_S, hold=False)
-        async with watching(monitor, trust=trust) as it:
+        async with run_prober(monitor, trust=trust) as run:
             with trio.fail_after(TEST_S):
-                await wrote.wait()
+                await response_sent.wait()
 
 
-def certified(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
+def make_tls(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
     """A server's context, and the trust in it."""
     authority = trustme.CA()
     authority.cert_pem.write_to_path(directory / "ca.pem")
-    context = endpoints.shown(authority.issue_cert("127.0.0.1"))
+    context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
     return context, TrustStore(TlsFiles(ca=directory / "ca.pem"))
 
 
 @pytest.mark.parametrize(
-    ("answer", "is_held"),
+    ("response", "is_kept"),
     [
-        (OK, True),
+        (OK_RESPONSE, True),
         (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", True),
         (b"HTTP/1.1 204 None\r\n\r\n", True),
         (b"HTTP/1.0 200 OK\r\nConnection: Keep-Alive\r\nContent-Length: 2\r\n\r\nok", True),
@@ -353,27 +353,29 @@ def certified(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
         (b"HTTP/1.1 200 OK\r\nConnection: close\r\n", False),
     ],
 )
-async def test_response_determines_whether_connection_is_kept(answer: bytes, is_held: bool) -> None:
-    server = Server(answer)
-    async with endpoints.serving(server.serve) as port, watching(http(port)) as it:
-        await it.wait_votes(UP)
-        if is_held:
-            await it.wait_held(1)
+async def test_response_determines_whether_connection_is_kept(
+    response: bytes, is_kept: bool
+) -> None:
+    server = Server(response)
+    async with endpoints.serving(server.serve) as port, run_prober(http(port)) as run:
+        await run.wait_votes(UP)
+        if is_kept:
+            await run.wait_idle_count(1)
         else:
-            await until(lambda: not server.open)
-            assert (it.prober.counts.idle_count, len(server.asked)) == (0, 1)
+            await wait_until(lambda: not server.open_streams)
+            assert (run.prober.counts.idle_count, len(server.requests)) == (0, 1)
 
 
 async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
-    context, trust = certified(tmp_path)
-    server = Server(OK)
+    context, trust = make_tls(tmp_path)
+    server = Server(OK_RESPONSE)
     async with endpoints.serving(server.serve, context) as port:
         monitor = Monitor("https", "127.0.0.1", port, interval_s=NEVER_S)
-        async with watching(monitor, trust=trust) as it:
-            await it.wait_votes(UP)
-            await server.wait_asked(2)
-            await it.wait_held(1)
-            assert it.votes[-1] == bytes([UP])
+        async with run_prober(monitor, trust=trust) as run:
+            await run.wait_votes(UP)
+            await server.wait_requests(2)
+            await run.wait_idle_count(1)
+            assert run.votes[-1] == bytes([UP])
 
 
 # ------------------------------------------------------------------------- alone, on a fake clock
@@ -389,56 +391,56 @@ class IdlePoolHarness:
         monkeypatch.setattr(graceful_close, "PORTS_RATE", math.inf)  # these sockets have no ports
         monkeypatch.setattr(idle_connections, "SPARE_CONNECTIONS", 0)
         self.epoll = select.epoll()
-        self.held = IdleConnections[str](self.epoll, count_max)
-        self.theirs: list[socket.socket] = []
+        self.connections = IdleConnections[str](self.epoll, count_max)
+        self.peer_sockets: list[socket.socket] = []
 
     def check(self, monitor: Monitor, key: str = "a", healthy: bool = True) -> socket.socket | None:
         """Run a check that completes at once; return the server's end if the connection is kept."""
-        visit = self.held.begin(key, monitor, monitor.port)
-        theirs = None
-        if visit.keeps and healthy:
-            ours, theirs = socket.socketpair()
-            self.theirs.append(theirs)
-            ours.setblocking(False)
-            self.held.keep(visit, key, ours)
-        self.held.end(visit, healthy)
-        return theirs
+        attempt = self.connections.begin(key, monitor, monitor.port)
+        peer_socket = None
+        if attempt.keep_open and healthy:
+            local_socket, peer_socket = socket.socketpair()
+            self.peer_sockets.append(peer_socket)
+            local_socket.setblocking(False)
+            self.connections.keep(attempt, key, local_socket)
+        self.connections.end(attempt, healthy)
+        return peer_socket
 
     def run(self, seconds: float) -> None:
         """Time goes by, and the event loop runs."""
         for _ in range(10):
             self.now += seconds / 10
-            self.held.close_blocking_connections()
+            self.connections.close_blocking_connections()
 
-    def look(self) -> list[str]:
-        found = [self.held.handle_readable(fd) for fd, _ in self.epoll.poll(0)]
-        return [key for key in found if key is not None]
+    def poll(self) -> list[str]:
+        keys = [self.connections.handle_readable(fd) for fd, _ in self.epoll.poll(0)]
+        return [key for key in keys if key is not None]
 
     def close(self) -> None:
-        self.held.close()
+        self.connections.close()
         self.epoll.close()
-        for sock in self.theirs:
+        for sock in self.peer_sockets:
             sock.close()
 
 
 @pytest.fixture
 def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[IdlePoolHarness]:
-    with contextlib.closing(IdlePoolHarness(monkeypatch)) as it:
-        yield it
+    with contextlib.closing(IdlePoolHarness(monkeypatch)) as harness:
+        yield harness
 
 
 def test_the_next_check_replaces_the_connection(pool: IdlePoolHarness) -> None:
-    first = pool.check(http(80))
+    first_socket = pool.check(http(80))
     pool.now = 1.0
-    second = pool.check(http(80))
-    assert first is not None
-    assert second is not None
-    assert first.recv(1) == b""
-    assert len(pool.held) == 1
-    assert pool.look() == []
-    second.close()
-    assert pool.look() == ["a"]
-    assert len(pool.held) == 0
+    second_socket = pool.check(http(80))
+    assert first_socket is not None
+    assert second_socket is not None
+    assert first_socket.recv(1) == b""
+    assert len(pool.connections) == 1
+    assert pool.poll() == []
+    second_socket.close()
+    assert pool.poll() == ["a"]
+    assert len(pool.connections) == 0
 
 
 def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoolHarness) -> None:
@@ -449,20 +451,20 @@ def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoo
     assert pool.check(monitor, "b") is None
     pool.now = 1.1  # "a" is not checked any more
     assert pool.check(monitor, "b")
-    assert len(pool.held) == 1
+    assert len(pool.connections) == 1
     assert pool.check(http(81), "c")
-    pool.held.retain({("127.0.0.1", 81)}, lambda key: True)
-    assert len(pool.held) == 1
+    pool.connections.retain({("127.0.0.1", 81)}, lambda key: True)
+    assert len(pool.connections) == 1
 
 
 def test_reload_closes_idle_connection_of_changed_check(pool: IdlePoolHarness) -> None:
     """No check would react to its closing, and `hold` may be off now."""
-    changed, same = pool.check(http(80), "old"), pool.check(http(81), "same")
-    assert changed is not None
-    assert same is not None
-    pool.held.retain({("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old")
-    assert changed.recv(1) == b""
-    assert len(pool.held) == 1
+    changed_socket, kept_socket = pool.check(http(80), "old"), pool.check(http(81), "same")
+    assert changed_socket is not None
+    assert kept_socket is not None
+    pool.connections.retain({("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old")
+    assert changed_socket.recv(1) == b""
+    assert len(pool.connections) == 1
     assert pool.check(http(80), "new")
 
 
@@ -477,55 +479,55 @@ def test_number_of_idle_connections_is_limited(
 
 
 def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePoolHarness) -> None:
-    tried = []
+    attempt_times = []
     while pool.now < 50_000:
-        if theirs := pool.check(http(80)):
-            tried.append(pool.now)
-            theirs.close()
-            assert pool.look() == ["a"]
+        if peer_socket := pool.check(http(80)):
+            attempt_times.append(pool.now)
+            peer_socket.close()
+            assert pool.poll() == ["a"]
         pool.now += 10
-    gaps = [after - before for before, after in itertools.pairwise(tried)]
+    gaps = [later - earlier for earlier, later in itertools.pairwise(attempt_times)]
     assert gaps[:4] == [10, BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S]
-    assert len(tried) < 15
+    assert len(attempt_times) < 15
 
 
 def test_connection_is_kept_again_after_server_recovers(pool: IdlePoolHarness) -> None:
     for _ in range(10):
-        theirs = pool.check(http(80))
-        assert theirs is not None
-        theirs.close()
-        assert pool.look() == ["a"]
+        peer_socket = pool.check(http(80))
+        assert peer_socket is not None
+        peer_socket.close()
+        assert pool.poll() == ["a"]
         pool.check(http(80), healthy=False)
         pool.now += 1
 
 
 def test_data_on_idle_connection_is_discarded_up_to_a_limit(pool: IdlePoolHarness) -> None:
-    theirs = pool.check(http(80))
-    assert theirs is not None
-    theirs.setblocking(False)
-    theirs.sendall(b"x" * 10_000)
-    assert pool.look() == []
-    assert pool.look() == []
-    assert len(pool.held) == 1
-    sent = 0
+    peer_socket = pool.check(http(80))
+    assert peer_socket is not None
+    peer_socket.setblocking(False)
+    peer_socket.sendall(b"x" * 10_000)
+    assert pool.poll() == []
+    assert pool.poll() == []
+    assert len(pool.connections) == 1
+    sent_bytes = 0
     with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-        while sent <= 2 * DROPPED_MAX:
-            sent += theirs.send(b"x" * 10_000)
-            assert pool.look() == []
-    assert len(pool.held) == 0
-    assert sent <= DROPPED_MAX + 10_000
+        while sent_bytes <= 2 * DROPPED_BYTES_MAX:
+            sent_bytes += peer_socket.send(b"x" * 10_000)
+            assert pool.poll() == []
+    assert len(pool.connections) == 0
+    assert sent_bytes <= DROPPED_BYTES_MAX + 10_000
 
 
 def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarness) -> None:
     monitor = http(80)
-    theirs = pool.check(monitor)
-    assert theirs is not None
-    visit = pool.held.begin("b", monitor, 80)
+    peer_socket = pool.check(monitor)
+    assert peer_socket is not None
+    attempt = pool.connections.begin("b", monitor, 80)
     pool.run(TRIAL_S / 2)
-    assert len(pool.held) == 1
+    assert len(pool.connections) == 1
     pool.run(TRIAL_S)
-    assert len(pool.held) == 0
-    pool.held.end(visit, True)
+    assert len(pool.connections) == 0
+    pool.connections.end(attempt, True)
     pool.now += 1
     assert pool.check(monitor) is None
     pool.now += BACKOFF_S
@@ -538,13 +540,13 @@ def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -
     for second in range(1000):
         pool.now = float(second)
         if second % 50 == 49:
-            visits = [pool.held.begin("a", monitor, 80) for _ in range(3)]
+            attempts = [pool.connections.begin("a", monitor, 80) for _ in range(3)]
             pool.run(2 * SLOW_CHECK_S)
-            for visit in visits:
-                pool.held.end(visit, True)
+            for attempt in attempts:
+                pool.connections.end(attempt, True)
         else:
             pool.check(monitor)
-        held_s += len(pool.held)
+        held_s += len(pool.connections)
     assert held_s > 900
 
 
@@ -555,13 +557,13 @@ def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarne
         pool.now = float(second)
         pool.check(monitor)
     while pool.now < 20:
-        visit = pool.held.begin("a", monitor, 80)
+        attempt = pool.connections.begin("a", monitor, 80)
         pool.run(2 * SLOW_CHECK_S)
-        pool.held.end(visit, True)
+        pool.connections.end(attempt, True)
         pool.now += 0.5
         pool.check(monitor)
         pool.now += 1
-    assert len(pool.held) == 0
+    assert len(pool.connections) == 0
 
 
 def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
@@ -569,28 +571,28 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
 ) -> None:
     monitor = http(80)
     assert pool.check(monitor)
-    visits = [pool.held.begin(key, monitor, 80) for key in "ab"]
+    attempts = [pool.connections.begin(key, monitor, 80) for key in "ab"]
     pool.run(2 * SLOW_CHECK_S)
-    assert len(pool.held) == 0
-    for visit in visits:
-        pool.held.end(visit, True)
+    assert len(pool.connections) == 0
+    for attempt in attempts:
+        pool.connections.end(attempt, True)
     pool.now += BACKOFF_S
-    visit = pool.held.begin("a", monitor, 80)
-    ours, theirs = socket.socketpair()
-    pool.theirs.append(theirs)
-    assert pool.held.keep(visit, "a", ours)  # It is checked again at once.
+    attempt = pool.connections.begin("a", monitor, 80)
+    local_socket, peer_socket = socket.socketpair()
+    pool.peer_sockets.append(peer_socket)
+    assert pool.connections.keep(attempt, "a", local_socket)  # It is checked again at once.
 
 
 def test_failure_counts_only_if_no_idle_connection_was_open(pool: IdlePoolHarness) -> None:
     monitor = http(80)
-    theirs = pool.check(monitor)
-    assert theirs is not None
-    others = pool.held.begin("b", http(80, path="/b"), 80)
-    assert pool.held.end(pool.held.begin("a", monitor, 80), healthy=False)
-    assert theirs.recv(1) == b""
-    assert pool.held.end(others, healthy=False), "it began beside the same connection"
+    peer_socket = pool.check(monitor)
+    assert peer_socket is not None
+    other_attempt = pool.connections.begin("b", http(80, path="/b"), 80)
+    assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
+    assert peer_socket.recv(1) == b""
+    assert pool.connections.end(other_attempt, healthy=False), "it began beside the same connection"
     assert pool.check(http(80, path="/c")) is None, "the repeated check must be alone"
-    assert not pool.held.end(pool.held.begin("a", monitor, 80), healthy=False)
+    assert not pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
 
 
 def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHarness) -> None:
@@ -598,7 +600,7 @@ def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHa
     for _ in range(20):
         assert pool.check(monitor)
         pool.now += 1
-    assert pool.held.end(pool.held.begin("a", monitor, 80), healthy=False)
+    assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
     assert pool.check(monitor) is None
     pool.now += 3500
     assert pool.check(monitor) is None
@@ -609,62 +611,66 @@ def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHa
 def test_always_failing_monitor_does_not_close_shared_idle_connection(
     pool: IdlePoolHarness,
 ) -> None:
-    monitor, failing = http(80), http(80, path="/404")
-    pool.check(failing, "b", healthy=False)
+    monitor, failing_monitor = http(80), http(80, path="/404")
+    pool.check(failing_monitor, "b", healthy=False)
     assert pool.check(monitor)
     for _ in range(10):
         pool.now += 1
-        assert not pool.held.end(pool.held.begin("b", failing, 80), healthy=False)
-        assert len(pool.held) == 1
+        assert not pool.connections.end(
+            pool.connections.begin("b", failing_monitor, 80), healthy=False
+        )
+        assert len(pool.connections) == 1
 
 
 def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> None:
     """It started while the first one waited, whose response decides for both."""
-    monitor, tried = http(80), []
+    monitor, attempt_times = http(80), []
     while pool.now < 50_000:
         if pool.check(monitor):
-            tried.append(pool.now)
-            first, second = (pool.held.begin("a", monitor, 80) for _ in range(2))
+            attempt_times.append(pool.now)
+            first_attempt, second_attempt = (
+                pool.connections.begin("a", monitor, 80) for _ in range(2)
+            )
             pool.run(2 * SLOW_CHECK_S)
-            pool.held.end(first, True)
-            pool.held.end(second, None)
+            pool.connections.end(first_attempt, True)
+            pool.connections.end(second_attempt, None)
         pool.now += 10
-    assert 5 < len(tried) < 15
+    assert 5 < len(attempt_times) < 15
 
 
 def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> None:
     monitor = http(80)
     assert pool.check(monitor)
-    pool.held.close_blocking_connections()
-    visit = pool.held.begin("a", monitor, 80)
+    pool.connections.close_blocking_connections()
+    attempt = pool.connections.begin("a", monitor, 80)
     pool.now += 3 * SLOW_CHECK_S
-    pool.held.close_blocking_connections()  # There has been no time to read its response.
-    pool.held.end(visit, True)
+    pool.connections.close_blocking_connections()  # There has been no time to read its response.
+    pool.connections.end(attempt, True)
     pool.now += SLOW_CHECK_S
-    pool.held.close_blocking_connections()
-    assert len(pool.held) == 1
+    pool.connections.close_blocking_connections()
+    assert len(pool.connections) == 1
 
 
 def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHarness) -> None:
     monitor = http(80)
     assert pool.check(monitor)
-    pool.held.close_blocking_connections()
-    visit = pool.held.begin("a", monitor, 80)
+    pool.connections.close_blocking_connections()
+    attempt = pool.connections.begin("a", monitor, 80)
     pool.now += 3 * TRIAL_S
-    pool.held.close_blocking_connections()  # It closes what took the places.
-    pool.held.end(visit, True)
-    visit = pool.held.begin("a", monitor, 80)
+    pool.connections.close_blocking_connections()  # It closes what took the places.
+    pool.connections.end(attempt, True)
+    attempt = pool.connections.begin("a", monitor, 80)
     pool.run(TRIAL_S * 2)
-    pool.held.end(visit, True)
+    pool.connections.end(attempt, True)
     assert pool.check(monitor) is None
 
 
 def test_stalls_do_not_keep_a_check_waiting_until_it_fails(pool: IdlePoolHarness) -> None:
     monitor = http(80)
-    theirs = pool.check(monitor)
-    assert theirs is not None
-    pool.held.begin("a", monitor, 80)
+    peer_socket = pool.check(monitor)
+    assert peer_socket is not None
+    pool.connections.begin("a", monitor, 80)
     for _ in range(2):
         pool.now += monitor.timeout_s / 4
-        pool.held.close_blocking_connections()
-    assert len(pool.held) == 0
+        pool.connections.close_blocking_connections()
+    assert len(pool.connections) == 0

@@ -9,12 +9,14 @@ import pytest
 from dnslb.sources.prober.prober import default_concurrency
 
 
-@pytest.mark.parametrize(("soft", "most"), [(1024, 512), (20_000, 10_000), (10**6, 10_000), (1, 1)])
+@pytest.mark.parametrize(
+    ("soft_limit", "expected"), [(1024, 512), (20_000, 10_000), (10**6, 10_000), (1, 1)]
+)
 def test_default_concurrency_uses_at_most_half_of_file_descriptors(
-    soft: int, most: int, monkeypatch: pytest.MonkeyPatch
+    soft_limit: int, expected: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(resource, "getrlimit", lambda _: (soft, 10**9))
-    assert default_concurrency() == most
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (soft_limit, 10**9))
+    assert default_concurrency() == expected
 
 
 def test_concurrency_is_capped_if_file_descriptors_are_unlimited(

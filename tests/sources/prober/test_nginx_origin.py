@@ -30,7 +30,7 @@ from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.prober import Prober
 from tests.doubles.nginx import free_ports, nginx
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 PORTS = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
 CONFIG = """
@@ -99,15 +99,15 @@ class Reports:
     def __init__(self) -> None:
         self.send, self._receive = trio.open_memory_channel[Report](0)
 
-    async def first(self, is_wanted: Callable[[Report], object]) -> Report:
-        with trio.fail_after(PATIENCE_S):
+    async def wait_for(self, is_wanted: Callable[[Report], object]) -> Report:
+        with trio.fail_after(WAIT_TIMEOUT_S):
             while not is_wanted(report := await self._receive.receive()):
                 pass
         return report
 
 
 @asynccontextmanager
-async def probing(monitor: Monitor) -> AsyncIterator[tuple[Prober, Reports]]:
+async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, Reports]]:
     prober, reports = Prober("a", keep_alive_s=0.1), Reports()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, reports.send.send, Watchable(MonitorList((monitor,), (0,))))
@@ -123,7 +123,7 @@ async def test_check_notes_what_responds_in_place_of_the_application(
 ) -> None:
     monitor = replace(site.monitor("web", path), expect=(200, 404))
     summary = await check_endpoints_once(balancer(monitor))
-    assert (summary.failed, [note for _, note, _ in summary.origins]) == ((), notes)
+    assert (summary.failures, [note for _, note, _ in summary.origins]) == ((), notes)
 
 
 async def test_check_looks_at_a_404_that_auto_detection_accepts(site: Site) -> None:
@@ -136,20 +136,20 @@ async def test_check_looks_at_a_404_that_auto_detection_accepts(site: Site) -> N
 
 async def test_cached_page_is_reported_as_stale_once_the_application_fails(site: Site) -> None:
     monitor = site.monitor("web", "/cached")
-    async with probing(monitor) as (_, reports):
-        await reports.first(lambda report: report.origins == {0: "cache"})
+    async with run_prober(monitor) as (_, reports):
+        await reports.wait_for(lambda report: report.origins == {0: "cache"})
         (site.directory / "down/cached").touch()
-        report = await reports.first(lambda report: report.origins == {0: "stale"})
+        report = await reports.wait_for(lambda report: report.origins == {0: "stale"})
     assert not report.reasons
     ((_, _, sentence),) = (await check_endpoints_once(balancer(monitor))).origins
     assert "is a stale copy from a cache" in sentence
 
 
 async def test_page_that_turns_into_a_file_is_reported(site: Site) -> None:
-    async with probing(site.monitor("web", "/maintained")) as (prober, reports):
-        assert not (await reports.first(lambda _: prober.counts.passed >= 2)).origins
+    async with run_prober(site.monitor("web", "/maintained")) as (prober, reports):
+        assert not (await reports.wait_for(lambda _: prober.counts.passed >= 2)).origins
         (site.directory / "maintenance.html").write_text("back soon")
-        report = await reports.first(lambda report: report.origins)
+        report = await reports.wait_for(lambda report: report.origins)
     assert (report.origins, report.reasons) == ({0: "became-file"}, {})
 
 
@@ -166,17 +166,19 @@ async def test_failure_names_its_cause_and_the_fix(
     site: Site, port: str, protocol: Protocol, cause: str, advice: str
 ) -> None:
     monitor = site.monitor(port, "/", protocol)
-    (failure,) = (await check_endpoints_once(balancer(monitor))).failed
+    (failure,) = (await check_endpoints_once(balancer(monitor))).failures
     assert cause in failure.sentence
     assert advice in failure.sentence
-    async with probing(monitor) as (_, reports):
-        report = await reports.first(lambda report: advice in str(report.reasons.get(0)))
+    async with run_prober(monitor) as (_, reports):
+        report = await reports.wait_for(lambda report: advice in str(report.reasons.get(0)))
     assert str(report.reasons[0]) == failure.sentence
-    async with probing(replace(monitor, expect=PAGE)) as (_, reports):
-        report = await reports.first(lambda report: any(r.cause for r in report.reasons.values()))
-    seen = [detection_result(Endpoint(monitor, "192.0.2.1"), report.reasons[0])]
-    assert cause in describe_detection_failure("www.example.org", seen)
-    assert advice in detection_failure_advice(seen)
+    async with run_prober(replace(monitor, expect=PAGE)) as (_, reports):
+        report = await reports.wait_for(
+            lambda report: any(r.cause for r in report.reasons.values())
+        )
+    results = [detection_result(Endpoint(monitor, "192.0.2.1"), report.reasons[0])]
+    assert cause in describe_detection_failure("www.example.org", results)
+    assert advice in detection_failure_advice(results)
 
 
 async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_intermediate(
@@ -184,8 +186,8 @@ async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_i
 ) -> None:
     monitor = site.monitor("chain", protocol="https")
     assert (await http.check(monitor)).healthy
-    foreign = HttpOptions(ca=SourcedValue("", trustme.CA().cert_pem.bytes().decode()))
-    reason = (await http.check(replace(monitor, http=foreign))).reason
+    foreign_options = HttpOptions(ca=SourcedValue("", trustme.CA().cert_pem.bytes().decode()))
+    reason = (await http.check(replace(monitor, http=foreign_options))).reason
     assert (reason.kind, reason.cause) == ("certificate", None)
 
 
@@ -198,8 +200,8 @@ async def test_other_hang_ups_are_not_blamed_on_the_proxy_protocol(
 
 async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(site: Site) -> None:
     monitor = replace(site.monitor("web", "/limited"), interval_s=3600)
-    async with probing(monitor) as (prober, reports):
-        await reports.first(lambda _: prober.counts.started >= 3)
+    async with run_prober(monitor) as (prober, reports):
+        await reports.wait_for(lambda _: prober.counts.started >= 3)
         for _ in range(3):
-            report = await reports.first(lambda _: True)
+            report = await reports.wait_for(lambda _: True)
             assert (report.votes, report.reasons) == (bytes([UP]), {})

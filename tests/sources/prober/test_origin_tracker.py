@@ -17,7 +17,7 @@ from dnslb.sources.prober.origin_tracker import BECAME_FILE_S, OriginTracker
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
-LISTED = MonitorList((MONITOR,), (0,))
+MONITORS = MonitorList((MONITOR,), (0,))
 
 
 @pytest.mark.parametrize(
@@ -39,9 +39,9 @@ LISTED = MonitorList((MONITOR,), (0,))
 def test_note_follows_the_recent_signs(signs: list[OriginSign], note: str | None) -> None:
     tracker = OriginTracker()
     for now, sign in enumerate(signs):
-        before = tracker.notes(LISTED)
-        assert tracker.record(MONITOR, sign, now) == (tracker.notes(LISTED) != before)
-    assert tracker.notes(LISTED).get(0) == note
+        notes_before = tracker.notes(MONITORS)
+        assert tracker.record(MONITOR, sign, now) == (tracker.notes(MONITORS) != notes_before)
+    assert tracker.notes(MONITORS).get(0) == note
 
 
 def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
@@ -51,36 +51,36 @@ def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
     assert not tracker.record(MONITOR, "file", 99.0 + BECAME_FILE_S)
     for later_s in (100.0, 110.0):
         tracker.record(MONITOR, "file", later_s + BECAME_FILE_S)
-        assert tracker.notes(LISTED) == {0: "file"}
+        assert tracker.notes(MONITORS) == {0: "file"}
 
 
 def test_responses_are_sampled_only_while_their_sign_is_stable() -> None:
-    tracker, examined = OriginTracker(), []
+    tracker, sample_times = OriginTracker(), []
     for now in range(15):
         if tracker.is_due(MONITOR, now):
-            examined.append(now)
+            sample_times.append(now)
             tracker.record(MONITOR, "none" if now < 3 else "file", now)
-    assert examined == [0, 1, 6, 7, 12]
+    assert sample_times == [0, 1, 6, 7, 12]
 
 
 def test_removed_monitor_is_forgotten() -> None:
     tracker = OriginTracker()
     tracker.record(MONITOR, "cache", 0.0)
-    assert tracker.notes(MonitorList()) == tracker.notes(LISTED) == {}
+    assert tracker.notes(MonitorList()) == tracker.notes(MONITORS) == {}
 
 
 def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None:
-    cached = [PassingCheck(address, MONITOR, "cache") for address in ("192.0.2.1", "192.0.2.2")]
-    assert unreached_applications([*cached, PassingCheck("192.0.2.1", MONITOR, None)]) == cached[1:]
+    checks = [PassingCheck(address, MONITOR, "cache") for address in ("192.0.2.1", "192.0.2.2")]
+    assert unreached_applications([*checks, PassingCheck("192.0.2.1", MONITOR, None)]) == checks[1:]
 
 
 def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
-    wire = WireMonitors(LISTED)
-    fetched = read_monitors(wire.rich_body, rich=True)
-    body = write_statuses(fetched, bytes([UP]), {}, origins={0: "stale"})
-    assert wire.match(body, rich=True).origins == {0: "stale"}
-    later = wire.match(body.replace(b"stale", b"other"), rich=True)
-    assert (later.votes, later.origins) == (bytes([UP]), {})
+    wire = WireMonitors(MONITORS)
+    fetched_list = read_monitors(wire.rich_body, is_rich=True)
+    body = write_statuses(fetched_list, bytes([UP]), {}, origins={0: "stale"})
+    assert wire.match(body, is_rich=True).origins == {0: "stale"}
+    newer_report = wire.match(body.replace(b"stale", b"other"), is_rich=True)
+    assert (newer_report.votes, newer_report.origins) == (bytes([UP]), {})
 
 
 @pytest.mark.parametrize("cause", get_args(Cause))

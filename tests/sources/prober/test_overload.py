@@ -24,7 +24,7 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.sources.prober import endpoints
 
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 COUNT = 60
 HANDSHAKE_S = 0.05
 
@@ -38,28 +38,30 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
     """
     mock_clock.autojump_threshold = 0.2  # sockets take their time
 
-    class Slow(ssl.SSLObject):
+    class SlowSSLObject(ssl.SSLObject):
         def do_handshake(self) -> None:
             super().do_handshake()
             if not self.server_side:
                 mock_clock.jump(HANDSHAKE_S)
 
-    monkeypatch.setattr(ssl.SSLContext, "sslobject_class", Slow)
+    monkeypatch.setattr(ssl.SSLContext, "sslobject_class", SlowSSLObject)
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    context = endpoints.shown(authority.issue_cert("www.example.org"))
+    context = endpoints.tls_context(authority.issue_cert("www.example.org"))
     prober = Prober("fra-1", trust=TrustStore(TlsFiles(ca=tmp_path / "ca.pem")))
-    everybody_lives = trio.Event()
+    all_healthy = trio.Event()
 
     async def deliver(report: Report) -> None:
         await trio.lowlevel.checkpoint()
         assert DOWN not in report.votes
         if report.votes == bytes([UP]) * COUNT:
-            everybody_lives.set()
+            all_healthy.set()
 
     async with contextlib.AsyncExitStack() as stack:
-        serving = [endpoints.serving(endpoints.answering(OK), context) for _ in range(servers)]
-        ports = [await stack.enter_async_context(one) for one in serving]
+        listeners = [
+            endpoints.serving(endpoints.responder(OK_RESPONSE), context) for _ in range(servers)
+        ]
+        ports = [await stack.enter_async_context(listener) for listener in listeners]
         monitors = [
             Monitor("https", "127.0.0.1", port, f"/{n}", host_header="www.example.org", hold=hold)
             for n, port in zip(range(COUNT), itertools.cycle(ports), strict=False)
@@ -67,6 +69,6 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(prober.run, deliver, Watchable(MonitorList(tuple(monitors))))
             with trio.fail_after(4 * COUNT * HANDSHAKE_S):
-                await everybody_lives.wait()
+                await all_healthy.wait()
             nursery.cancel_scope.cancel()
     assert prober.counts.failed == 0

@@ -15,12 +15,12 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
-from dnslb.sources.prober.request_pacer import GAP_S, PACED_S, RequestPacer
+from dnslb.sources.prober.request_pacer import PACING_DURATION_S, REQUEST_GAP_S, RequestPacer
 from tests.doubles.nginx import free_ports, nginx
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
-LIMITED = Reason("status", status=503)
+RATE_LIMITED = Reason("status", status=503)
 CONFIG = """
 limit_req_zone $binary_remote_addr zone=one:1m rate=10r/s;
 server {{
@@ -31,37 +31,37 @@ server {{
 """
 
 
-def paced() -> RequestPacer:
+def active_pacer() -> RequestPacer:
     pacer = RequestPacer()
-    pacer.note_failure(MONITOR, LIMITED, 0.0)
+    pacer.note_failure(MONITOR, RATE_LIMITED, 0.0)
     return pacer
 
 
 def test_only_a_server_that_may_have_a_limit_is_paced() -> None:
-    pacer, other = paced(), Monitor("http", "192.0.2.2", 80)
-    pacer.note_failure(other, Reason("status", status=502), 0.0)
-    assert [pacer.take_turn(other, 0.0) for _ in range(2)] == [0, 0]
-    assert [pacer.take_turn(MONITOR, 5.0) for _ in range(2)] == [0, GAP_S]
+    pacer, other_monitor = active_pacer(), Monitor("http", "192.0.2.2", 80)
+    pacer.note_failure(other_monitor, Reason("status", status=502), 0.0)
+    assert [pacer.reserve_slot(other_monitor, 0.0) for _ in range(2)] == [0, 0]
+    assert [pacer.reserve_slot(MONITOR, 5.0) for _ in range(2)] == [0, REQUEST_GAP_S]
 
 
 def test_no_request_waits_longer_than_a_second() -> None:
-    pacer = paced()
-    assert [pacer.take_turn(MONITOR, 0.0) for _ in range(6)] == [0.25, 0.5, 0.75, 1.0, 0, 0]
+    pacer = active_pacer()
+    assert [pacer.reserve_slot(MONITOR, 0.0) for _ in range(6)] == [0.25, 0.5, 0.75, 1.0, 0, 0]
 
 
 def test_refused_connection_is_confirmed_without_a_wait() -> None:
-    pacer = paced()
+    pacer = active_pacer()
     pacer.note_failure(MONITOR, Reason("refused"), 0.01)
-    assert pacer.take_turn(MONITOR, 0.06) == 0
+    assert pacer.reserve_slot(MONITOR, 0.06) == 0
 
 
 @pytest.mark.parametrize(("requests", "is_paced"), [(1, False), (2, True)])
 def test_pacing_lasts_while_it_is_needed(requests: int, is_paced: bool) -> None:
-    pacer = paced()
+    pacer = active_pacer()
     for _ in range(requests):
-        pacer.take_turn(MONITOR, PACED_S - 1)
-    assert pacer.is_paced(MONITOR, PACED_S + 1) == is_paced
-    pacer.forget_expired(PACED_S + 1)
+        pacer.reserve_slot(MONITOR, PACING_DURATION_S - 1)
+    assert pacer.is_paced(MONITOR, PACING_DURATION_S + 1) == is_paced
+    pacer.forget_expired(PACING_DURATION_S + 1)
     assert bool(pacer.servers) == is_paced
 
 
@@ -74,9 +74,9 @@ async def test_redirect_passes_nginx_limit_without_a_burst(tmp_path: Path) -> No
         if prober.counts.passed:
             scope.cancel()
 
-    with nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(PATIENCE_S):
+    with nginx(tmp_path, CONFIG.format(port=port)), trio.fail_after(WAIT_TIMEOUT_S):
         lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
-        assert (await check_endpoints_once([lb])).failed == ()
+        assert (await check_endpoints_once([lb])).failures == ()
         with trio.CancelScope() as scope:
             await prober.run(deliver, Watchable(MonitorList((monitor,))))
     assert scope.cancelled_caught

@@ -7,7 +7,12 @@ import errno
 import pytest
 
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
-from dnslb.sources.prober.result import failed_at_once, failed_later, not_checked, timed_out
+from dnslb.sources.prober.result import (
+    delayed_error_result,
+    immediate_error_result,
+    not_checked,
+    timed_out,
+)
 from tests.reasons import outcome
 
 
@@ -20,7 +25,11 @@ from tests.reasons import outcome
     ],
 )
 def test_endpoint_error_means_down_whether_immediate_or_later(code: int, message: str) -> None:
-    assert outcome(failed_at_once(code)) == outcome(failed_later(code)) == (False, message)
+    assert (
+        outcome(immediate_error_result(code))
+        == outcome(delayed_error_result(code))
+        == (False, message)
+    )
 
 
 @pytest.mark.parametrize(
@@ -35,7 +44,7 @@ def test_endpoint_error_means_down_whether_immediate_or_later(code: int, message
     ],
 )
 def test_local_resource_shortage_yields_unknown(code: int) -> None:
-    for result in (failed_at_once(code), failed_later(code)):
+    for result in (immediate_error_result(code), delayed_error_result(code)):
         assert result.healthy is None
         assert result.message.startswith("not checked: this ")
 
@@ -50,19 +59,19 @@ def test_local_resource_shortage_yields_unknown(code: int) -> None:
     ],
 )
 def test_no_route_is_down_if_remote_and_unknown_if_local(code: int, message: str) -> None:
-    assert outcome(failed_later(code)) == (False, message)
-    assert failed_at_once(code).healthy is None
+    assert outcome(delayed_error_result(code)) == (False, message)
+    assert immediate_error_result(code).healthy is None
 
 
 @pytest.mark.parametrize(
     "code", [errno.EAFNOSUPPORT, errno.EPERM, errno.EINVAL, errno.EAGAIN, errno.EADDRINUSE, 9999]
 )
 def test_error_before_sending_yields_unknown(code: int) -> None:
-    assert failed_at_once(code).healthy is None
+    assert immediate_error_result(code).healthy is None
 
 
 def test_unrecognized_error_after_sending_means_down() -> None:
-    assert outcome(failed_later(errno.EPROTO)) == (False, "protocol error")
+    assert outcome(delayed_error_result(errno.EPROTO)) == (False, "protocol error")
 
 
 def test_messages_are_stable_and_limited_in_length() -> None:

@@ -10,40 +10,40 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
 from dnslb.sources.prober.scheduling.schedule import Schedule
 from tests.sources.prober.prober_harness import REFUSED, ProberHarness, tcp
-from tests.sources.prober.schedule_sim import ScheduleSim, good, monitor_list
+from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_list
 
 
 def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
-    slow, refusing, hanging = tcp(1), tcp(2), tcp(3)
-    answers: dict[Monitor, tuple[CheckResult, float] | None] = {
-        slow: (SUCCESS, 0.3),
-        refusing: (REFUSED, 0.02),
-        hanging: None,
+    slow_monitor, refused_monitor, hung_monitor = tcp(1), tcp(2), tcp(3)
+    results: dict[Monitor, tuple[CheckResult, float] | None] = {
+        slow_monitor: (SUCCESS, 0.3),
+        refused_monitor: (REFUSED, 0.02),
+        hung_monitor: None,
     }
-    sim = ScheduleSim(monitor_list(*answers), lambda monitor, at: answers[monitor])
+    sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])
     probes = sim.schedule.probes
-    assert [probes[monitor].round_trip_s for monitor in answers] == [None] * 3
+    assert [probes[monitor].round_trip_s for monitor in results] == [None] * 3
     sim.run_until(5.0)
-    assert probes[slow].round_trip_s == pytest.approx(0.3)
-    assert probes[refusing].round_trip_s == pytest.approx(0.02)
-    assert probes[hanging].round_trip_s is None
-    answers[slow] = (SUCCESS, 0.1)
-    answers[refusing] = None
+    assert probes[slow_monitor].round_trip_s == pytest.approx(0.3)
+    assert probes[refused_monitor].round_trip_s == pytest.approx(0.02)
+    assert probes[hung_monitor].round_trip_s is None
+    results[slow_monitor] = (SUCCESS, 0.1)
+    results[refused_monitor] = None
     sim.run_until(10.0)
-    assert probes[slow].round_trip_s == pytest.approx(0.1)
-    assert probes[refusing].round_trip_s is None
+    assert probes[slow_monitor].round_trip_s == pytest.approx(0.1)
+    assert probes[refused_monitor].round_trip_s is None
 
 
 def test_instant_result_or_local_error_has_no_round_trip() -> None:
-    answers = {tcp(1): (SUCCESS, 0.0), tcp(2): (not_checked("no memory"), 0.01)}
-    sim = ScheduleSim(monitor_list(*answers), lambda monitor, at: answers[monitor])
+    results = {tcp(1): (SUCCESS, 0.0), tcp(2): (not_checked("no memory"), 0.01)}
+    sim = ScheduleSim(monitor_list(*results), lambda monitor, at: results[monitor])
     sim.run_until(3.0)
     assert sim.schedule.report.is_complete
-    assert [sim.schedule.probes[monitor].round_trip_s for monitor in answers] == [None, None]
+    assert [sim.schedule.probes[monitor].round_trip_s for monitor in results] == [None, None]
 
 
 def test_round_trip_survives_stall_and_expires_with_vote() -> None:
-    schedule: Schedule = (sim := ScheduleSim(monitor_list(tcp(1)), good)).schedule
+    schedule: Schedule = (sim := ScheduleSim(monitor_list(tcp(1)), always_up)).schedule
     sim.run_until(3.0)
     schedule.discard_in_flight(sim.now)
     assert schedule.probes[tcp(1)].round_trip_s == pytest.approx(0.01)
@@ -52,15 +52,15 @@ def test_round_trip_survives_stall_and_expires_with_vote() -> None:
 
 
 async def test_changed_round_trip_triggers_no_report(autojump_clock: MockClock) -> None:
-    probing = ProberHarness(tcp(1))
-    probing.takes_s = 0.01
-    async with probing.probed(keep_alive_s=1000, age_s_max=3000) as prober:
+    harness = ProberHarness(tcp(1))
+    harness.duration_s = 0.01
+    async with harness.run_prober(keep_alive_s=1000, age_s_max=3000) as prober:
         await trio.sleep(5.5)
         assert prober.round_trip_s(tcp(1)) == pytest.approx(0.01)
         assert prober.round_trip_s(tcp(4)) is None
-        probing.reports.clear()
-        probing.takes_s = 0.05
+        harness.reports.clear()
+        harness.duration_s = 0.05
         await trio.sleep(5)
         assert prober.round_trip_s(tcp(1)) == pytest.approx(0.05)
         assert prober.round_trip_s(tcp(2)) is None
-    assert probing.reports == []
+    assert harness.reports == []

@@ -15,11 +15,16 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import AGAIN, SUCCESS, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import RETRY_RESULT, SUCCESS, CheckResult, failed, not_checked
 from dnslb.sources.prober.scheduling.cadence import GRID_S
 from dnslb.sources.prober.scheduling.counts import LatenessDetector, ProberCounts
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
-from dnslb.sources.prober.scheduling.probe import EARLY_S, RELOAD_S_MAX, RELOAD_TIMEOUTS, Check
+from dnslb.sources.prober.scheduling.probe import (
+    EARLY_MARGIN_S,
+    RELOAD_S_MAX,
+    RELOAD_TIMEOUTS,
+    Check,
+)
 from dnslb.sources.prober.scheduling.schedule import (
     BATCH_MAX,
     RECHECK_BURST,
@@ -28,13 +33,13 @@ from dnslb.sources.prober.scheduling.schedule import (
     Schedule,
 )
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NO_RESPONSE_YET, NOT_CHECKED_YET
-from tests.reasons import texts
+from tests.reasons import reason_texts
 from tests.sources.prober.schedule_sim import (
-    Answer,
-    Answered,
-    FakeFlight,
+    FakeRunningCheck,
+    Responder,
     ScheduleSim,
-    good,
+    TimedResult,
+    always_up,
     monitor_list,
 )
 
@@ -43,45 +48,45 @@ PHASES = (0.001, 0.3, 0.6, 0.999)
 """The points within an interval at which an event happens."""
 
 
-def tcp(number: int, **options: float) -> Monitor:
-    host = f"192.0.2.{number}" if number < 256 else f"198.51.{number // 256}.{number % 256}"
+def tcp(index: int, **options: float) -> Monitor:
+    host = f"192.0.2.{index}" if index < 256 else f"198.51.{index // 256}.{index % 256}"
     return Monitor("tcp", host, 80, **options)  # type: ignore[arg-type]
 
 
-def silent(monitor: Monitor, at: float) -> None:
+def no_response(monitor: Monitor, now: float) -> None:
     return None
 
 
 def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
     monitors = [tcp(n) for n in range(1, 101)]
-    sim = ScheduleSim(monitor_list(*monitors), good)
+    sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.5)
     for starts in sim.starts.values():
         assert len(starts) in (20, 21)
-        for number, at in enumerate(starts):
-            assert at == pytest.approx(starts[0] + number, abs=EARLY_S)
-    every = sorted(at for starts in sim.starts.values() for at in starts)
-    assert max(b - a for a, b in itertools.pairwise(every)) < GRID_S + EARLY_S
-    assert max(Counter(round(at / GRID_S) for at in every).values()) < 2 * 100 * GRID_S
+        for i, start in enumerate(starts):
+            assert start == pytest.approx(starts[0] + i, abs=EARLY_MARGIN_S)
+    all_starts = sorted(start for starts in sim.starts.values() for start in starts)
+    assert max(b - a for a, b in itertools.pairwise(all_starts)) < GRID_S + EARLY_MARGIN_S
+    assert max(Counter(round(start / GRID_S) for start in all_starts).values()) < 2 * 100 * GRID_S
     assert sim.schedule.counts.skipped == 0
 
 
-def moments_of(sim: ScheduleSim, after: float) -> Counter[float]:
+def start_histogram(sim: ScheduleSim, since_s: float) -> Counter[float]:
     """Return how many checks start at each instant of the next second."""
-    sim.run_until(after + 1.0)
-    every = (at for starts in sim.starts.values() for at in starts)
-    return Counter(round(at, 2) for at in every if after <= at < after + 1.0)
+    sim.run_until(since_s + 1.0)
+    all_starts = (start for starts in sim.starts.values() for start in starts)
+    return Counter(round(start, 2) for start in all_starts if since_s <= start < since_s + 1.0)
 
 
 @pytest.mark.parametrize("share", [None, 0.0, 1 / 2, 1 / 3, 2 / 3, 3 / 5])
 def test_few_endpoints_wake_the_event_loop_twice_a_second(share: float | None) -> None:
     monitors = [tcp(n) for n in range(1, 67)]
-    sim = ScheduleSim(monitor_list(*monitors), good, at=0.03)
+    sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03)
     if share is not None:
         sim.schedule.stagger(share, 0.0, sim.now)
-    moments = moments_of(sim, 10.015)
-    assert len(moments) == 2
-    assert max(moments.values()) < 36
+    wakeups = start_histogram(sim, 10.015)
+    assert len(wakeups) == 2
+    assert max(wakeups.values()) < 36
 
 
 @pytest.mark.parametrize(
@@ -93,15 +98,17 @@ def test_few_endpoints_wake_the_event_loop_twice_a_second(share: float | None) -
     ids=["two for each server", "https"],
 )
 def test_few_other_checks_start_four_times_a_second(monitors: list[Monitor]) -> None:
-    moments = moments_of(ScheduleSim(monitor_list(*monitors), good, at=0.03), 10.015)
-    assert len(moments) == 4
-    assert max(moments.values()) <= 8
+    wakeups = start_histogram(
+        ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03), 10.015
+    )
+    assert len(wakeups) == 4
+    assert max(wakeups.values()) <= 8
 
 
 def test_few_checks_of_one_server_stay_spread() -> None:
     monitors = [Monitor("http", "192.0.2.1", 80, f"/{n}") for n in range(66)]
-    moments = moments_of(ScheduleSim(monitor_list(*monitors), good), 10.05)
-    assert max(moments.values()) <= 8
+    wakeups = start_histogram(ScheduleSim(monitor_list(*monitors), always_up), 10.05)
+    assert max(wakeups.values()) <= 8
 
 
 @pytest.mark.parametrize("interval_s", [1.0, 5.0])
@@ -109,109 +116,109 @@ def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None
     """Their own clocks have nothing in common, and one of them began alone."""
     monitors = [tcp(n, interval_s=interval_s) for n in range(1, 21)]
     starts: dict[Monitor, list[float]] = {monitor: [] for monitor in monitors}
-    moments: list[set[int]] = []
-    for number, ahead_s in enumerate((1_767_225_600.3, 1_767_225_000.71, 1_767_000_000.0)):
-        sim = ScheduleSim(monitor_list(*monitors), good, at=1_767_225_700.0 - ahead_s)
+    grid_slots: list[set[int]] = []
+    for index, ahead_s in enumerate((1_767_225_600.3, 1_767_225_000.71, 1_767_000_000.0)):
+        sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=1_767_225_700.0 - ahead_s)
         sim.run_until(sim.now + 1.4 * interval_s)
-        sim.schedule.stagger(number / 3, ahead_s, sim.now)
+        sim.schedule.stagger(index / 3, ahead_s, sim.now)
         sim.run_until(sim.now + 3 * interval_s)
-        for monitor, at in sim.starts.items():
-            assert max(b - a for a, b in itertools.pairwise(at)) <= interval_s + EARLY_S
-            starts[monitor].append((at[-1] + ahead_s) % interval_s)
-        last = [at[-1] + ahead_s for at in sim.starts.values()]
-        moments.append({round(at % GRID_S / GRID_S * 3) % 3 for at in last})
-    assert moments == [{0}, {1}, {2}]  # never two agents at once
-    for at in starts.values():
-        a, b, c = sorted(at)
+        for monitor, times in sim.starts.items():
+            assert max(b - a for a, b in itertools.pairwise(times)) <= interval_s + EARLY_MARGIN_S
+            starts[monitor].append((times[-1] + ahead_s) % interval_s)
+        last_starts = [times[-1] + ahead_s for times in sim.starts.values()]
+        grid_slots.append({round(start % GRID_S / GRID_S * 3) % 3 for start in last_starts})
+    assert grid_slots == [{0}, {1}, {2}]  # never two agents at once
+    for times in starts.values():
+        a, b, c = sorted(times)
         gaps = b - a, c - b, interval_s + a - c
         assert max(gaps) - min(gaps) < 2.5 * GRID_S
 
 
 def test_a_hanging_endpoint_delays_no_other() -> None:
     monitors = [tcp(n, timeout_s=5.0) for n in range(1, 21)]
-    hanging = monitors[3]
+    hung_monitor = monitors[3]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: None if m is hanging else (SUCCESS, 0.01)
+        monitor_list(*monitors), lambda m, at: None if m is hung_monitor else (SUCCESS, 0.01)
     )
     sim.run_until(30.0)
     for monitor in monitors:
         gaps = [b - a for a, b in itertools.pairwise(sim.starts[monitor])]
-        expected = 5.0 if monitor is hanging else 1.0
-        assert all(gap == pytest.approx(expected, abs=2 * EARLY_S) for gap in gaps)
+        expected = 5.0 if monitor is hung_monitor else 1.0
+        assert all(gap == pytest.approx(expected, abs=2 * EARLY_MARGIN_S) for gap in gaps)
 
 
 def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), silent)
+    sim = ScheduleSim(monitor_list(tcp(1)), no_response)
     sim.run_until(10.5)
     assert len(sim.starts[tcp(1)]) == 11
     assert sim.schedule.counts.skipped == 0
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 1.0, 5.0, 30.0])
-@pytest.mark.parametrize("died_after", PHASES)
-def test_a_refusing_endpoint_is_down_in_time(interval_s: float, died_after: float) -> None:
-    died_at = 60.0 + died_after * interval_s
+@pytest.mark.parametrize("phase", PHASES)
+def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) -> None:
+    failed_at = 60.0 + phase * interval_s
     monitor = tcp(1, interval_s=interval_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (SUCCESS if at < died_at else REFUSED, 0.001)
+        monitor_list(monitor), lambda m, at: (SUCCESS if at < failed_at else REFUSED, 0.001)
     )
     sim.run_until(200.0)
-    assert sim.news[-1][1] == bytes([DOWN])
-    assert sim.news[-1][0] - died_at <= 1.1 * interval_s + 0.2
+    assert sim.reports[-1][1] == bytes([DOWN])
+    assert sim.reports[-1][0] - failed_at <= 1.1 * interval_s + 0.2
 
 
 @pytest.mark.parametrize("timeout_s", [0.2, 1.0, 3.0])
-@pytest.mark.parametrize("died_after", PHASES)
-def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, died_after: float) -> None:
-    died_at = 60.0 + died_after
+@pytest.mark.parametrize("phase", PHASES)
+def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -> None:
+    failed_at = 60.0 + phase
     monitor = tcp(1, timeout_s=timeout_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, at: (SUCCESS, 0.001) if at < died_at else None
+        monitor_list(monitor), lambda m, at: (SUCCESS, 0.001) if at < failed_at else None
     )
     sim.run_until(100.0)
-    assert sim.news[-1][1] == bytes([DOWN])
-    assert sim.news[-1][0] - died_at <= 1.1 * 1.0 + 0.2 + 2 * timeout_s
+    assert sim.reports[-1][1] == bytes([DOWN])
+    assert sim.reports[-1][0] - failed_at <= 1.1 * 1.0 + 0.2 + 2 * timeout_s
 
 
 @pytest.mark.parametrize("reset_first", [False, True])
-@pytest.mark.parametrize("began_after", PHASES)
+@pytest.mark.parametrize("phase", PHASES)
 def test_server_that_pauses_for_application_reload_stays_up(
-    began_after: float, reset_first: bool
+    phase: float, reset_first: bool
 ) -> None:
     """Its clients wait for 2.5 s, and none fails. The first of them may lose its connection."""
-    began_at, ends_at = 60.0 + began_after, 62.5 + began_after
+    began_at, ends_at = 60.0 + phase, 62.5 + phase
 
-    def answer(monitor: Monitor, at: float) -> tuple[CheckResult, float]:
-        if at < began_at or at >= ends_at:
+    def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
+        if now < began_at or now >= ends_at:
             return SUCCESS, 0.001
         if reset_first and len(sim.starts[monitor]) == count + 1:
             return REFUSED, 0.001
-        return SUCCESS, ends_at - at
+        return SUCCESS, ends_at - now
 
-    sim = ScheduleSim(monitor_list(tcp(1)), answer, connects=True)
+    sim = ScheduleSim(monitor_list(tcp(1)), respond, connects=True)
     sim.run_until(began_at)
     count = len(sim.starts[tcp(1)])
     sim.run_until(100.0)
-    assert {votes for _, votes, _ in sim.news[1:]} == {bytes([UP])}
+    assert {votes for _, votes, _ in sim.reports[1:]} == {bytes([UP])}
     assert sim.schedule.counts.failed == reset_first
 
 
 @pytest.mark.parametrize("timeout_s", [0.2, 1.0, 3.0])
-@pytest.mark.parametrize("died_after", PHASES)
+@pytest.mark.parametrize("phase", PHASES)
 def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
-    timeout_s: float, died_after: float
+    timeout_s: float, phase: float
 ) -> None:
-    died_at = 60.0 + died_after
+    failed_at = 60.0 + phase
     monitor = tcp(1, timeout_s=timeout_s)
     sim = ScheduleSim(
         monitor_list(monitor),
-        lambda m, at: (SUCCESS, 0.001) if at < died_at else None,
+        lambda m, at: (SUCCESS, 0.001) if at < failed_at else None,
         connects=True,
     )
     sim.run_until(100.0)
-    assert sim.news[-1][1] == bytes([DOWN])
+    assert sim.reports[-1][1] == bytes([DOWN])
     waits_s = max(timeout_s, min(RELOAD_TIMEOUTS * timeout_s, RELOAD_S_MAX))
-    assert sim.news[-1][0] - died_at <= 1.1 * 1.0 + 0.2 + waits_s
+    assert sim.reports[-1][0] - failed_at <= 1.1 * 1.0 + 0.2 + waits_s
 
 
 def test_server_that_always_responds_too_late_is_down() -> None:
@@ -222,36 +229,36 @@ def test_server_that_always_responds_too_late_is_down() -> None:
     )
     sim.run_until(64.0)
     assert sim.schedule.report.votes == bytes([DOWN])
-    assert texts(sim.schedule.report.reasons) == {0: "timed out after 1 s"}
+    assert reason_texts(sim.schedule.report.reasons) == {0: "timed out after 1 s"}
 
 
-@pytest.mark.parametrize(("is_dead", "vote"), [(True, DOWN), (False, UP)])
+@pytest.mark.parametrize(("is_down", "vote"), [(True, DOWN), (False, UP)])
 def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
-    is_dead: bool, vote: int
+    is_down: bool, vote: int
 ) -> None:
-    def answer(monitor: Monitor, at: float) -> tuple[CheckResult, float]:
-        if at < 60.0:
+    def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
+        if now < 60.0:
             return SUCCESS, 0.001
         if len(sim.starts[monitor]) == count + 1:
-            return AGAIN, 0.001
-        return (REFUSED if is_dead else SUCCESS), 0.001
+            return RETRY_RESULT, 0.001
+        return (REFUSED if is_down else SUCCESS), 0.001
 
     monitor = tcp(1, interval_s=30.0)
-    sim = ScheduleSim(monitor_list(monitor), answer)
+    sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(59.9)
     count = len(sim.starts[monitor])
     sim.run_until(60.25)
-    first, second, *others = sim.starts[monitor][count:]
-    assert second - first < 0.1
-    assert len(others) == is_dead
+    first_at, second_at, *later_starts = sim.starts[monitor][count:]
+    assert second_at - first_at < 0.1
+    assert len(later_starts) == is_down
     assert sim.schedule.report.votes == bytes([vote])
-    assert sim.schedule.counts.failed == 2 * is_dead
+    assert sim.schedule.counts.failed == 2 * is_down
 
 
 def test_report_is_due_on_vote_change_and_round_completion() -> None:
     sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), lambda m, at: (SUCCESS, 0.25))
     sim.run_until(10.0)
-    assert [(votes, complete) for _, votes, complete in sim.news] == [
+    assert [(votes, complete) for _, votes, complete in sim.reports] == [
         (bytes([UNKNOWN, UNKNOWN]), False),
         (bytes([UP, UNKNOWN]), False),
         (bytes([UP, UP]), True),
@@ -261,21 +268,21 @@ def test_report_is_due_on_vote_change_and_round_completion() -> None:
 def test_a_round_ends_with_the_last_check_even_if_no_vote_changes() -> None:
     sim = ScheduleSim(monitor_list(tcp(1, fall=9)), lambda m, at: (REFUSED, 0.0))
     sim.run_until(0.05)
-    assert sim.news[-1] == (0.0, bytes([UNKNOWN]), True)
+    assert sim.reports[-1] == (0.0, bytes([UNKNOWN]), True)
 
 
 def test_local_error_counts_as_checked_and_votes_unknown() -> None:
     sim = ScheduleSim(monitor_list(tcp(1)), lambda m, at: (not_checked("no port left"), 0.0))
     sim.run_until(3.5)
-    assert sim.news[-1][1:] == (bytes([UNKNOWN]), True)
-    assert texts(sim.schedule.report.reasons) == {0: "not checked: no port left"}
+    assert sim.reports[-1][1:] == (bytes([UNKNOWN]), True)
+    assert reason_texts(sim.schedule.report.reasons) == {0: "not checked: no port left"}
     assert len(sim.starts[tcp(1)]) == 4
     assert sim.schedule.counts.inconclusive == 4
 
 
 def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     monitors = [tcp(n, interval_s=3600.0) for n in range(1, 11)]
-    sim = ScheduleSim(monitor_list(*monitors), good)
+    sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(1.1)
     assert sim.is_complete()
     sim.run_until(3601.0)
@@ -284,7 +291,7 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
 
 def test_first_round_of_many_monitors_is_rate_limited() -> None:
     monitors = [tcp(n, interval_s=600.0) for n in range(1, 3001)]
-    sim = ScheduleSim(monitor_list(*monitors), good)
+    sim = ScheduleSim(monitor_list(*monitors), always_up)
     for second in range(1, 5):
         sim.run_until(second)
         assert sim.schedule.counts.started <= second * ROUND_RATE * 1.1
@@ -294,7 +301,7 @@ def test_first_round_of_many_monitors_is_rate_limited() -> None:
 def test_first_round_is_rate_limited_per_server() -> None:
     names = [f"n{n}.example.org" for n in range(500)]
     pages = [Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names]
-    sim = ScheduleSim(monitor_list(*pages), good)
+    sim = ScheduleSim(monitor_list(*pages), always_up)
     for second in range(1, 51):
         sim.run_until(second)
         assert sim.schedule.counts.started <= second * 11
@@ -304,7 +311,7 @@ def test_first_round_is_rate_limited_per_server() -> None:
 def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> None:
     names = [f"n{n}.example.org" for n in range(105)]
     pages = [Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names]
-    sim = ScheduleSim(monitor_list(*pages[:100]), good)
+    sim = ScheduleSim(monitor_list(*pages[:100]), always_up)
     sim.run_until(20.0)
     sim.schedule.set_monitors(monitor_list(*pages), sim.now)
     assert not sim.is_complete()
@@ -314,75 +321,77 @@ def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> Non
 
 def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
     monitors = [tcp(n, timeout_s=2.0) for n in range(1, 11)]
-    sim = ScheduleSim(monitor_list(*monitors), silent, concurrency=3)
+    sim = ScheduleSim(monitor_list(*monitors), no_response, concurrency=3)
     sim.run_until(60.0)
     counts = sim.schedule.counts
     assert counts.in_flight_peak == 3
     assert counts.waited > 0
-    starts = [len(starts) for starts in sim.starts.values()]
-    assert max(starts) - min(starts) <= 2
-    assert sum(starts) == pytest.approx(3 * 30, abs=3)
+    start_counts = [len(starts) for starts in sim.starts.values()]
+    assert max(start_counts) - min(start_counts) <= 2
+    assert sum(start_counts) == pytest.approx(3 * 30, abs=3)
     assert sim.schedule.report.votes == bytes([DOWN]) * 10
 
 
 def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
     kinds = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 11)], [*map(tcp, range(1, 11))]
-    sim = ScheduleSim(monitor_list(*kinds[0], *kinds[1]), silent, concurrency=3)
+    sim = ScheduleSim(monitor_list(*kinds[0], *kinds[1]), no_response, concurrency=3)
     sim.run_until(60.0)
     for kind in kinds:
-        starts = [len(sim.starts[monitor]) for monitor in kind]
-        assert min(starts) >= 3
-        assert max(starts) - min(starts) <= 3
+        start_counts = [len(sim.starts[monitor]) for monitor in kind]
+        assert min(start_counts) >= 3
+        assert max(start_counts) - min(start_counts) <= 3
 
 
 def test_no_https_check_begins_while_responses_wait_to_be_verified() -> None:
-    secure = Monitor("https", "192.0.2.1", 443)
-    sim = ScheduleSim(monitor_list(secure, tcp(2)), good)
+    https_monitor = Monitor("https", "192.0.2.1", 443)
+    sim = ScheduleSim(monitor_list(https_monitor, tcp(2)), always_up)
     sim.schedule.concurrency.backlog = HANDSHAKES_MAX
     for tenth in range(1, 30):
         sim.now = tenth / 10
         sim.step()
-    assert secure not in sim.starts
+    assert https_monitor not in sim.starts
     assert len(sim.starts[tcp(2)]) >= 2
     sim.schedule.concurrency.backlog = 0
     sim.step()
-    assert len(sim.starts[secure]) == 1
+    assert len(sim.starts[https_monitor]) == 1
 
 
 def test_a_failed_https_check_is_repeated_before_others() -> None:
     """If there is no time for all checks, a failed endpoint does not wait for a whole round."""
     monitors = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 101)]
-    dead = monitors[50]
+    down_monitor = monitors[50]
     sim = ScheduleSim(
-        monitor_list(*monitors), lambda m, at: (REFUSED if m is dead else SUCCESS, 0.01)
+        monitor_list(*monitors), lambda m, at: (REFUSED if m is down_monitor else SUCCESS, 0.01)
     )
     sim.run_until(0.5)
     sim.schedule.concurrency.backlog = HANDSHAKES_MAX - 1
     while DOWN not in sim.schedule.report.votes:
         sim.now = max(sim.now + 0.01, 2.0)
         sim.step()
-    first, second = sim.starts[dead][:2]
-    between = [m for m in monitors if any(first < at < second for at in sim.starts.get(m, []))]
-    assert len(between) < 20
+    first_at, second_at = sim.starts[down_monitor][:2]
+    checks_between = [
+        m for m in monitors if any(first_at < start < second_at for start in sim.starts.get(m, []))
+    ]
+    assert len(checks_between) < 20
 
 
 def test_starts_come_in_bounded_batches() -> None:
     monitors = [tcp(n) for n in range(1, 501)]
-    sim = ScheduleSim(monitor_list(*monitors), silent)
+    sim = ScheduleSim(monitor_list(*monitors), no_response)
     sim.now = 5.0
     sizes = []
     while sim.schedule.next_at() <= sim.now:
-        _, starting = sim.schedule.process_due(sim.now)
-        for check in starting:
-            check.handle = FakeFlight()
-        sizes.append(len(starting))
+        _, due_checks = sim.schedule.process_due(sim.now)
+        for check in due_checks:
+            check.handle = FakeRunningCheck()
+        sizes.append(len(due_checks))
     assert max(sizes) == BATCH_MAX
     assert sum(sizes) == 500
     assert sim.schedule.counts.missed >= 500 * 4
 
 
 def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, interval_s=0.5, timeout_s=2.0)), silent)
+    sim = ScheduleSim(monitor_list(tcp(1, interval_s=0.5, timeout_s=2.0)), no_response)
     sim.run_until(60.0)
     assert sim.schedule.counts.skipped > 0
     assert sim.schedule.counts.missed == 0
@@ -390,7 +399,7 @@ def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
 
 def test_missed_checks_are_reported_only_if_sustained() -> None:
     lateness = LatenessDetector()
-    told = [
+    warnings = [
         lateness.evaluate(ProberCounts(started=started, missed=missed))
         for started, missed in [
             (0, 0),
@@ -401,14 +410,14 @@ def test_missed_checks_are_reported_only_if_sustained() -> None:
             (1500, 610),
         ]
     ]
-    assert [sentence is None for sentence in told] == [True, True, True, True, False, True]
-    assert "57%" in str(told[4])
+    assert [sentence is None for sentence in warnings] == [True, True, True, True, False, True]
+    assert "57%" in str(warnings[4])
 
 
 def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), good)
+    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), always_up)
     sim.run_until(5.2)
-    first = sim.starts[tcp(2)][0]
+    first_at = sim.starts[tcp(2)][0]
     assert not sim.schedule.set_monitors(monitor_list(tcp(3), tcp(2)), sim.now)
     assert sim.schedule.report.votes == bytes([UNKNOWN, UP])
     assert sim.schedule.report.reasons == {0: NOT_CHECKED_YET}
@@ -417,23 +426,23 @@ def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     sim.run_until(10.0)
     assert sim.schedule.report.votes == bytes([UP, UP])
     assert sim.is_complete()
-    assert sim.starts[tcp(2)][9] == pytest.approx(first + 9, abs=EARLY_S)
+    assert sim.starts[tcp(2)][9] == pytest.approx(first_at + 9, abs=EARLY_MARGIN_S)
     assert max(sim.starts[tcp(1)]) < 5.2
 
 
 def test_running_check_of_removed_monitor_is_cancelled() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), silent)
+    sim = ScheduleSim(monitor_list(tcp(1), tcp(2)), no_response)
     sim.run_until(0.1)
     assert sim.schedule.concurrency.in_flight == 1
-    flights = sim.schedule.set_monitors(monitor_list(tcp(2)), sim.now)
-    assert len(flights) == 1
+    handles = sim.schedule.set_monitors(monitor_list(tcp(2)), sim.now)
+    assert len(handles) == 1
     assert sim.schedule.concurrency.in_flight == 0
     sim.run_until(9.0)
     assert len(sim.starts[tcp(1)]) == 1
 
 
 def test_queued_check_of_removed_monitor_never_starts() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, timeout_s=5.0), tcp(2)), silent, concurrency=1)
+    sim = ScheduleSim(monitor_list(tcp(1, timeout_s=5.0), tcp(2)), no_response, concurrency=1)
     sim.run_until(2.0)
     assert tcp(2) not in sim.starts
     sim.schedule.set_monitors(monitor_list(tcp(1, timeout_s=5.0)), sim.now)
@@ -442,15 +451,15 @@ def test_queued_check_of_removed_monitor_never_starts() -> None:
 
 
 def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
-    plain, prepared = Schedule(10), Schedule(10)
+    plain_schedule, prepared_schedule = Schedule(10), Schedule(10)
     monitors = monitor_list(*(tcp(n) for n in range(1, 50)))
-    prepared.prepare_probes(monitors.monitors[:30], 0.0)
-    for schedule in (plain, prepared):
+    prepared_schedule.prepare_probes(monitors.monitors[:30], 0.0)
+    for schedule in (plain_schedule, prepared_schedule):
         schedule.set_monitors(monitors, 0.0)
     starts = []
-    for schedule in (plain, prepared):
-        _, starting = schedule.process_due(0.1)
-        starts.append([check.probe.monitor for check in starting])
+    for schedule in (plain_schedule, prepared_schedule):
+        _, due_checks = schedule.process_due(0.1)
+        starts.append([check.probe.monitor for check in due_checks])
     assert starts[0] == starts[1] != []
 
 
@@ -463,8 +472,8 @@ def test_an_empty_list_is_complete_and_never_due() -> None:
 
 
 def test_protocol_none_is_always_up_and_never_checked() -> None:
-    nobody = [Monitor("none", f"192.0.2.{n}", 80) for n in range(1, 4)]
-    sim = ScheduleSim(monitor_list(*nobody, tcp(9)), good)
+    monitors = [Monitor("none", f"192.0.2.{n}", 80) for n in range(1, 4)]
+    sim = ScheduleSim(monitor_list(*monitors, tcp(9)), always_up)
     assert sim.schedule.report.votes == bytes([UP, UP, UP, UNKNOWN])
     sim.run_until(100.0)
     assert sim.starts.keys() == {tcp(9)}
@@ -475,8 +484,8 @@ def test_protocol_none_is_always_up_and_never_checked() -> None:
 
 
 def test_round_without_real_checks_is_complete_immediately() -> None:
-    sim = ScheduleSim(monitor_list(Monitor("none", "192.0.2.1", 80)), good)
-    assert sim.news == [(0.0, bytes([UP]), True)]
+    sim = ScheduleSim(monitor_list(Monitor("none", "192.0.2.1", 80)), always_up)
+    assert sim.reports == [(0.0, bytes([UP]), True)]
     sim.schedule.discard_in_flight(5.0)
     assert sim.schedule.next_at() == float("inf")
     assert sim.schedule.report.is_due
@@ -484,25 +493,25 @@ def test_round_without_real_checks_is_complete_immediately() -> None:
 
 
 def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
-    slow = tcp(2, interval_s=100.0)
+    slow_monitor = tcp(2, interval_s=100.0)
     hangs_until = 10.0
     sim = ScheduleSim(
-        monitor_list(tcp(1), slow),
+        monitor_list(tcp(1), slow_monitor),
         lambda m, at: None if m == tcp(1) and at < hangs_until else (SUCCESS, 0.01),
     )
     sim.run_until(9.5)
     assert sim.schedule.report.votes == bytes([DOWN, UP])
     assert sim.is_complete()
     sim.run_until(10.0)
-    (flight,) = sim.schedule.discard_in_flight(10.0)
-    flight.cancel()
+    (handle,) = sim.schedule.discard_in_flight(10.0)
+    handle.cancel()
     assert not sim.is_complete()
     assert sim.schedule.report.votes == bytes([DOWN, UP])  # what was known stays
     sim.step()
     assert sim.starts[tcp(1)][-1] == 10.0
     sim.run_until(11.1)
     assert sim.is_complete()
-    assert [at >= 10.0 for at in sim.starts[slow]] == [False, True]
+    assert [start >= 10.0 for start in sim.starts[slow_monitor]] == [False, True]
     assert sim.schedule.counts.discarded == 1
 
 
@@ -511,8 +520,8 @@ def test_local_processing_delay_does_not_count_toward_timeout() -> None:
     schedule = Schedule(10)
     schedule.set_monitors(monitor_list(tcp(1, timeout_s=0.5)), 0.0)
     _, (check,) = schedule.process_due(0.0)
-    check.handle = flight = FakeFlight()
-    flight.delayed_s = 0.5
+    check.handle = handle = FakeRunningCheck()
+    handle.delayed_s = 0.5
     schedule.process_due(0.9)
     assert schedule.counts.timed_out == 0
     schedule.process_due(1.1)
@@ -526,15 +535,15 @@ def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_lo
     while sim.starts.get(monitor, [0.0])[-1] <= 5:
         sim.run_until(sim.now + 0.01)
     hung_at = sim.now
-    sim.flights[-1].delayed_s = 0.002
+    sim.handles[-1].delayed_s = 0.002
     sim.run_until(hung_at + 12.0)
-    assert sim.news[-1][1] == bytes([DOWN])
+    assert sim.reports[-1][1] == bytes([DOWN])
 
 
 def test_second_stall_does_not_restart_round_again() -> None:
     """Rule 3.2 of `safety.md`."""
     monitors = [tcp(n, interval_s=100.0) for n in (1, 2, 3)]
-    sim = ScheduleSim(monitor_list(*monitors), good)
+    sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(10.0)
     assert sim.is_complete()
     for stalled_until in (10.0, 10.55):
@@ -546,7 +555,7 @@ def test_second_stall_does_not_restart_round_again() -> None:
 
 
 def test_check_discarded_by_stall_does_not_change_vote() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1, fall=1)), good)
+    sim = ScheduleSim(monitor_list(tcp(1, fall=1)), always_up)
     sim.run_until(4.5)
     sim.schedule.process_due(5.0)
     assert sim.schedule.concurrency.in_flight == 1
@@ -557,7 +566,7 @@ def test_check_discarded_by_stall_does_not_change_vote() -> None:
 
 def test_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
     """Rule 3.2: a packet that was lost during the stall is retransmitted after a second."""
-    sim = ScheduleSim(monitor_list(tcp(1, timeout_s=0.5)), silent)
+    sim = ScheduleSim(monitor_list(tcp(1, timeout_s=0.5)), no_response)
     sim.run_until(0.1)
     sim.schedule.record_stall(0.1, 0.1)
     sim.run_until(1.49)
@@ -567,7 +576,7 @@ def test_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
 
 
 def test_stale_votes_become_unknown() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), good)
+    sim = ScheduleSim(monitor_list(tcp(1)), always_up)
     sim.run_until(1.0)
     sim.schedule.report.expire_votes(45.0, 40.0)
     assert sim.schedule.report.votes == bytes([UP])
@@ -597,49 +606,52 @@ def test_zero_concurrency_is_rejected() -> None:
 
 
 def test_recheck_runs_immediately_or_after_running_check() -> None:
-    slow, hanging = tcp(1, interval_s=100.0), tcp(2, interval_s=100.0, timeout_s=5.0)
+    slow_monitor, hung_monitor = tcp(1, interval_s=100.0), tcp(2, interval_s=100.0, timeout_s=5.0)
     sim = ScheduleSim(
-        monitor_list(slow, hanging), lambda m, at: (SUCCESS, 0.01 if m is slow else 4.0)
+        monitor_list(slow_monitor, hung_monitor),
+        lambda m, at: (SUCCESS, 0.01 if m is slow_monitor else 4.0),
     )
     sim.run_until(1.0)
-    for monitor in (slow, hanging, tcp(3)):
+    for monitor in (slow_monitor, hung_monitor, tcp(3)):
         sim.schedule.recheck(monitor, 1.0)
     sim.run_until(20.0)
-    assert sim.starts[slow][1:] == [1.0]
-    assert [at - sim.starts[hanging][0] for at in sim.starts[hanging][1:]] == [4.0]
+    assert sim.starts[slow_monitor][1:] == [1.0]
+    assert [start - sim.starts[hung_monitor][0] for start in sim.starts[hung_monitor][1:]] == [4.0]
     assert sim.schedule.counts.rechecks == 2
 
 
 def test_rechecks_are_limited_in_number() -> None:
     monitors = [tcp(n, interval_s=10.0) for n in range(1, 3001)]
-    sim = ScheduleSim(monitor_list(*monitors), good)
+    sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.0)
-    before = sim.schedule.counts.started
+    baseline = sim.schedule.counts.started
     for monitor in monitors:
         sim.schedule.recheck(monitor, 20.0)
     sim.run_until(20.001)
-    assert sim.schedule.counts.started - before <= RECHECK_BURST + 5
+    assert sim.schedule.counts.started - baseline <= RECHECK_BURST + 5
     sim.run_until(21.0)
-    regular = len(monitors) / 10
-    assert sim.schedule.counts.started - before <= RECHECK_BURST + RECHECK_RATE + 1.1 * regular
+    regular_rate = len(monitors) / 10
+    assert (
+        sim.schedule.counts.started - baseline <= RECHECK_BURST + RECHECK_RATE + 1.1 * regular_rate
+    )
     assert sim.schedule.report.votes == bytes([UP]) * 3000
 
 
 def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     """Safety rule 4.11: the suspicion itself counts for nothing."""
     names = [tcp(1, interval_s=100.0 + n) for n in range(5)]
-    elsewhere = tcp(2, interval_s=100.0)
-    alive = True
+    other_host = tcp(2, interval_s=100.0)
+    is_up = True
     sim = ScheduleSim(
-        monitor_list(*names, elsewhere), lambda m, at: (SUCCESS if alive else REFUSED, 0.001)
+        monitor_list(*names, other_host), lambda m, at: (SUCCESS if is_up else REFUSED, 0.001)
     )
     sim.run_until(5.0)
     probe = sim.schedule.probes[names[0]]
-    sim.schedule.suspect(probe, 5.0)
+    sim.schedule.recheck_suspect(probe, 5.0)
     sim.run_until(6.0)
     assert [len(sim.starts[monitor]) for monitor in names] == [2, 1, 1, 1, 1]
-    alive = False
-    sim.schedule.suspect(probe, 6.0)
+    is_up = False
+    sim.schedule.recheck_suspect(probe, 6.0)
     sim.run_until(6.2)
     assert sim.schedule.report.votes == bytes([DOWN] * 5 + [UP])
 
@@ -649,20 +661,20 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
     names = [
         Monitor("tcp", "192.0.2.1", 80, interval_s=10.0, host_header=f"n{n}") for n in range(9)
     ]
-    other = Monitor("tcp", "192.0.2.2", 80, interval_s=10.0)
+    other_host = Monitor("tcp", "192.0.2.2", 80, interval_s=10.0)
     closed_at = 22.0
     sim = ScheduleSim(
-        monitor_list(*names, other),
-        lambda m, at: (REFUSED if m is not other and at >= closed_at else SUCCESS, 0.001),
+        monitor_list(*names, other_host),
+        lambda m, at: (REFUSED if m is not other_host and at >= closed_at else SUCCESS, 0.001),
     )
     sim.run_until(closed_at)
-    before = sim.starts[other].copy()
+    starts_before = sim.starts[other_host].copy()
     sim.run_until(closed_at + 2.0)
-    first_at = min(at for name in names for at in sim.starts[name] if at >= closed_at)
-    down_at = min(at for at, votes, _ in sim.news if votes == bytes([DOWN] * 9 + [UP]))
+    first_at = min(start for name in names for start in sim.starts[name] if start >= closed_at)
+    down_at = min(time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN] * 9 + [UP]))
     assert FAILURE_GAP_S < down_at - first_at < 3 * FAILURE_GAP_S
     assert sim.schedule.counts.rechecks == len(names) - 1
-    assert sim.starts[other] == before
+    assert sim.starts[other_host] == starts_before
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
@@ -676,14 +688,14 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     if hint == "another agent":
         sim.schedule.recheck_if_up(monitor, 5.0)
     else:
-        sim.schedule.suspect(sim.schedule.probes[monitor], 5.0)
+        sim.schedule.recheck_suspect(sim.schedule.probes[monitor], 5.0)
     sim.run_until(10.0)
     assert len(sim.starts[monitor]) == 3
-    assert bytes([DOWN]) not in [votes for _, votes, _ in sim.news]
+    assert bytes([DOWN]) not in [votes for _, votes, _ in sim.reports]
 
 
-@pytest.mark.parametrize("break_s", [0.001, 0.02, 0.049])
-def test_brief_interruption_causes_no_down_vote(break_s: float) -> None:
+@pytest.mark.parametrize("outage_s", [0.001, 0.02, 0.049])
+def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
     """Safety rule 4.11. Whenever it begins, however it falls among the regular checks."""
     monitor = tcp(1)
     for tenth in range(20):
@@ -691,7 +703,7 @@ def test_brief_interruption_causes_no_down_vote(break_s: float) -> None:
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, at, began_at=began_at: (
-                REFUSED if began_at <= at < began_at + break_s else SUCCESS,
+                REFUSED if began_at <= at < began_at + outage_s else SUCCESS,
                 0.0005,
             ),
         )
@@ -700,66 +712,70 @@ def test_brief_interruption_causes_no_down_vote(break_s: float) -> None:
             sim.run_until(began_at + delay_s)
             sim.schedule.recheck(monitor, sim.now)
         sim.run_until(20.0)
-        assert DOWN not in b"".join(votes for _, votes, _ in sim.news)
+        assert DOWN not in b"".join(votes for _, votes, _ in sim.reports)
 
 
-def failing_sim(answers: Answer, *, fall: int = 2) -> ScheduleSim:
-    """Simulate an endpoint that responds in 10 ms for 10.5 s, and then with ``answers``."""
+def failing_sim(responder: Responder, *, fall: int = 2) -> ScheduleSim:
+    """Simulate an endpoint that responds in 10 ms for 10.5 s, and then with ``responder``."""
     return ScheduleSim(
         monitor_list(tcp(1, fall=fall)),
-        lambda m, at: (SUCCESS, 0.01) if at < 10.5 else answers(m, at),
+        lambda m, at: (SUCCESS, 0.01) if at < 10.5 else responder(m, at),
     )
 
 
 @pytest.mark.parametrize("fall", [1, 2, 3])
 def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: int) -> None:
-    sim = failing_sim(silent, fall=fall)
+    sim = failing_sim(no_response, fall=fall)
     sim.run_until(11.5)
     assert sim.schedule.report.reasons == {0: NO_RESPONSE_YET}
-    assert sim.news[-1][1] == bytes([UP]), "told, so that others look as well"
+    assert sim.reports[-1][1] == bytes([UP]), "told, so that others look as well"
     sim.run_until(20.0)
-    (died_at,) = [at for at, votes, _ in sim.news if votes == bytes([DOWN])]
-    asked = [at for at in sim.starts[tcp(1, fall=fall)] if at > 10.5]
-    assert died_at - asked[0] <= {1: 1.01, 2: 1.07, 3: 2.2}[fall]
-    assert died_at >= asked[fall - 1] + 1.0, "each check has its whole time-out"
+    (down_at,) = [time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN])]
+    starts = [start for start in sim.starts[tcp(1, fall=fall)] if start > 10.5]
+    assert down_at - starts[0] <= {1: 1.01, 2: 1.07, 3: 2.2}[fall]
+    assert down_at >= starts[fall - 1] + 1.0, "each check has its whole time-out"
     assert sim.schedule.concurrency.in_flight == 2, (
         "the next check begins before the last has ended"
     )
 
 
-@pytest.mark.parametrize("answers", [silent, lambda m, at: (REFUSED, 0.001)])
-def test_failure_suspected_by_other_agent_is_not_reported_early_again(answers: Answer) -> None:
-    sim = failing_sim(answers)
+@pytest.mark.parametrize("responder", [no_response, lambda m, at: (REFUSED, 0.001)])
+def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder: Responder) -> None:
+    sim = failing_sim(responder)
     sim.run_until(10.6)
     sim.schedule.recheck_if_up(tcp(1), sim.now)
     sim.run_until(12.5)
-    assert [votes for at, votes, _ in sim.news if at > 10.5] == [bytes([DOWN])]
+    assert [votes for time_s, votes, _ in sim.reports if time_s > 10.5] == [bytes([DOWN])]
 
 
-@pytest.mark.parametrize(("monitors", "least", "most"), [(100, 40, 40), (5000, 10, 20)])
+@pytest.mark.parametrize(
+    ("monitors", "reports_min", "reports_max"), [(100, 40, 40), (5000, 10, 20)]
+)
 def test_early_reports_of_lost_packets_decrease_with_monitor_count(
-    monitors: int, least: int, most: int
+    monitors: int, reports_min: int, reports_max: int
 ) -> None:
-    losing = [tcp(n) for n in range(1, 41)]
-    others = [tcp(n, interval_s=100.0) for n in range(41, monitors + 1)]
-    lost_at = {monitor: 10.0 + number / 4 for number, monitor in enumerate(losing)}
+    lossy_monitors = [tcp(n) for n in range(1, 41)]
+    other_monitors = [tcp(n, interval_s=100.0) for n in range(41, monitors + 1)]
+    lost_at = {monitor: 10.0 + i / 4 for i, monitor in enumerate(lossy_monitors)}
 
-    def answer(monitor: Monitor, at: float) -> tuple[CheckResult, float]:
-        if at < lost_at.get(monitor, math.inf):
+    def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
+        if now < lost_at.get(monitor, math.inf):
             return SUCCESS, 0.001
         del lost_at[monitor]
         return REFUSED, 0.001
 
-    sim = ScheduleSim(monitor_list(*losing, *others), answer)
+    sim = ScheduleSim(monitor_list(*lossy_monitors, *other_monitors), respond)
     sim.run_until(30.0)
     assert not lost_at
-    assert least <= len([at for at, *_ in sim.news if at > 10.0]) <= most
+    assert (
+        reports_min <= len([time_s for time_s, *_ in sim.reports if time_s > 10.0]) <= reports_max
+    )
     assert sim.schedule.report.votes == bytes([UP]) * monitors
 
 
 def test_one_lost_response_is_not_a_failure() -> None:
-    answers = iter([None])
-    sim = failing_sim(lambda m, at: next(answers, (SUCCESS, 0.01)))
+    results = iter([None])
+    sim = failing_sim(lambda m, at: next(results, (SUCCESS, 0.01)))
     sim.run_until(30.5)
     counts = sim.schedule.counts
     assert (counts.failed, counts.timed_out) == (0, 0)
@@ -769,8 +785,8 @@ def test_one_lost_response_is_not_a_failure() -> None:
 
 
 def test_a_second_check_that_is_refused_ends_the_first() -> None:
-    answers = iter([None])
-    sim = failing_sim(lambda m, at: next(answers, (REFUSED, 0.01)))
+    results = iter([None])
+    sim = failing_sim(lambda m, at: next(results, (REFUSED, 0.01)))
     sim.run_until(11.5)
     assert sim.schedule.report.votes == bytes([DOWN])
     assert sim.schedule.concurrency.in_flight == 0
@@ -778,11 +794,11 @@ def test_a_second_check_that_is_refused_ends_the_first() -> None:
 
 @pytest.mark.timeout(10)
 def test_scheduler_step_just_before_timeout_terminates() -> None:
-    """Near a power of two, adding `EARLY_S` makes the two instants equal."""
+    """Near a power of two, adding `EARLY_MARGIN_S` makes the two instants equal."""
     began_at, just_before = 6.999999897652189, 7.999999897652188
     schedule = Schedule(10)
     schedule.set_monitors(monitor_list(tcp(1)), began_at)
-    for now in (began_at, began_at + 0.5, just_before, just_before + EARLY_S):
+    for now in (began_at, began_at + 0.5, just_before, just_before + EARLY_MARGIN_S):
         schedule.process_due(now)
     assert schedule.counts.timed_out == 1
 
@@ -796,82 +812,82 @@ def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
 @pytest.mark.parametrize("seed", range(5))
 def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
     rng = random.Random(seed)
-    under_way: list[FakeFlight] = []
+    handles: list[FakeRunningCheck] = []
     monitors = [tcp(n, fall=rng.randint(1, 3)) for n in range(1, 30)]
 
-    def answer(monitor: Monitor, at: float) -> tuple[CheckResult, float] | None:
+    def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float] | None:
         result = rng.choice((SUCCESS, SUCCESS, SUCCESS, REFUSED, not_checked("no port left")))
         return None if rng.random() < 0.2 else (result, rng.choice((0.0, 0.001, 0.07, 0.5)))
 
-    sim = ScheduleSim(monitor_list(*monitors), answer, concurrency=20)
+    sim = ScheduleSim(monitor_list(*monitors), respond, concurrency=20)
     start = sim._start
 
-    def noted(check: Check) -> None:
+    def record_start(check: Check) -> None:
         start(check)
         if check.handle is not None:
-            under_way.append(check.handle)  # type: ignore[arg-type]
+            handles.append(check.handle)  # type: ignore[arg-type]
 
-    sim._start = noted  # type: ignore[method-assign]
+    sim._start = record_start  # type: ignore[method-assign]
     for second in range(1, 30):
         sim.run_until(float(second))
         assert 0 <= sim.schedule.concurrency.in_flight <= 20
         if second % 7 == 0:
-            for flight in sim.schedule.discard_in_flight(sim.now):
-                flight.cancel()
-    for flight in sim.schedule.set_monitors(monitor_list(), sim.now):
-        flight.cancel()
+            for handle in sim.schedule.discard_in_flight(sim.now):
+                handle.cancel()
+    for handle in sim.schedule.set_monitors(monitor_list(), sim.now):
+        handle.cancel()
     sim.step()
     assert sim.schedule.concurrency.in_flight == 0
-    landed = {id(flight) for *_, flight in sim._landings}
-    assert all(flight.cancelled for flight in under_way if id(flight) in landed)
+    pending_ids = {id(handle) for *_, handle in sim._completions}
+    assert all(handle.cancelled for handle in handles if id(handle) in pending_ids)
 
 
-def back_after(death_s: float, protocol: str = "tcp", **options: float) -> tuple[float, int]:
+def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -> tuple[float, int]:
     """Return the time to detect the recovery of a refusing server, and the checks that it
     refused.
     """
     path = "/check" if protocol == "exec" else ""
     monitor = Monitor(protocol, "192.0.2.1", 80, path, **options)  # type: ignore[arg-type]
-    dead = range(100, 100 + round(death_s))
+    outage = range(100, 100 + round(outage_s))
     failure = failed("connection refused") if protocol == "exec" else REFUSED
 
-    def answer(_: Monitor, at: float) -> tuple[CheckResult, float]:
-        return (failure if int(at) in dead else SUCCESS, 0.001)
+    def respond(_: Monitor, now: float) -> tuple[CheckResult, float]:
+        return (failure if int(now) in outage else SUCCESS, 0.001)
 
-    sim = ScheduleSim(monitor_list(monitor), answer)
-    sim.run_until(100.0 + death_s + 100.0)
-    back_at, votes, _ = sim.news[-1]
+    sim = ScheduleSim(monitor_list(monitor), respond)
+    sim.run_until(100.0 + outage_s + 100.0)
+    up_at, votes, _ = sim.reports[-1]
     assert votes == bytes([UP])
-    refused = [at for at in sim.starts[monitor] if int(at) in dead]
-    return back_at - (100.0 + death_s), len(refused)
+    refusals = [start for start in sim.starts[monitor] if int(start) in outage]
+    return up_at - (100.0 + outage_s), len(refusals)
 
 
 def test_recovery_from_refused_connections_is_detected_quickly() -> None:
     for interval_s in (1.0, 10.0):
-        after_s, refused = back_after(30.0, interval_s=interval_s)
-        assert after_s < 0.3
-        assert refused < 30 * 6.1
+        delay_s, refusals = measure_recovery(30.0, interval_s=interval_s)
+        assert delay_s < 0.3
+        assert refusals < 30 * 6.1
 
 
 def test_recovery_polling_slows_down_as_outage_lasts() -> None:
-    after_s, refused = back_after(1800.0, interval_s=60.0)
-    assert after_s < 1800 / 300 + 0.1
-    assert refused < 300 + 300 * 4 + 30  # a minute's worth, then 300 for each e-fold of the time
+    delay_s, refusals = measure_recovery(1800.0, interval_s=60.0)
+    assert delay_s < 1800 / 300 + 0.1
+    assert refusals < 300 + 300 * 4 + 30  # a minute's worth, then 300 for each e-fold of the time
 
 
 def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
-    assert back_after(30.0, rise=4)[0] > 3.0
-    assert back_after(30.0, "exec")[1] <= 31
+    assert measure_recovery(30.0, rise=4)[0] > 3.0
+    assert measure_recovery(30.0, "exec")[1] <= 31
 
 
 def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp(n, interval_s=20.0) for n in range(1, 1001)]
     sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (REFUSED, 0.001))
     sim.run_until(100.0)
-    starts = [at for each in sim.starts.values() for at in each]
-    per_second = Counter(int(at) for at in starts if at >= 10.0)
+    starts = [start for times in sim.starts.values() for start in times]
+    per_second = Counter(int(start) for start in starts if start >= 10.0)
     assert max(per_second.values()) <= 100 + 1000 / 20 + 10
-    assert all(len(each) >= 8 for each in sim.starts.values())
+    assert all(len(times) >= 8 for times in sim.starts.values())
 
 
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
@@ -879,18 +895,18 @@ def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     waits = []
     for tenth in range(20):
         for interval_s in (1.0, 10.0):
-            back_at = 130.0 + tenth / 10
+            recovers_at = 130.0 + tenth / 10
 
-            def answer(_: Monitor, at: float, back_at: float = back_at) -> Answered:
-                return None if 100.0 <= at < back_at else (SUCCESS, 0.001)
+            def respond(_: Monitor, at: float, recovers_at: float = recovers_at) -> TimedResult:
+                return None if 100.0 <= at < recovers_at else (SUCCESS, 0.001)
 
             monitor = tcp(1, interval_s=interval_s)
-            sim = ScheduleSim(monitor_list(monitor), answer)
+            sim = ScheduleSim(monitor_list(monitor), respond)
             sim.run_until(199.5)
-            up_at, votes, _ = sim.news[-1]
+            up_at, votes, _ = sim.reports[-1]
             assert votes == bytes([UP])
             assert sim.schedule.concurrency.in_flight == 0
-            waits.append(up_at - back_at)
+            waits.append(up_at - recovers_at)
     assert max(waits) < 0.6
     assert sum(waits) / len(waits) < 0.35
 
@@ -907,7 +923,9 @@ def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() ->
     monitors = [tcp(n, interval_s=10.0) for n in range(1, 1001)]
     sim = ScheduleSim(monitor_list(*monitors), lambda m, at: (SUCCESS, 0.001) if at < 20 else None)
     sim.run_until(60.0)
-    starts = Counter(int(at) for each in sim.starts.values() for at in each if at >= 35.0)
+    starts = Counter(
+        int(start) for times in sim.starts.values() for start in times if start >= 35.0
+    )
     assert max(starts.values()) <= 1000 / 10 + 100 + 10
     assert sim.schedule.report.votes == bytes([DOWN]) * 1000
 
@@ -921,14 +939,14 @@ def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
             connects=connects,
         )
         sim.run_until(60.0)
-        assert len([at for at in sim.starts[monitor] if at >= 30]) <= 31
+        assert len([start for start in sim.starts[monitor] if start >= 30]) <= 31
 
 
 @pytest.mark.parametrize("status", [429, 503])
 def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(status):
     passed_at = -1.0
 
-    def answer(_, now):
+    def respond(_, now):
         nonlocal passed_at
         if 15 < now < 25 or now < passed_at + 1:
             return CheckResult(False, Reason("status", status=status)), 0.001
@@ -936,23 +954,25 @@ def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(sta
         return SUCCESS, 0.001
 
     monitor = Monitor("http", "192.0.2.1", 80, interval_s=10)
-    sim = ScheduleSim(MonitorList((monitor,), (0,)), answer, connects=True)
+    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, connects=True)
     sim.run_until(60)
-    votes = [votes[0] for _, votes, _ in sim.news if votes[0] != UNKNOWN]
+    votes = [votes[0] for _, votes, _ in sim.reports if votes[0] != UNKNOWN]
     assert [vote for vote, _ in itertools.groupby(votes)] == [UP, DOWN, UP]
 
 
-def first_vote_at(sim: ScheduleSim, index: int, vote: int, after: float) -> float:
-    return next(at for at, votes, _ in sim.news if at >= after and votes[index] == vote)
+def first_vote_at(sim: ScheduleSim, index: int, vote: int, since_s: float) -> float:
+    return next(
+        time_s for time_s, votes, _ in sim.reports if time_s >= since_s and votes[index] == vote
+    )
 
 
 @pytest.mark.parametrize(("connects", "down_at"), [(True, 10.0), (False, 1.0)])
 def test_greeting_time_applies_only_once_connected(connects: bool, down_at: float) -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10, fall=1)
-    sim = ScheduleSim(monitor_list(monitor), silent, connects=connects)
+    sim = ScheduleSim(monitor_list(monitor), no_response, connects=connects)
     sim.run_until(30)
     assert first_vote_at(sim, 0, DOWN, 0) == pytest.approx(down_at, abs=0.1)
-    assert texts(sim.schedule.report.reasons) == {0: f"timed out after {down_at:g} s"}
+    assert reason_texts(sim.schedule.report.reasons) == {0: f"timed out after {down_at:g} s"}
 
 
 def test_server_that_greets_after_the_timeout_stays_up() -> None:
@@ -963,11 +983,11 @@ def test_server_that_greets_after_the_timeout_stays_up() -> None:
 
 
 def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
-    sim = ScheduleSim(monitor_list(tcp(1)), silent, connects=True)
+    sim = ScheduleSim(monitor_list(tcp(1)), no_response, connects=True)
     sim.run_until(0.5)
-    sim.flights[0].failure_so_far = failed("wrong")
+    sim.handles[0].failure_so_far = failed("wrong")
     sim.run_until(1.02)
-    assert texts(sim.schedule.report.reasons) == {0: "wrong"}
+    assert reason_texts(sim.schedule.report.reasons) == {0: "wrong"}
 
 
 PAGE_MONITOR = Monitor("http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=PAGE)
@@ -976,10 +996,10 @@ BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
 
 @pytest.mark.parametrize("recovers_at", [60.0, 62.3, 65.1, 68.8])
 def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: float) -> None:
-    def answer(_: Monitor, at: float) -> Answered:
-        return None if 15 < at < recovers_at else (SUCCESS, 0.01)
+    def respond(_: Monitor, now: float) -> TimedResult:
+        return None if 15 < now < recovers_at else (SUCCESS, 0.01)
 
-    sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp(1)), answer)
+    sim = ScheduleSim(monitor_list(PAGE_MONITOR, tcp(1)), respond)
     sim.run_until(80.1)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1
@@ -988,10 +1008,10 @@ def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: f
 
 @pytest.mark.parametrize("recovers_at", [22.0, 24.5, 61.0])
 def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -> None:
-    def answer(_: Monitor, at: float) -> Answered:
-        return BAD_GATEWAY if 15 < at < recovers_at else SUCCESS, 0.01
+    def respond(_: Monitor, now: float) -> TimedResult:
+        return BAD_GATEWAY if 15 < now < recovers_at else SUCCESS, 0.01
 
-    sim = ScheduleSim(monitor_list(PAGE_MONITOR), answer, connects=True)
+    sim = ScheduleSim(monitor_list(PAGE_MONITOR), respond, connects=True)
     sim.run_until(80)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1.2
@@ -1004,7 +1024,7 @@ def test_page_that_stays_down_returns_to_its_interval() -> None:
         connects=True,
     )
     sim.run_until(800)
-    assert len([at for at in sim.starts[PAGE_MONITOR] if 695 < at < 795]) == 10
+    assert len([start for start in sim.starts[PAGE_MONITOR] if 695 < start < 795]) == 10
 
 
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
@@ -1012,5 +1032,5 @@ def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retrie
         monitor_list(PAGE_MONITOR, tcp(1)), lambda _, at: (REFUSED if at < 35 else SUCCESS, 0.01)
     )
     sim.run_until(40)
-    assert len([at for at in sim.starts[PAGE_MONITOR] if 5 < at < 35]) == 3
+    assert len([start for start in sim.starts[PAGE_MONITOR] if 5 < start < 35]) == 3
     assert first_vote_at(sim, 0, UP, 35) < 35.5

@@ -28,10 +28,10 @@ from dnslb.sources.prober.scheduling.probe import Check
 from tests.decide.controller_sim import ControllerSim, balancer, settings
 
 NAME = "www.example.org"
-QUICK, SLOW, REFUSING, SILENT = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
-LIVING, DYING = (QUICK, SLOW), (REFUSING, SILENT)
+FAST_IP, SLOW_IP, REFUSING_IP, HUNG_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+HEALTHY_IPS, FAILING_IPS = (FAST_IP, SLOW_IP), (REFUSING_IP, HUNG_IP)
 REFUSED = CheckResult(False, decode_reason("connection refused"))
-SENT_AGAIN_S = 1.0
+RETRANSMIT_S = 1.0
 RAN_S_MAX = 7.0
 """Two checks of an unresponsive endpoint, each with the extra second that a stall grants."""
 
@@ -56,7 +56,7 @@ MACHINES = {
 
 
 @dataclass(eq=False)
-class Flight:
+class FakeRunningCheck:
     is_over: bool = False
     delayed_s: float = 0.0
     failure_so_far: None = None
@@ -76,7 +76,7 @@ class Endpoints:
         self._nursery = nursery
         self._wake = wake
         self._site = site
-        self._ended: list[tuple[Check, Flight, CheckResult]] = []
+        self._results: list[tuple[Check, FakeRunningCheck, CheckResult]] = []
 
     def __enter__(self) -> Self:
         return self
@@ -92,15 +92,17 @@ class Endpoints:
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str]
     ) -> RunningCheck | CheckResult:
-        flight = Flight()
-        is_dead = self._site.has_died and monitor.host in DYING
-        if not (is_dead and monitor.host == SILENT):
-            result = REFUSED if is_dead else SUCCESS
-            self._nursery.start_soon(self._answer, key, flight, result)
-        return flight
+        handle = FakeRunningCheck()
+        is_down = self._site.has_failed and monitor.host in FAILING_IPS
+        if not (is_down and monitor.host == HUNG_IP):
+            result = REFUSED if is_down else SUCCESS
+            self._nursery.start_soon(self._finish_check, key, handle, result)
+        return handle
 
-    async def _answer(self, key: Check, flight: Flight, result: CheckResult) -> None:
-        steps, step_s = (4, 0.15) if key.probe.monitor.host == SLOW else (1, 0.002)
+    async def _finish_check(
+        self, key: Check, handle: FakeRunningCheck, result: CheckResult
+    ) -> None:
+        steps, step_s = (4, 0.15) if key.probe.monitor.host == SLOW_IP else (1, 0.002)
         for _ in range(steps):
             sent_at = trio.current_time()
             losses = -1
@@ -108,8 +110,8 @@ class Endpoints:
                 losses = self._site.losses
                 await trio.sleep(step_s)
                 if losses != self._site.losses:
-                    await trio.sleep_until(sent_at + SENT_AGAIN_S)
-        self._ended.append((key, flight, result))
+                    await trio.sleep_until(sent_at + RETRANSMIT_S)
+        self._results.append((key, handle, result))
         self._wake()
 
     async def explain(self, *_: object, has_passed: bool) -> str:
@@ -122,9 +124,9 @@ class Endpoints:
         pass
 
     def collect(self) -> list[tuple[Check, CheckResult]]:
-        ended = [(key, result) for key, flight, result in self._ended if not flight.is_over]
-        self._ended.clear()
-        return ended
+        results = [(key, result) for key, handle, result in self._results if not handle.is_over]
+        self._results.clear()
+        return results
 
 
 class Site:
@@ -136,10 +138,12 @@ class Site:
     def __init__(self, machine: Machine, seed: int, clock: MockClock) -> None:
         self._machine = machine
         self._rng = random.Random(seed)
-        self._mock = clock
+        self._mock_clock = clock
         self._clock = FakeClock()
-        self.sim = ControllerSim(settings(balancer(NAME, *LIVING, *DYING), agents=("a1",)))
-        self.has_died = False
+        self.sim = ControllerSim(
+            settings(balancer(NAME, *HEALTHY_IPS, *FAILING_IPS), agents=("a1",))
+        )
+        self.has_failed = False
         self.losses = 0
         self.ran_s = 0.0
         self._prober = Prober(
@@ -155,40 +159,40 @@ class Site:
         monitors = Watchable(self.sim.settings.monitors)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._prober.run, self._deliver, monitors)
-            nursery.start_soon(self._keep_time)
-            while self.sim.dns(NAME) != (*LIVING, *DYING):
-                await self._live()
-            self.has_died = True
-            while self.sim.dns(NAME) != LIVING:
+            nursery.start_soon(self._fire_deadlines)
+            while self.sim.dns(NAME) != (*HEALTHY_IPS, *FAILING_IPS):
+                await self._inject_stalls()
+            self.has_failed = True
+            while self.sim.dns(NAME) != HEALTHY_IPS:
                 assert self.ran_s < RAN_S_MAX, f"{self.sim.dns(NAME)} after {self.ran_s} s"
-                await self._live()
+                await self._inject_stalls()
             for _ in range(20):
-                await self._live()
-                assert self.sim.dns(NAME) == LIVING
+                await self._inject_stalls()
+                assert self.sim.dns(NAME) == HEALTHY_IPS
             nursery.cancel_scope.cancel()
 
-    async def _live(self) -> None:
+    async def _inject_stalls(self) -> None:
         """Alternate between running and stalling."""
         runs_s = self._rng.uniform(*self._machine.runs)
         await trio.sleep(runs_s)
         stalled_s = self._rng.uniform(*self._machine.stalls)
-        self._mock.jump(stalled_s)
+        self._mock_clock.jump(stalled_s)
         self.losses += self._machine.loses_packets
         if stalled_s > STALL_S:
             if stalled_s >= LONG_STALL_S:
                 self._prober.discard_in_flight()
             self._feed(LoopStalled(stalled_s, self._clock.now().mono))
-        self.ran_s += (runs_s + min(stalled_s, 0.05)) * self.has_died
-        assert set(LIVING) <= set(self.sim.dns(NAME)) or not self.has_died
+        self.ran_s += (runs_s + min(stalled_s, 0.05)) * self.has_failed
+        assert set(HEALTHY_IPS) <= set(self.sim.dns(NAME)) or not self.has_failed
 
     async def _deliver(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
         votes = zip(report.monitors.monitors, report.votes, strict=True)
-        dead = {monitor.host for monitor, vote in votes if vote == DOWN}
-        assert dead <= (set(DYING) if self.has_died else set())
+        down_hosts = {monitor.host for monitor, vote in votes if vote == DOWN}
+        assert down_hosts <= (set(FAILING_IPS) if self.has_failed else set())
         self._feed(ReportArrived(report))
 
-    async def _keep_time(self) -> None:
+    async def _fire_deadlines(self) -> None:
         while True:
             due_mono = self.sim.controller.deadline()
             with trio.move_on_after(0.5):

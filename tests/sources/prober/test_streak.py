@@ -9,15 +9,15 @@ import pytest
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.result import SUCCESS, failed, not_checked
-from dnslb.sources.prober.scheduling.vote import FAILING, Vote
+from dnslb.sources.prober.scheduling.vote import FAILING_STATES, Vote
 
 RESULTS = {"+": SUCCESS, "-": failed("bad response"), "?": not_checked("no memory")}
 
 
-def after_each(results: str, rise: int, fall: int) -> Iterator[Vote]:
+def votes_after_each(results: str, rise: int, fall: int) -> Iterator[Vote]:
     vote = Vote(Monitor("tcp", "192.0.2.1", 80, rise=rise, fall=fall), 0.0)
-    for at, result in enumerate(results):
-        vote.record(RESULTS[result], at, at)
+    for now, result in enumerate(results):
+        vote.record(RESULTS[result], now, now)
         yield vote
 
 
@@ -26,8 +26,8 @@ def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
 
     A result is ``+`` (passed), ``-`` (failed) or ``?`` (inconclusive).
     """
-    words = {UP: "u", DOWN: "d", UNKNOWN: "?"}
-    return "".join(words[vote.value] for vote in after_each(results, rise, fall))
+    symbols = {UP: "u", DOWN: "d", UNKNOWN: "?"}
+    return "".join(symbols[vote.value] for vote in votes_after_each(results, rise, fall))
 
 
 @pytest.mark.parametrize(
@@ -71,5 +71,7 @@ def test_rise_or_fall_of_four_needs_four_consecutive_results() -> None:
 
 
 def test_is_failing_while_the_next_check_may_tip_the_vote() -> None:
-    failing = [vote.state in FAILING for vote in after_each("-+----?", rise=2, fall=3)]
-    assert failing == [True, False, True, True, False, False, False]
+    failing_flags = [
+        vote.state in FAILING_STATES for vote in votes_after_each("-+----?", rise=2, fall=3)
+    ]
+    assert failing_flags == [True, False, True, True, False, False, False]

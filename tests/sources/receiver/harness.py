@@ -20,11 +20,11 @@ from dnslb.net.tls import TlsFiles, client_context
 from dnslb.net.watchable import Watchable
 from dnslb.sources.receiver.receiver import LIMITS, HealthdReceiver
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 HTTP = Monitor("http", "10.0.0.1", 80)
 TCP = Monitor("tcp", "10.0.0.1", 80)
-SIX = Monitor("tcp", "2001:db8::1", 443)
+IPV6 = Monitor("tcp", "2001:db8::1", 443)
 BLANK = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 
@@ -32,9 +32,9 @@ def monitor_list(*monitors: Monitor) -> MonitorList:
     return MonitorList(monitors, tuple(range(len(monitors))))
 
 
-def status(monitor: Monitor, healthy: bool, **more: object) -> dict[str, object]:
-    found = {"IP": monitor.host, "Port": monitor.port, "Healthy": healthy}
-    return {**found, "Message": "", "DidChange": False, **more}
+def status(monitor: Monitor, healthy: bool, **extra_fields: object) -> dict[str, object]:
+    fields = {"IP": monitor.host, "Port": monitor.port, "Healthy": healthy}
+    return {**fields, "Message": "", "DidChange": False, **extra_fields}
 
 
 class ReceiverHarness:
@@ -42,7 +42,7 @@ class ReceiverHarness:
 
     def __init__(self, directory: Path, *monitors: Monitor, limits: HttpLimits = LIMITS) -> None:
         self.authority = Authority(directory / "ca")
-        self.untrusted = Authority(directory / "stranger")
+        self.untrusted_ca = Authority(directory / "stranger")
         self.server_files = self.authority.issue("127.0.0.1", "localhost", name="server")
         self.agents = {"fra-1", "ams-1.example.org"}
         self.monitors = Watchable(monitor_list(*monitors))
@@ -83,14 +83,14 @@ class ReceiverHarness:
         )
 
     async def wait_refused(self, kind: RejectionReason) -> None:
-        while not self.receiver.http.refused[kind]:  # noqa: ASYNC110  # a counter has no event
+        while not self.receiver.http.rejections[kind]:  # noqa: ASYNC110  # a counter has no event
             await trio.sleep(0.001)
 
 
 @asynccontextmanager
 async def running(server: ReceiverHarness) -> AsyncIterator[ReceiverHarness]:
     await server.receiver.open()
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.receiver.run, server.deliver, server.monitors)
             yield server

@@ -21,50 +21,53 @@ from dnslb.sources.receiver.codec import (
     read_monitors,
     write_statuses,
 )
-from tests.reasons import decoded, texts
-from tests.sources.statuses import BLANK, BODIES, HTTP, OTHER, SIX, TCP, wire
+from tests.reasons import decode_reasons, reason_texts
+from tests.sources.statuses import BLANK, BODIES, HTTP, IPV6, OTHER_TCP, TCP, wire
 
 
-def both_ends(monitors: WireMonitors, *, rich: bool) -> FetchedMonitorList:
-    return read_monitors(monitors.rich_body if rich else monitors.legacy_body, rich=rich)
+def round_trip(monitors: WireMonitors, *, rich: bool) -> FetchedMonitorList:
+    return read_monitors(monitors.rich_body if rich else monitors.legacy_body, is_rich=rich)
 
 
 @pytest.mark.parametrize("is_rich", [True, False])
 def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
-    monitors = wire(HTTP, TCP, OTHER, slots=(0, 1, 0, 2))
-    announced = both_ends(monitors, rich=is_rich)
-    assert announced.monitors.monitors == (HTTP, TCP, OTHER)
+    monitors = wire(HTTP, TCP, OTHER_TCP, slots=(0, 1, 0, 2))
+    agent_list = round_trip(monitors, rich=is_rich)
+    assert agent_list.monitors.monitors == (HTTP, TCP, OTHER_TCP)
     body = write_statuses(
-        announced, bytes([DOWN, UP, UNKNOWN]), decoded({0: "refused"}), changed={0}
+        agent_list, bytes([DOWN, UP, UNKNOWN]), decode_reasons({0: "refused"}), changed_indexes={0}
     )
-    found = monitors.match(body, rich=is_rich)
-    assert found.votes == bytes([DOWN, UP, UNKNOWN])
-    assert texts(found.reasons) == {0: "refused"}
-    assert not found.complete
+    report = monitors.match(body, is_rich=is_rich)
+    assert report.votes == bytes([DOWN, UP, UNKNOWN])
+    assert reason_texts(report.reasons) == {0: "refused"}
+    assert not report.is_complete
 
 
 def test_rich_monitor_survives_round_trip() -> None:
     monitor = Monitor("https", "2001:db8::1", 443, "/r", 2.0, 0.3, "example.org", (204, 204), 1, 5)
-    assert both_ends(wire(monitor), rich=True).monitors.monitors == (monitor,)
+    assert round_trip(wire(monitor), rich=True).monitors.monitors == (monitor,)
 
 
 def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
     """The default adds nothing to the wire format or to digests."""
-    plain = wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
-    assert b"hold" not in plain.rich_body
-    assert [one.id for one in plain.monitors.monitors] == ["cab12274a25b", "0dc9dd364767"]
-    assert not any("hold" in one.fingerprint() for one in plain.monitors.monitors)
-    chosen = wire(
+    defaults = wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
+    assert b"hold" not in defaults.rich_body
+    assert [monitor.id for monitor in defaults.monitors.monitors] == [
+        "cab12274a25b",
+        "0dc9dd364767",
+    ]
+    assert not any("hold" in monitor.fingerprint() for monitor in defaults.monitors.monitors)
+    explicit_list = wire(
         Monitor("http", "192.0.2.1", 80, hold=False), Monitor("tcp", "192.0.2.1", 80, hold=True)
     )
-    assert both_ends(chosen, rich=True).monitors == chosen.monitors
-    assert not chosen.monitors.index_by_id.keys() & plain.monitors.index_by_id.keys()
+    assert round_trip(explicit_list, rich=True).monitors == explicit_list.monitors
+    assert not explicit_list.monitors.index_by_id.keys() & defaults.monitors.index_by_id.keys()
 
 
 def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> None:
     ca = SourcedValue("ca.pem", "-----BEGIN CERTIFICATE-----")
     token = SourcedValue("env:TOKEN", "1234")
-    first, second = (
+    monitor_a, monitor_b = (
         Monitor(
             "https",
             host,
@@ -74,45 +77,55 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
         for host in ("192.0.2.1", "192.0.2.2")
     )
     ranges = Monitor("http", "192.0.2.3", 80, expect=(200, 299, 401, 401))
-    sent = wire(HTTP, first, second, ranges)
-    announced = both_ends(sent, rich=True)
-    assert announced.problems == ()
-    assert announced.ids == tuple(one.id for one in (HTTP, first, second, ranges))
-    for got, meant in zip(announced.monitors.monitors[1:3], (first, second), strict=True):
-        assert got.url == meant.url
-        assert got.http is not None
-        assert got.http.ca == SourcedValue("", ca.value)
-        assert got.http.headers == (("Authorization", SourcedValue("", "1234")),)
-        assert got.http.body == "regex:ok"
-    assert announced.monitors.monitors[3] == ranges
-    assert sent.rich_body.count(b"BEGIN CERTIFICATE") == 1
+    sent_list = wire(HTTP, monitor_a, monitor_b, ranges)
+    agent_list = round_trip(sent_list, rich=True)
+    assert agent_list.problems == ()
+    assert agent_list.ids == tuple(monitor.id for monitor in (HTTP, monitor_a, monitor_b, ranges))
+    for actual, expected in zip(
+        agent_list.monitors.monitors[1:3], (monitor_a, monitor_b), strict=True
+    ):
+        assert actual.url == expected.url
+        assert actual.http is not None
+        assert actual.http.ca == SourcedValue("", ca.value)
+        assert actual.http.headers == (("Authorization", SourcedValue("", "1234")),)
+        assert actual.http.body == "regex:ok"
+    assert agent_list.monitors.monitors[3] == ranges
+    assert sent_list.rich_body.count(b"BEGIN CERTIFICATE") == 1
     # Older agents need a URL, and two status codes.
-    told = json.loads(sent.rich_body)
-    assert ["url" in one and len(one["expect"]) == 2 for one in told] == [True, False, False, False]
+    entries = json.loads(sent_list.rich_body)
+    assert ["url" in entry and len(entry["expect"]) == 2 for entry in entries] == [
+        True,
+        False,
+        False,
+        False,
+    ]
 
 
 def test_certificate_expiry_survives_round_trip() -> None:
-    monitors = wire(HTTP, TCP, OTHER)
-    announced = both_ends(monitors, rich=True)
-    body = write_statuses(announced, bytes([UP] * 3), {}, complete=True, expiring={1: 1.8e9})
-    assert monitors.match(body, rich=True).expiring == {1: 1.8e9}
+    monitors = wire(HTTP, TCP, OTHER_TCP)
+    agent_list = round_trip(monitors, rich=True)
+    body = write_statuses(agent_list, bytes([UP] * 3), {}, is_complete=True, expiries={1: 1.8e9})
+    assert monitors.match(body, is_rich=True).expiring == {1: 1.8e9}
     assert body.count(b"Expires") == 1
-    for nonsense in (b"-1", b"253402300800", b"9" * 30):
-        assert not monitors.match(body.replace(b"1800000000", nonsense), rich=True).expiring
+    for bad_expiry in (b"-1", b"253402300800", b"9" * 30):
+        assert not monitors.match(body.replace(b"1800000000", bad_expiry), is_rich=True).expiring
 
 
 def test_published_names_survive_round_trip() -> None:
     names = (("www.example.org", "192.0.2.1"), ())
     listing = MonitorList((HTTP, TCP), (0, 1), names)
-    assert both_ends(WireMonitors(listing), rich=True).monitors == listing
-    assert both_ends(wire(HTTP, TCP), rich=True).monitors.names == ()
+    assert round_trip(WireMonitors(listing), rich=True).monitors == listing
+    assert round_trip(wire(HTTP, TCP), rich=True).monitors.names == ()
 
 
 def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
-    none = Monitor("none", "10.0.0.3", 1)
-    announced = both_ends(wire(HTTP, OTHER, none, TCP), rich=False)
+    none_monitor = Monitor("none", "10.0.0.3", 1)
+    agent_list = round_trip(wire(HTTP, OTHER_TCP, none_monitor, TCP), rich=False)
     body = write_statuses(
-        announced, bytes([UP, DOWN, UP, UNKNOWN]), decoded({1: "refused"}), changed={1}
+        agent_list,
+        bytes([UP, DOWN, UP, UNKNOWN]),
+        decode_reasons({1: "refused"}),
+        changed_indexes={1},
     )
     assert body == (
         b'[{"IP":"10.0.0.1","Port":80,"Healthy":true,"Message":"success","DidChange":false},'
@@ -124,49 +137,51 @@ def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
 
 def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     """An agent without IPv6 never knows of SIX; its reports are complete all the same."""
-    monitors = wire(HTTP, SIX)
-    announced = both_ends(monitors, rich=True)
+    monitors = wire(HTTP, IPV6)
+    agent_list = round_trip(monitors, rich=True)
     votes = bytes([UP, UNKNOWN])
-    found = monitors.match(write_statuses(announced, votes, {}, complete=True), rich=True)
-    assert (found.votes, found.complete) == (votes, True)
-    found = monitors.match(write_statuses(announced, votes, {}, complete=False), rich=True)
-    assert (found.votes, found.complete) == (votes, False)
+    report = monitors.match(write_statuses(agent_list, votes, {}, is_complete=True), is_rich=True)
+    assert (report.votes, report.is_complete) == (votes, True)
+    report = monitors.match(write_statuses(agent_list, votes, {}, is_complete=False), is_rich=True)
+    assert (report.votes, report.is_complete) == (votes, False)
 
 
 def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
-    monitors = wire(HTTP, SIX, TCP)
-    announced = both_ends(monitors, rich=True)
-    votes, said = bytes([UP, UNKNOWN, UNKNOWN]), decoded({1: "no route"})
-    body = write_statuses(announced, votes, said, complete=True, has_reasons=True)
-    found = monitors.match(body, rich=True)
-    assert (found.votes, found.reasons, found.complete) == (votes, said, True)
-    body = write_statuses(announced, votes, said, complete=False, has_reasons=True)
-    assert not monitors.match(body, rich=True).complete
-    assert "no route" not in write_statuses(announced, votes, said, complete=True).decode()
+    monitors = wire(HTTP, IPV6, TCP)
+    agent_list = round_trip(monitors, rich=True)
+    votes, reasons = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
+    body = write_statuses(agent_list, votes, reasons, is_complete=True, has_reasons=True)
+    report = monitors.match(body, is_rich=True)
+    assert (report.votes, report.reasons, report.is_complete) == (votes, reasons, True)
+    body = write_statuses(agent_list, votes, reasons, is_complete=False, has_reasons=True)
+    assert not monitors.match(body, is_rich=True).is_complete
+    assert "no route" not in write_statuses(agent_list, votes, reasons, is_complete=True).decode()
 
 
 def test_the_interval_is_for_legacy_lists_alone() -> None:
-    legacy_list = read_monitors(b'["tcp://10.0.0.1:80"]', rich=False, interval_s=5.0)
+    legacy_list = read_monitors(b'["tcp://10.0.0.1:80"]', is_rich=False, interval_s=5.0)
     assert legacy_list.monitors.monitors[0].interval_s == 5.0
-    rich_list = read_monitors(b'[{"id":"a","url":"tcp://10.0.0.1:80"}]', rich=True, interval_s=5.0)
+    rich_list = read_monitors(
+        b'[{"id":"a","url":"tcp://10.0.0.1:80"}]', is_rich=True, interval_s=5.0
+    )
     assert rich_list.monitors.monitors[0].interval_s == 1.0
 
 
 def test_unsupported_entry_does_not_affect_other_entries() -> None:
-    announced = read_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', rich=False)
-    assert announced.entries == (None, 0)
-    (problem,) = announced.problems
+    agent_list = read_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', is_rich=False)
+    assert agent_list.entries == (None, 0)
+    (problem,) = agent_list.problems
     assert problem.startswith(
         "monitor 1 is not checked: invalid endpoint 'grpc://10.0.0.9:1': unknown protocol 'grpc'"
     )
-    body = write_statuses(announced, bytes([UP]), {})
+    body = write_statuses(agent_list, bytes([UP]), {})
     assert json.loads(body)[0] == BLANK
     body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'
-    announced = read_monitors(body, rich=True)
-    assert announced.problems == (
+    agent_list = read_monitors(body, is_rich=True)
+    assert agent_list.problems == (
         "monitor 1 is not checked: invalid rise 0: must be between 1 and 100",
     )
-    assert [entry["id"] for entry in json.loads(write_statuses(announced, bytes([UP]), {}))] == [
+    assert [entry["id"] for entry in json.loads(write_statuses(agent_list, bytes([UP]), {}))] == [
         "b"
     ]
 
@@ -182,17 +197,17 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
 def test_malformed_monitor_list_is_rejected_entirely(
     body: bytes, is_rich: bool, sentence: str
 ) -> None:
-    with pytest.raises(SourceError) as refused:
-        read_monitors(body, rich=is_rich)
-    assert str(refused.value).lower().startswith(sentence.lower())
+    with pytest.raises(SourceError) as exc_info:
+        read_monitors(body, is_rich=is_rich)
+    assert str(exc_info.value).lower().startswith(sentence.lower())
 
 
 @given(BODIES, st.booleans())
 def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
     sentence = ""
     try:
-        announced = read_monitors(body, rich=is_rich)
-        assert announced.entries.count(None) == len(announced.problems)
+        agent_list = read_monitors(body, is_rich=is_rich)
+        assert agent_list.entries.count(None) == len(agent_list.problems)
     except SourceError as error:
         sentence = str(error)
     assert sentence.isprintable()
@@ -200,8 +215,8 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
 
 def test_mass_failure_report_fits_size_limit() -> None:
     monitors = wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
-    announced = both_ends(monitors, rich=False)
+    agent_list = round_trip(monitors, rich=False)
     messages = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
-    body = write_statuses(announced, bytes([DOWN]) * 9000, messages)
+    body = write_statuses(agent_list, bytes([DOWN]) * 9000, messages)
     assert len(body) <= STATUSES_BYTES_MAX
-    assert monitors.match(body, rich=False).votes == bytes([DOWN]) * 9000
+    assert monitors.match(body, is_rich=False).votes == bytes([DOWN]) * 9000

@@ -20,14 +20,14 @@ from dnslb.cli.framework.certificate_roles_lifetimes import Role
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals
-from tests.patience import PATIENCE_S
-from tests.sources.receiver.harness import HTTP, SIX, TCP, ReceiverHarness, running, status
+from tests.patience import WAIT_TIMEOUT_S
+from tests.sources.receiver.harness import HTTP, IPV6, TCP, ReceiverHarness, running, status
 
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
-    async with running(ReceiverHarness(tmp_path, HTTP, TCP, SIX)) as one:
-        yield one
+    async with running(ReceiverHarness(tmp_path, HTTP, TCP, IPV6)) as harness:
+        yield harness
 
 
 # ---------------------------------------------------------------------------------- who is heard
@@ -46,42 +46,42 @@ async def test_agent_cannot_report_under_another_name(
     files = server.authority.issue(common_name="ams-1.example.org")
     async with server.client(files, "fra-1") as client:
         for _ in range(2):
-            answer = await client.post("", json=[])
-            assert answer.status_code == 403
-            assert answer.text == "The certificate is not for agent fra-1.\n"
+            response = await client.post("", json=[])
+            assert response.status_code == 403
+            assert response.text == "The certificate is not for agent fra-1.\n"
     assert server.reports == []
     assert server.receiver.counters["refused_wrong_name"] == 2
-    (alert,) = server.alerts._rows.values()
-    said = "identifies as agent fra-1, but its certificate is for ams-1.example.org"
-    assert said in alert.sentence
+    (alert,) = server.alerts._alerts.values()
+    message = "identifies as agent fra-1, but its certificate is for ams-1.example.org"
+    assert message in alert.sentence
     assert caplog.records == [], "the alert is logged instead"
 
 
 async def test_rejected_agent_raises_alert_with_reason(
     server: ReceiverHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def rows() -> dict[str, str]:
-        return {subject: row.sentence for (_, subject), row in server.alerts._rows.items()}
+    def alerts() -> dict[str, str]:
+        return {subject: alert.sentence for (_, subject), alert in server.alerts._alerts.items()}
 
-    monkeypatch.setattr(refusals, "LOOK_S", 0.01)
-    wrong = server.authority.issue(common_name="ams-1.example.org")
-    async with server.client(wrong, "fra-1") as client:
+    monkeypatch.setattr(refusals, "POLL_S", 0.01)
+    wrong_name_cert = server.authority.issue(common_name="ams-1.example.org")
+    async with server.client(wrong_name_cert, "fra-1") as client:
         await client.post("", json=[])
-    assert rows() == {
+    assert alerts() == {
         "fra-1": "refused reports from 127.0.0.1, which identifies as agent fra-1, but its "
         "certificate is for ams-1.example.org"
     }
     async with server.client() as client:
         await client.post("", json=[])
-    assert rows() == {}, "the same machine has the right certificate now"
-    untrusted = server.authority.issue(common_name="waw-1")
-    async with server.client(untrusted, "waw-1") as client:
+    assert alerts() == {}, "the same machine has the right certificate now"
+    untrusted_cert = server.authority.issue(common_name="waw-1")
+    async with server.client(untrusted_cert, "waw-1") as client:
         await client.post("", json=[])
-    assert "that is not listed in `agents`" in rows()["waw-1"]
+    assert "that is not listed in `agents`" in alerts()["waw-1"]
     monkeypatch.setattr(refusals, "ALERT_S", 0.0)
-    ends_at = time.monotonic() + PATIENCE_S
-    while rows():
-        assert time.monotonic() < ends_at, rows()
+    ends_at = time.monotonic() + WAIT_TIMEOUT_S
+    while alerts():
+        assert time.monotonic() < ends_at, alerts()
         await trio.sleep(0.01)
 
 
@@ -103,12 +103,13 @@ async def test_unconfigured_agent_is_rejected(server: ReceiverHarness, name: str
     """Not even the name under which healthd keeps its monitor list."""
     async with server.client(server.authority.issue(common_name=name), name) as client:
         for _ in range(3):
-            answer = await client.post("", json=[status(HTTP, False)])
-            assert answer.status_code == 403
+            response = await client.post("", json=[status(HTTP, False)])
+            assert response.status_code == 403
             assert (
-                answer.text == f"Agent {name} is not listed in `agents` in dnslb's configuration.\n"
+                response.text
+                == f"Agent {name} is not listed in `agents` in dnslb's configuration.\n"
             )
-        (alert,) = server.alerts._rows.values()
+        (alert,) = server.alerts._alerts.values()
         assert f"as agent {name}, a name that is not listed in `agents`" in alert.sentence
         server.agents = server.agents | {name}
         assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
@@ -125,22 +126,24 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
     """Each role has an owner who is called like a configured agent."""
     server = ReceiverHarness(tmp_path, HTTP)
     create_ca(tmp_path / "pki", 30, time.time())
-    trusted = server.authority.ca_file
-    trusted.write_bytes(trusted.read_bytes() + (tmp_path / "pki" / "ca.crt").read_bytes())
+    ca_file = server.authority.ca_file
+    ca_file.write_bytes(ca_file.read_bytes() + (tmp_path / "pki" / "ca.crt").read_bytes())
     authority = OwnAuthority(tmp_path / "pki", time.time())
-    other = authority.issue_to_files(CertificateRequest("fra-1", role, ("127.0.0.1",)))
+    cert_files = authority.issue_to_files(CertificateRequest("fra-1", role, ("127.0.0.1",)))
     agent = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
     async with running(server):
-        async with server.client(TlsFiles(trusted, other.cert, other.key), "fra-1") as client:
-            for answer in (await client.get(""), await client.post("", json=[])):
-                assert answer.status_code == 403
-                assert answer.text == "The certificate does not have the agent role.\n"
+        async with server.client(
+            TlsFiles(ca_file, cert_files.cert, cert_files.key), "fra-1"
+        ) as client:
+            for response in (await client.get(""), await client.post("", json=[])):
+                assert response.status_code == 403
+                assert response.text == "The certificate does not have the agent role.\n"
         assert server.reports == []
         assert server.receiver.counters["refused_wrong_role"] == 2
-        (alert,) = server.alerts._rows.values()
+        (alert,) = server.alerts._alerts.values()
         assert f"the certificate of 'fra-1' has role {role}, but" in alert.sentence
         assert alert.next == "issue an agent certificate (dnslb pki issue fra-1 --role agent)"
-        files = TlsFiles(trusted, agent.cert, agent.key)
+        files = TlsFiles(ca_file, agent.cert, agent.key)
         async with server.client(files, "ams-1.example.org") as client:
             assert (await client.post("", json=[])).status_code == 200
     assert [report.agent for report in server.reports] == ["ams-1.example.org"]
@@ -154,7 +157,7 @@ def no_certificate(server: ReceiverHarness) -> TlsFiles:
 
 
 def foreign_certificate(server: ReceiverHarness) -> TlsFiles:
-    return server.untrusted.issue(common_name="fra-1", trusting=server.authority)
+    return server.untrusted_ca.issue(common_name="fra-1", trusted_ca=server.authority)
 
 
 def expired_certificate(server: ReceiverHarness) -> TlsFiles:
@@ -190,12 +193,12 @@ async def test_a_renewed_certificate_is_picked_up(server: ReceiverHarness) -> No
         address = ("127.0.0.1", server.receiver.port)
         stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=context)
         await stream.do_handshake()
-        found = stream.getpeercert()
+        certificate = stream.getpeercert()
         await trio.aclose_forcefully(stream)
-        assert isinstance(found, dict)
-        return found["serialNumber"]
+        assert isinstance(certificate, dict)
+        return certificate["serialNumber"]
 
-    first = await serial()
-    assert await serial() == first
+    first_serial = await serial()
+    assert await serial() == first_serial
     server.authority.issue("127.0.0.1", "localhost", name="server")
-    assert await serial() != first
+    assert await serial() != first_serial

@@ -11,18 +11,18 @@ from dnslb.errors import SourceError
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.receiver.codec import CONTRADICTION, UNPRINTABLE, MatchedVotes
-from tests.reasons import decoded, texts
+from dnslb.sources.receiver.codec import CONTRADICTION_REASON, UNPRINTABLE_REASON, MatchedVotes
+from tests.reasons import decode_reasons, reason_texts
 from tests.sources.statuses import (
     BLANK,
     BODIES,
     HTTP,
-    OTHER,
+    IPV6,
+    OTHER_TCP,
     READY,
-    SIX,
     TCP,
-    legacy,
-    rich,
+    match_legacy,
+    match_rich,
     status,
     wire,
 )
@@ -31,7 +31,7 @@ from tests.sources.statuses import (
 
 
 def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
-    monitors = wire(HTTP, OTHER, slots=(0, 1, 0))
+    monitors = wire(HTTP, OTHER_TCP, slots=(0, 1, 0))
     assert json.loads(monitors.legacy_body) == [
         "http://10.0.0.1:80",
         "tcp://10.0.0.2:443",
@@ -42,7 +42,7 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
 @pytest.mark.parametrize(
     "monitor",
     [
-        SIX,
+        IPV6,
         READY,
         Monitor("http", "10.0.0.1", 80, host_header="www.example.org"),
         Monitor("http", "10.0.0.1", 80, expect=(200, 399)),
@@ -50,15 +50,15 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
     ids=["IPv6", "path", "host header", "expected codes"],
 )
 def test_monitors_unsupported_by_legacy_agents_are_omitted_and_listed(monitor: Monitor) -> None:
-    monitors = wire(HTTP, monitor, OTHER)
+    monitors = wire(HTTP, monitor, OTHER_TCP)
     assert json.loads(monitors.legacy_body) == ["http://10.0.0.1:80", "tcp://10.0.0.2:443"]
-    assert monitors.left_out == (monitor.url,)
+    assert monitors.omitted_urls == (monitor.url,)
 
 
 def test_default_healthz_path_is_omitted_from_legacy_list() -> None:
     monitors = wire(Monitor("http", "10.0.0.1", 80, path="/healthz"))
     assert monitors.legacy_body == b'["http://10.0.0.1:80"]'
-    assert monitors.left_out == ()
+    assert monitors.omitted_urls == ()
 
 
 def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
@@ -96,95 +96,99 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 
 def test_report_in_list_order_is_matched_by_position() -> None:
-    found = legacy(wire(HTTP, OTHER), status(HTTP, True, "success"), status(OTHER, False, "no"))
-    assert found == MatchedVotes(bytes([UP, DOWN]), decoded({1: "no"}), True, "position")
+    report = match_legacy(
+        wire(HTTP, OTHER_TCP), status(HTTP, True, "success"), status(OTHER_TCP, False, "no")
+    )
+    assert report == MatchedVotes(bytes([UP, DOWN]), decode_reasons({1: "no"}), True, "position")
 
 
 def test_position_distinguishes_two_monitors_of_one_address() -> None:
-    found = legacy(wire(HTTP, TCP), status(HTTP, False, "code"), status(TCP, True))
-    assert found.votes == bytes([DOWN, UP])
-    assert found.matched_by == "position"
+    report = match_legacy(wire(HTTP, TCP), status(HTTP, False, "code"), status(TCP, True))
+    assert report.votes == bytes([DOWN, UP])
+    assert report.matched_by == "position"
 
 
 def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> None:
-    monitors = wire(HTTP, TCP, OTHER)
-    statuses = (status(HTTP, False), status(TCP, True), status(OTHER, False))
-    found = legacy(monitors, *statuses, trust_position=False)
-    assert found.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
-    assert found.reasons == {0: CONTRADICTION, 1: CONTRADICTION}
-    assert found.complete
+    monitors = wire(HTTP, TCP, OTHER_TCP)
+    statuses = (status(HTTP, False), status(TCP, True), status(OTHER_TCP, False))
+    report = match_legacy(monitors, *statuses, trust_position=False)
+    assert report.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
+    assert report.reasons == {0: CONTRADICTION_REASON, 1: CONTRADICTION_REASON}
+    assert report.is_complete
 
 
 @pytest.mark.parametrize("healthy", [True, False])
 def test_without_position_statuses_of_one_address_count_where_they_agree(healthy: bool) -> None:
-    found = legacy(wire(HTTP, TCP, OTHER), status(HTTP, healthy), status(TCP, healthy))
+    report = match_legacy(wire(HTTP, TCP, OTHER_TCP), status(HTTP, healthy), status(TCP, healthy))
     vote = UP if healthy else DOWN
-    assert found == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
+    assert report == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
 
 
 def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
-    found = legacy(
-        wire(HTTP, TCP, OTHER), status(HTTP, False), status(OTHER, True), status(TCP, True)
+    report = match_legacy(
+        wire(HTTP, TCP, OTHER_TCP), status(HTTP, False), status(OTHER_TCP, True), status(TCP, True)
     )
-    assert found.votes == bytes([UNKNOWN, UNKNOWN, UP])
-    assert found.matched_by == "address"
+    assert report.votes == bytes([UNKNOWN, UNKNOWN, UP])
+    assert report.matched_by == "address"
 
 
 def test_a_blank_status_is_no_vote_and_makes_the_report_incomplete() -> None:
-    found = legacy(wire(HTTP, OTHER), BLANK, status(OTHER, True))
-    assert found == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
+    report = match_legacy(wire(HTTP, OTHER_TCP), BLANK, status(OTHER_TCP, True))
+    assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
 
 
 def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
-    found = legacy(wire(HTTP, OTHER), status(OTHER, True), BLANK, BLANK)
-    assert found == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
+    report = match_legacy(wire(HTTP, OTHER_TCP), status(OTHER_TCP, True), BLANK, BLANK)
+    assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
 
 
 def test_blank_status_marked_healthy_is_no_vote() -> None:
-    found = legacy(wire(HTTP), {**BLANK, "Healthy": True})
-    assert found == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
+    report = match_legacy(wire(HTTP), {**BLANK, "Healthy": True})
+    assert report == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
 
 
 def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_complete() -> None:
-    found = legacy(wire(HTTP, OTHER, SIX), status(HTTP, True))
-    assert found == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
+    report = match_legacy(wire(HTTP, OTHER_TCP, IPV6), status(HTTP, True))
+    assert report == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
-    found = legacy(wire(HTTP), status(OTHER, False), status(HTTP, True))
-    assert found == MatchedVotes(bytes([UP]), {}, True, "address", unmatched=1)
+    report = match_legacy(wire(HTTP), status(OTHER_TCP, False), status(HTTP, True))
+    assert report == MatchedVotes(bytes([UP]), {}, True, "address", unmatched_count=1)
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
     """READY has the ip:port of OTHER, but an old agent never requested its path."""
-    monitors = wire(OTHER, READY)
-    assert legacy(monitors, status(OTHER, False)).votes == bytes([DOWN, UNKNOWN])
-    both = legacy(monitors, status(OTHER, True), status(READY, True))
-    assert both.votes == bytes([UP, UNKNOWN])
+    monitors = wire(OTHER_TCP, READY)
+    assert match_legacy(monitors, status(OTHER_TCP, False)).votes == bytes([DOWN, UNKNOWN])
+    report = match_legacy(monitors, status(OTHER_TCP, True), status(READY, True))
+    assert report.votes == bytes([UP, UNKNOWN])
 
 
 def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
-    monitors = wire(HTTP, OTHER, slots=(0, 1, 0))
-    found = legacy(monitors, status(HTTP, True), status(OTHER, True), status(HTTP, True))
-    assert found == MatchedVotes(bytes([UP, UP]), {}, True, "position")
+    monitors = wire(HTTP, OTHER_TCP, slots=(0, 1, 0))
+    report = match_legacy(monitors, status(HTTP, True), status(OTHER_TCP, True), status(HTTP, True))
+    assert report == MatchedVotes(bytes([UP, UP]), {}, True, "position")
 
 
 def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
-    monitors = wire(HTTP, OTHER, slots=(0, 1, 0, 0))
-    one, other = status(HTTP, True), status(HTTP, False, "refused")
+    monitors = wire(HTTP, OTHER_TCP, slots=(0, 1, 0, 0))
+    up_status, down_status = status(HTTP, True), status(HTTP, False, "refused")
     for statuses in (
-        (one, other, other),
-        (other, one, one),
-        (one, other, one),
-        (other, one, other),
+        (up_status, down_status, down_status),
+        (down_status, up_status, up_status),
+        (up_status, down_status, up_status),
+        (down_status, up_status, down_status),
     ):
-        first, second, third = statuses
-        found = legacy(monitors, first, status(OTHER, True), second, third)
-        assert found == MatchedVotes(bytes([UNKNOWN, UP]), {0: CONTRADICTION}, True, "position")
+        status_a, status_b, status_c = statuses
+        report = match_legacy(monitors, status_a, status(OTHER_TCP, True), status_b, status_c)
+        assert report == MatchedVotes(
+            bytes([UNKNOWN, UP]), {0: CONTRADICTION_REASON}, True, "position"
+        )
 
 
 def test_an_empty_report_is_no_vote() -> None:
-    assert legacy(wire(HTTP)) == MatchedVotes(bytes([UNKNOWN]), {}, True, "address")
+    assert match_legacy(wire(HTTP)) == MatchedVotes(bytes([UNKNOWN]), {}, True, "address")
 
 
 @given(st.data())
@@ -197,55 +201,64 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
         BLANK if healthy is None else status(monitor, healthy)
         for monitor, healthy in zip(monitors, views, strict=True)
     ]
-    found = legacy(wire(*monitors), *statuses)
+    report = match_legacy(wire(*monitors), *statuses)
     shuffled = data.draw(st.permutations(statuses))
-    other = legacy(wire(*monitors), *shuffled, trust_position=False)
-    assert (found.votes, found.complete) == (other.votes, other.complete)
-    assert list(found.votes) == [{None: UNKNOWN, True: UP, False: DOWN}[view] for view in views]
+    shuffled_report = match_legacy(wire(*monitors), *shuffled, trust_position=False)
+    assert (report.votes, report.is_complete) == (
+        shuffled_report.votes,
+        shuffled_report.is_complete,
+    )
+    assert list(report.votes) == [{None: UNKNOWN, True: UP, False: DOWN}[view] for view in views]
 
 
 # ---------------------------------------------------------------------------- rich statuses
 
 
 def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
-    monitors = wire(HTTP, TCP, SIX)
+    monitors = wire(HTTP, TCP, IPV6)
     statuses = [
-        status(SIX, False, "refused", id=SIX.id),
+        status(IPV6, False, "refused", id=IPV6.id),
         status(HTTP, True, id=HTTP.id),
         status(TCP, False, id=TCP.id),
     ]
-    expected = MatchedVotes(bytes([UP, DOWN, DOWN]), decoded({2: "refused"}), True, "id")
-    assert rich(monitors, *statuses) == expected
-    assert rich(monitors, statuses[1], statuses[2], statuses[0]) == expected
+    expected = MatchedVotes(bytes([UP, DOWN, DOWN]), decode_reasons({2: "refused"}), True, "id")
+    assert match_rich(monitors, *statuses) == expected
+    assert match_rich(monitors, statuses[1], statuses[2], statuses[0]) == expected
 
 
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
-    found = rich(wire(HTTP), status(OTHER, False, id=OTHER.id), status(HTTP, True, id=HTTP.id))
-    assert found == MatchedVotes(bytes([UP]), {}, True, "id", unmatched=1)
+    report = match_rich(
+        wire(HTTP), status(OTHER_TCP, False, id=OTHER_TCP.id), status(HTTP, True, id=HTTP.id)
+    )
+    assert report == MatchedVotes(bytes([UP]), {}, True, "id", unmatched_count=1)
 
 
 def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
-    slower = Monitor("http", "10.0.0.1", 80, timeout_s=2.0)
-    assert rich(wire(slower), status(HTTP, False, id=HTTP.id)).votes == bytes([UNKNOWN])
+    changed_monitor = Monitor("http", "10.0.0.1", 80, timeout_s=2.0)
+    assert match_rich(wire(changed_monitor), status(HTTP, False, id=HTTP.id)).votes == bytes(
+        [UNKNOWN]
+    )
 
 
 def test_rich_blank_statuses_make_the_report_incomplete() -> None:
-    monitors = wire(HTTP, OTHER)
-    found = rich(monitors, {**BLANK, "id": HTTP.id}, status(OTHER, True, id=OTHER.id))
-    assert found == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
+    monitors = wire(HTTP, OTHER_TCP)
+    report = match_rich(
+        monitors, {**BLANK, "id": HTTP.id}, status(OTHER_TCP, True, id=OTHER_TCP.id)
+    )
+    assert report == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
     up, down = status(HTTP, True, id=HTTP.id), status(HTTP, False, id=HTTP.id)
-    assert rich(wire(HTTP), up, up).votes == bytes([UP])
-    assert rich(wire(HTTP), up, down).votes == bytes([UNKNOWN])
+    assert match_rich(wire(HTTP), up, up).votes == bytes([UP])
+    assert match_rich(wire(HTTP), up, down).votes == bytes([UNKNOWN])
 
 
 # ------------------------------------------------------------------------- messages, limits
 
 
 @pytest.mark.parametrize(
-    ("message", "shown"),
+    ("message", "expected"),
     [
         ("connection refused", "connection refused"),
         ("", None),
@@ -253,21 +266,23 @@ def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
         ("x" * 5000, "x" * (MESSAGE_LENGTH_MAX - 1) + "…"),
     ],
 )
-def test_messages_are_bounded_and_printable(message: str, shown: str | None) -> None:
-    found = legacy(wire(HTTP), status(HTTP, False, message))
-    assert texts(found.reasons).get(0) == shown
+def test_messages_are_bounded_and_printable(message: str, expected: str | None) -> None:
+    report = match_legacy(wire(HTTP), status(HTTP, False, message))
+    assert reason_texts(report.reasons).get(0) == expected
 
 
 def test_healthy_status_keeps_no_message() -> None:
-    assert legacy(wire(HTTP), status(HTTP, True, "success")).reasons == {}
+    assert match_legacy(wire(HTTP), status(HTTP, True, "success")).reasons == {}
 
 
 def test_number_of_sanitized_messages_is_limited() -> None:
     monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
-    found = legacy(wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors))
-    assert found.votes == bytes([DOWN]) * 1000
-    assert str(found.reasons[0]) == "a b"
-    assert found.reasons[999] == UNPRINTABLE
+    report = match_legacy(
+        wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors)
+    )
+    assert report.votes == bytes([DOWN]) * 1000
+    assert str(report.reasons[0]) == "a b"
+    assert report.reasons[999] == UNPRINTABLE_REASON
 
 
 @pytest.mark.parametrize(
@@ -293,27 +308,27 @@ def test_number_of_sanitized_messages_is_limited() -> None:
     ],
 )
 def test_malformed_status_error_names_its_location(body: bytes, sentence: str) -> None:
-    with pytest.raises(SourceError) as refused:
-        wire(HTTP).match(body, rich=False)
-    assert str(refused.value) == sentence
+    with pytest.raises(SourceError) as exc_info:
+        wire(HTTP).match(body, is_rich=False)
+    assert str(exc_info.value) == sentence
 
 
 def test_invalid_utf8_is_refused() -> None:
     """The message is msgspec's, and differs between its releases."""
     with pytest.raises(SourceError, match="UTF-8"):
-        wire(HTTP).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', rich=False)
+        wire(HTTP).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', is_rich=False)
 
 
 def test_rich_statuses_without_ids_are_refused() -> None:
     with pytest.raises(SourceError, match="status 1: object missing required field id"):
-        rich(wire(HTTP), status(HTTP, True))
+        match_rich(wire(HTTP), status(HTTP, True))
 
 
 @given(BODIES, st.booleans())
 def test_arbitrary_bytes_yield_votes_or_printable_error(body: bytes, is_rich: bool) -> None:
     sentence = ""
     try:
-        assert len(wire(HTTP, TCP).match(body, rich=is_rich).votes) == 2
+        assert len(wire(HTTP, TCP).match(body, is_rich=is_rich).votes) == 2
     except SourceError as error:
         sentence = str(error)
     assert sentence.isprintable()

@@ -15,14 +15,14 @@ from dnslb.net.tls import client_context
 from dnslb.sources.receiver.receiver import LIMITS
 from tests.sources.receiver.harness import HTTP, ReceiverHarness, running, status
 
-HARSH = replace(LIMITS, handshake_s=0.2, header_s=0.2, body_s=0.2, linger_s=0.1)
+STRICT_LIMITS = replace(LIMITS, handshake_s=0.2, header_s=0.2, body_s=0.2, linger_s=0.1)
 
 
-async def raw(server: ReceiverHarness) -> trio.SocketStream:
+async def open_tcp(server: ReceiverHarness) -> trio.SocketStream:
     return await trio.open_tcp_stream("127.0.0.1", server.receiver.port)
 
 
-async def encrypted(server: ReceiverHarness) -> trio.SSLStream[trio.SocketStream]:
+async def open_tls(server: ReceiverHarness) -> trio.SSLStream[trio.SocketStream]:
     context = client_context(server.authority.issue(common_name="fra-1"))
     address = ("127.0.0.1", server.receiver.port)
     stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=context)
@@ -33,8 +33,8 @@ async def encrypted(server: ReceiverHarness) -> trio.SSLStream[trio.SocketStream
 async def read_all(stream: trio.abc.Stream) -> bytes:
     data = b""
     try:
-        async for part in stream:
-            data += part
+        async for chunk in stream:
+            data += chunk
     except trio.BrokenResourceError:
         pass
     return data
@@ -42,7 +42,7 @@ async def read_all(stream: trio.abc.Stream) -> bytes:
 
 HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nX-Agent-Name: fra-1\r\n"
 
-ENCRYPTED_HOSTILITY = {
+HOSTILE_REQUESTS = {
     "silent": (b"", b""),
     "half a head": (b"POST / HT", b"408"),
     "half a body": (HEAD + b"Content-Length: 100\r\n\r\n[", b"408"),
@@ -62,48 +62,48 @@ ENCRYPTED_HOSTILITY = {
 }
 
 
-@pytest.mark.parametrize("kind", ENCRYPTED_HOSTILITY)
+@pytest.mark.parametrize("kind", HOSTILE_REQUESTS)
 async def test_malicious_agent_does_not_affect_other_agents(
     tmp_path: Path, kind: str, mock_clock: MockClock
 ) -> None:
     # Time stands still until the honest agent is served: its handshake may take long here.
-    sent, expected = ENCRYPTED_HOSTILITY[kind]
-    async with running(ReceiverHarness(tmp_path, HTTP, limits=HARSH)) as server:
-        stream = await encrypted(server)
-        await stream.send_all(sent)
+    payload, expected = HOSTILE_REQUESTS[kind]
+    async with running(ReceiverHarness(tmp_path, HTTP, limits=STRICT_LIMITS)) as server:
+        stream = await open_tls(server)
+        await stream.send_all(payload)
         async with server.client() as client:
             assert (await client.post("", json=[status(HTTP, True)])).status_code == 200
         if kind in {"silent", "half a head", "half a body"}:
             mock_clock.rate = 1.0
-            answer = await read_all(stream)
+            response = await read_all(stream)
         else:  # before any time is over: then the server closes, whatever it has not read yet
-            answer = bytes(await stream.receive_some(10_000))
+            response = bytes(await stream.receive_some(10_000))
             mock_clock.rate = 1.0
-        assert answer.partition(b"\r\n")[0].split(b" ")[1:2] == ([expected] if expected else [])
+        assert response.partition(b"\r\n")[0].split(b" ")[1:2] == ([expected] if expected else [])
         await trio.aclose_forcefully(stream)
         assert [report.votes for report in server.reports] == [bytes([UP])]
         assert server.receiver.counters["errors"] == 0
 
 
 @pytest.mark.parametrize(
-    "sent", [b"", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\x16\x03\x01\xff\xff"]
+    "payload", [b"", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\x16\x03\x01\xff\xff"]
 )
 async def test_non_tls_client_is_disconnected(
-    tmp_path: Path, sent: bytes, mock_clock: MockClock
+    tmp_path: Path, payload: bytes, mock_clock: MockClock
 ) -> None:
-    async with running(ReceiverHarness(tmp_path, HTTP, limits=HARSH)) as server:
-        stream = await raw(server)
-        if sent:
-            await stream.send_all(sent)
+    async with running(ReceiverHarness(tmp_path, HTTP, limits=STRICT_LIMITS)) as server:
+        stream = await open_tcp(server)
+        if payload:
+            await stream.send_all(payload)
         mock_clock.rate = 1.0
         await read_all(stream)
         await stream.aclose()
         mock_clock.rate = 0.0  # for the honest agent
         async with server.client() as client:
             assert (await client.get("")).status_code == 200
-        refused = server.receiver.http.refused
+        refusals = server.receiver.http.rejections
         assert (
-            refused[RejectionReason.HANDSHAKE_FAILED] + refused[RejectionReason.HANDSHAKE_TIMEOUT]
+            refusals[RejectionReason.HANDSHAKE_FAILED] + refusals[RejectionReason.HANDSHAKE_TIMEOUT]
             == 1
         )
 
@@ -111,8 +111,8 @@ async def test_non_tls_client_is_disconnected(
 async def test_idle_connections_do_not_exhaust_connection_limit(tmp_path: Path) -> None:
     limits = replace(LIMITS, connections_max=8, connections_per_peer_max=8)
     async with running(ReceiverHarness(tmp_path, HTTP, limits=limits)) as server:
-        sitting = [await raw(server) for _ in range(30)]
+        idle_streams = [await open_tcp(server) for _ in range(30)]
         async with server.client() as client:
             assert (await client.get("")).status_code == 200
-        for stream in sitting:
+        for stream in idle_streams:
             await stream.aclose()

@@ -32,11 +32,11 @@ from dnslb.sources.receiver.receiver import (
     HealthdReceiver,
     RecheckQueue,
 )
-from tests.reasons import texts
+from tests.reasons import reason_texts
 from tests.sources.receiver.harness import (
     BLANK,
     HTTP,
-    SIX,
+    IPV6,
     TCP,
     ReceiverHarness,
     monitor_list,
@@ -47,8 +47,8 @@ from tests.sources.receiver.harness import (
 
 @pytest.fixture
 async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
-    async with running(ReceiverHarness(tmp_path, HTTP, TCP, SIX)) as one:
-        yield one
+    async with running(ReceiverHarness(tmp_path, HTTP, TCP, IPV6)) as harness:
+        yield harness
 
 
 # -------------------------------------------------------------------------------------- responses
@@ -57,30 +57,30 @@ async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
 async def test_legacy_monitor_list_is_served_by_default(server: ReceiverHarness) -> None:
     async with server.client() as client:
         for accept in ("*/*", "application/json", ""):
-            answer = await client.get("any/path", headers={"Accept": accept})
-            assert answer.status_code == 200
-            assert answer.json() == ["http://10.0.0.1:80", "tcp://10.0.0.1:80"]
+            response = await client.get("any/path", headers={"Accept": accept})
+            assert response.status_code == 200
+            assert response.json() == ["http://10.0.0.1:80", "tcp://10.0.0.1:80"]
 
 
 async def test_rich_monitor_list_is_served_if_accepted(server: ReceiverHarness) -> None:
     async with server.client() as client:
         accept = f"application/json;q=0.5, {MONITORS_TYPE}"
-        answer = await client.get("", headers={"Accept": accept})
-    assert answer.headers["content-type"] == MONITORS_TYPE
-    assert [one["url"] for one in answer.json()] == [HTTP.url, TCP.url, SIX.url]
-    assert [one["id"] for one in answer.json()] == [HTTP.id, TCP.id, SIX.id]
+        response = await client.get("", headers={"Accept": accept})
+    assert response.headers["content-type"] == MONITORS_TYPE
+    assert [entry["url"] for entry in response.json()] == [HTTP.url, TCP.url, IPV6.url]
+    assert [entry["id"] for entry in response.json()] == [HTTP.id, TCP.id, IPV6.id]
 
 
 async def test_agent_receives_failures_seen_by_other_agents(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        lists = await client.get("", headers={"Accept": MONITORS_TYPE})
-        assert RECHECK_HEADER in lists.headers
+        list_response = await client.get("", headers={"Accept": MONITORS_TYPE})
+        assert RECHECK_HEADER in list_response.headers
         await client.post("", json=[])
-        server.receiver.recheck_if_up([SIX], "fra-1")
+        server.receiver.recheck_if_up([IPV6], "fra-1")
         server.receiver.recheck_if_up([HTTP, TCP], "ams-1.example.org")
-        answer = await client.get("", headers={"Accept": RECHECK_TYPE})
-    assert answer.headers["content-type"] == RECHECK_TYPE
-    assert answer.json() == [HTTP.id, TCP.id]
+        response = await client.get("", headers={"Accept": RECHECK_TYPE})
+    assert response.headers["content-type"] == RECHECK_TYPE
+    assert response.json() == [HTTP.id, TCP.id]
 
 
 async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
@@ -93,23 +93,23 @@ async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
 
 
 async def test_newer_recheck_poll_supersedes_older(server: ReceiverHarness) -> None:
-    queue, clock, never = RecheckQueue(), Clock(), trio.Event()
-    answers: dict[int, list[str]] = {}
+    queue, clock, unset_event = RecheckQueue(), Clock(), trio.Event()
+    responses: dict[int, list[str]] = {}
 
-    async def ask(number: int) -> None:
-        answers[number] = await queue.wait(never, clock)
+    async def poll(poll_id: int) -> None:
+        responses[poll_id] = await queue.wait(unset_event, clock)
 
     async with trio.open_nursery() as nursery:
-        for number in (1, 2):
-            nursery.start_soon(ask, number)
+        for poll_id in (1, 2):
+            nursery.start_soon(poll, poll_id)
             await trio.testing.wait_all_tasks_blocked()
         queue.add(["a"], clock.now().mono)
         await trio.testing.wait_all_tasks_blocked()
-        assert answers == {2: ["a"]}
+        assert responses == {2: ["a"]}
         nursery.cancel_scope.cancel()
     queue.add(["old"], clock.now().mono - 60)
     queue.add(map(str, range(1000)), clock.now().mono)
-    assert await queue.wait(never, clock) == [str(i) for i in range(RECHECKS_MAX)]
+    assert await queue.wait(unset_event, clock) == [str(i) for i in range(RECHECKS_MAX)]
 
 
 async def test_monitors_omitted_for_legacy_agent_are_logged_once(
@@ -127,31 +127,31 @@ async def test_monitors_omitted_for_legacy_agent_are_logged_once(
 
 
 async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverHarness) -> None:
-    before = server.clock.now()
+    start = server.clock.now()
     async with server.client() as client:
         await client.get("")
         body = [status(HTTP, False, Message="status code is `503`"), status(TCP, True)]
-        answer = await client.post("", json=body)
-    after = server.clock.now()
-    assert (answer.status_code, answer.content) == (200, b"")
+        response = await client.post("", json=body)
+    end = server.clock.now()
+    assert (response.status_code, response.content) == (200, b"")
     (report,) = server.reports
     assert report.agent == "fra-1"
     assert report.monitors is server.monitors.value
     assert report.votes == bytes([DOWN, UP, UNKNOWN])
-    assert texts(report.reasons) == {0: "HTTP 503"}
+    assert reason_texts(report.reasons) == {0: "HTTP 503"}
     assert report.complete
     assert report.via == "receiver"
-    assert before.mono <= report.arrived_mono <= after.mono
-    assert before.wall <= report.arrived_wall <= after.wall
+    assert start.mono <= report.arrived_mono <= end.mono
+    assert start.wall <= report.arrived_wall <= end.wall
     assert (report.age_s, report.sent_wall, report.stored) == (0.0, None, False)
 
 
 async def test_rich_post_is_matched_by_monitor_id(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        body = [status(SIX, True, id=SIX.id), {**BLANK, "id": HTTP.id}]
+        body = [status(IPV6, True, id=IPV6.id), {**BLANK, "id": HTTP.id}]
         headers = {"Content-Type": f"{MONITORS_TYPE}; charset=utf-8"}
-        answer = await client.post("", content=json.dumps(body), headers=headers)
-    assert answer.status_code == 200
+        response = await client.post("", content=json.dumps(body), headers=headers)
+    assert response.status_code == 200
     assert server.reports[0].votes == bytes([UNKNOWN, UNKNOWN, UP])
     assert not server.reports[0].complete
 
@@ -196,7 +196,7 @@ async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
 async def test_reload_with_same_list_keeps_position_trust(server: ReceiverHarness) -> None:
     async with server.client() as client:
         await client.get("")
-        server.monitors.set(monitor_list(HTTP, TCP, SIX))
+        server.monitors.set(monitor_list(HTTP, TCP, IPV6))
         await trio.testing.wait_all_tasks_blocked()
         await client.post("", json=[status(HTTP, False), status(TCP, True)])
     assert server.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
@@ -215,9 +215,9 @@ async def test_other_methods_get_400(server: ReceiverHarness, method: str) -> No
 @pytest.mark.parametrize("size", [0, BODY_BYTES_MAX + 1])
 async def test_empty_or_oversized_body_returns_400(server: ReceiverHarness, size: int) -> None:
     async with server.client() as client:
-        answer = await client.post("", content=b"[" + b" " * (size - 2) + b"]" if size else b"")
-    assert answer.status_code == 400
-    assert answer.text == f"Expected a body of 1 to {BODY_BYTES_MAX} bytes.\n"
+        response = await client.post("", content=b"[" + b" " * (size - 2) + b"]" if size else b"")
+    assert response.status_code == 400
+    assert response.text == f"Expected a body of 1 to {BODY_BYTES_MAX} bytes.\n"
 
 
 async def test_mass_failure_report_with_long_messages_is_accepted(server: ReceiverHarness) -> None:
@@ -236,8 +236,8 @@ async def test_body_of_maximum_size_is_accepted(server: ReceiverHarness) -> None
 
 async def test_far_oversized_body_returns_413(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        answer = await client.post("", content=b" " * 2 * BODY_BYTES_MAX)
-    assert answer.status_code == 413
+        response = await client.post("", content=b" " * 2 * BODY_BYTES_MAX)
+    assert response.status_code == 413
 
 
 async def test_a_malformed_post_changes_nothing(
@@ -246,9 +246,9 @@ async def test_a_malformed_post_changes_nothing(
     async with server.client() as client:
         await client.post("", json=[status(HTTP, True)])
         for _ in range(2):
-            answer = await client.post("", json=[status(HTTP, True), {"IP": 1}])
-            assert answer.status_code == 400
-            assert answer.text == "status 2, IP: expected str, got int\n"
+            response = await client.post("", json=[status(HTTP, True), {"IP": 1}])
+            assert response.status_code == 400
+            assert response.text == "status 2, IP: expected str, got int\n"
         await client.post("", json=[status(HTTP, True)])
     assert len(server.reports) == 2
     assert server.reports[0].votes is server.reports[1].votes
@@ -259,24 +259,24 @@ async def test_a_malformed_post_changes_nothing(
 
 async def test_agent_that_fetches_too_often_gets_429(server: ReceiverHarness) -> None:
     async with server.client() as client:
-        answers = [(await client.get("")).status_code for _ in range(20)]
-        assert answers == [200] * 20
+        status_codes = [(await client.get("")).status_code for _ in range(20)]
+        assert status_codes == [200] * 20
 
-        async def ask() -> None:
-            answers.append((await client.get("")).status_code)
+        async def fetch() -> None:
+            status_codes.append((await client.get("")).status_code)
 
         # Concurrently, since the allowance grows while a slow machine serves them in turn.
         async with trio.open_nursery() as nursery:
             for _ in range(200):
-                nursery.start_soon(ask)
-        assert 429 in answers
+                nursery.start_soon(fetch)
+        assert 429 in status_codes
         assert (await client.post("", json=[])).status_code == 200
 
 
 async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) -> None:
     """In a mass failure, a Go agent sends one POST per endpoint, all at once."""
     server.may_deliver = trio.Event()
-    began = trio.current_time()
+    started_at = trio.current_time()
     async with server.client() as client, trio.open_nursery() as nursery:
 
         async def post(healthy: bool) -> None:
@@ -288,7 +288,7 @@ async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) ->
             await trio.sleep(0.001)
         # A post is counted when it comes, and joins the others a little later.
         await trio.testing.wait_all_tasks_blocked(0.1)
-        arrived_s = trio.current_time() - began
+        arrived_s = trio.current_time() - started_at
         server.may_deliver.set()
     async with server.client() as client:
         assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
@@ -302,7 +302,7 @@ async def test_a_burst_of_posts_ends_with_the_newest(server: ReceiverHarness) ->
 
 
 async def test_port_in_use_raises_listen_error(server: ReceiverHarness, tmp_path: Path) -> None:
-    other = HealthdReceiver(
+    second_receiver = HealthdReceiver(
         host="127.0.0.1",
         port=server.receiver.port,
         files=server.server_files,
@@ -311,7 +311,7 @@ async def test_port_in_use_raises_listen_error(server: ReceiverHarness, tmp_path
         alerts=server.alerts,
     )
     with pytest.raises(ListenError, match="already in use"):
-        await other.open()
+        await second_receiver.open()
 
 
 async def test_missing_certificate_raises_tls_error(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import Process
 from tests.system.harness import DaemonHarness
 from tests.system.ports import free_port
@@ -41,8 +41,8 @@ class Fleet:
             self.agents[name] = Process("agent", *map(str, flags), stderr=log)
 
     def votes(self, endpoint: int) -> dict[str, str]:
-        seen = self.instance.json("endpoints")[endpoint]["votes"]
-        return {agent: vote["vote"] for agent, vote in seen.items()}
+        agent_votes = self.instance.json("endpoints")[endpoint]["votes"]
+        return {agent: vote["vote"] for agent, vote in agent_votes.items()}
 
     def close(self) -> None:
         for process in self.agents.values():
@@ -53,15 +53,15 @@ class Fleet:
 
 @pytest.fixture
 def fleet(tmp_path: Path) -> Iterator[Fleet]:
-    made = Fleet(tmp_path)
-    yield made
-    made.close()
+    new_fleet = Fleet(tmp_path)
+    yield new_fleet
+    new_fleet.close()
 
 
 def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
     instance = fleet.instance
     instance.start()
-    assert instance.answer() == set()
+    assert instance.zone_octets() == set()
     fleet.start_agent("ams")
     fleet.start_agent("waw")
     instance.wait_answer("1", "2")
@@ -71,7 +71,7 @@ def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
     instance.endpoints[1].up()
     instance.wait_answer("1", "2")
     fleet.agents["waw"].terminate()
-    assert fleet.agents["waw"].wait(timeout=PATIENCE_S) == 0
+    assert fleet.agents["waw"].wait(timeout=WAIT_TIMEOUT_S) == 0
     instance.endpoints[1].down()
     instance.wait_answer("1")
 
@@ -84,4 +84,4 @@ def test_agent_with_a_mismatched_certificate_is_refused_and_logs_it(fleet: Fleet
     instance.wait(lambda: log.exists() and "403" in log.read_text())
     assert "Traceback" not in log.read_text()
     assert fleet.votes(0)["ams"] == "unknown"
-    assert instance.answer() == set()
+    assert instance.zone_octets() == set()

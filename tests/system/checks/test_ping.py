@@ -16,24 +16,24 @@ from dnslb.sources.prober.result import SUCCESS, CheckResult, timed_out
 from tests.system.faults.network import MakeNetwork, Network, network
 
 __all__ = ["network"]
-WAY = ("agent", "server")
+ROUTE = ("agent", "server")
 
 
 def allow_ping(hosts: Network, groups: str) -> None:
     script = f"echo {groups} >/proc/sys/net/ipv4/ping_group_range"
-    subprocess.run([*hosts.places["agent"].command, "sh", "-c", script], check=True)
+    subprocess.run([*hosts.hosts["agent"].command, "sh", "-c", script], check=True)
 
 
 @pytest.fixture
 def hosts(network: MakeNetwork) -> Network:
-    made = network(*WAY)
-    allow_ping(made, "0 0")
-    return made
+    test_network = network(*ROUTE)
+    allow_ping(test_network, "0 0")
+    return test_network
 
 
 def check(hosts: Network, url: str, clock: MockClock | None = None) -> CheckResult:
     """Run one check from the agent's host. By default, time stands still."""
-    with hosts.places["agent"].inside():
+    with hosts.hosts["agent"].inside():
         context = CheckContext(TrustStore())
         return trio.run(check_once, Monitor.from_url(url), context, clock=clock or MockClock())
 
@@ -44,7 +44,7 @@ def test_host_that_replies_is_healthy(hosts: Network, url: str) -> None:
 
 
 def test_unreachable_host_times_out(hosts: Network) -> None:
-    hosts.cut(WAY)
+    hosts.cut(ROUTE)
     assert check(hosts, "ping://10.0.2.2", MockClock(autojump_threshold=0.01)) == timed_out(1)
 
 
@@ -55,17 +55,17 @@ def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
         monitor = Monitor.from_url("ping://10.0.2.2")
         results.append(await check_once(monitor, CheckContext(TrustStore())))
 
-    async def lose_the_first() -> None:
+    async def drop_first_ping() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run_check)
             await wait_all_tasks_blocked(0.05)
             assert results == []
-            hosts.heal(WAY)
+            hosts.heal(ROUTE)
             clock.jump(0.5)
 
-    hosts.cut(WAY)
-    with hosts.places["agent"].inside():
-        trio.run(lose_the_first, clock=clock)
+    hosts.cut(ROUTE)
+    with hosts.hosts["agent"].inside():
+        trio.run(drop_first_ping, clock=clock)
     assert results == [SUCCESS]
 
 
@@ -73,7 +73,7 @@ def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
 def test_forbidden_ping_gives_no_vote_and_names_the_sysctl(hosts: Network, url: str) -> None:
     allow_ping(hosts, "1 0")
     result = check(hosts, url)
-    assert result == ping.NOT_ALLOWED
+    assert result == ping.PING_NOT_ALLOWED
     assert result.healthy is None
     assert "net.ipv4.ping_group_range" in result.message
 

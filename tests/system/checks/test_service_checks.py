@@ -17,7 +17,7 @@ from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.servers.service_servers import Server, running
 
@@ -47,7 +47,7 @@ class Checker:
     def close(self) -> None:
         self.states.close()
 
-    async def check(self, timeout_s: float = PATIENCE_S) -> CheckResult:
+    async def check(self, timeout_s: float = WAIT_TIMEOUT_S) -> CheckResult:
         service = service_named(self._scheme)
         url = f"{'tcp' if service else self._scheme}://127.0.0.1:{self._port}"
         monitor = Monitor.from_url(
@@ -55,17 +55,17 @@ class Checker:
         )
         return await check_once(monitor, CheckContext(TrustStore(), servers=self.states))
 
-    async def until(self, expected: CheckResult) -> None:
-        with trio.fail_after(PATIENCE_S):
+    async def wait_for(self, expected: CheckResult) -> None:
+        with trio.fail_after(WAIT_TIMEOUT_S):
             while await self.check() != expected:  # noqa: ASYNC110 - polls another process
                 await trio.sleep(0.1)
 
 
 async def settled_log(server: Server) -> list[str]:
     """Return the server's log once it has stopped growing."""
-    before = None
-    while (lines := server.log_lines()) != before:
-        before = lines
+    previous_lines = None
+    while (lines := server.log_lines()) != previous_lines:
+        previous_lines = lines
         await trio.sleep(0.5)
     return lines
 
@@ -73,33 +73,33 @@ async def settled_log(server: Server) -> list[str]:
 @pytest.mark.parametrize("scheme", LINES_PER_CHECK)
 async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
     with running(scheme) as server, closing(Checker(scheme, server)) as checker:
-        await checker.until(SUCCESS)
-        before = len(await settled_log(server))
+        await checker.wait_for(SUCCESS)
+        line_count = len(await settled_log(server))
         assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
-        logged = (await settled_log(server))[before:]
-        assert len(logged) == CHECKS * LINES_PER_CHECK[scheme], logged[:6]
+        new_lines = (await settled_log(server))[line_count:]
+        assert len(new_lines) == CHECKS * LINES_PER_CHECK[scheme], new_lines[:6]
 
         server.freeze()
         assert (await checker.check(0.5)).reason.kind == "timeout"
         server.send_signal(signal.SIGCONT)
-        await checker.until(SUCCESS)
+        await checker.wait_for(SUCCESS)
 
         server.stop()
-        await checker.until(CheckResult(False, REFUSED))
+        await checker.wait_for(CheckResult(False, REFUSED))
         server.start()
-        await checker.until(SUCCESS)
+        await checker.wait_for(SUCCESS)
 
 
 @pytest.mark.parametrize("scheme", ["smtp", "imap", "mysql", "http"])
 async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> None:
     with running(f"proxied-{scheme}") as server, closing(Checker(scheme, server)) as checker:
         checker.proxy_protocol = "v1"
-        await checker.until(SUCCESS)
+        await checker.wait_for(SUCCESS)
         for checker.proxy_protocol in ("v1", "v2"):
-            before = len(await settled_log(server))
+            line_count = len(await settled_log(server))
             assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
-            logged = (await settled_log(server))[before:]
-            assert len(logged) == CHECKS * LINES_PER_CHECK.get(scheme, 0), logged[:6]
+            new_lines = (await settled_log(server))[line_count:]
+            assert len(new_lines) == CHECKS * LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
 
 
 async def test_role_check_follows_a_redis_failover() -> None:
@@ -117,7 +117,7 @@ async def test_role_check_follows_a_redis_failover() -> None:
         return (await check_once(monitor, CheckContext(TrustStore()))).healthy
 
     with running("redis") as server, closing(Checker("redis", server)) as checker:
-        await checker.until(SUCCESS)
+        await checker.wait_for(SUCCESS)
         assert (await has("primary"), await has("replica")) == (True, False)
         await redis_cli(server, "replicaof", "127.0.0.1", str(server.port))
         await redis_cli(server, "config", "set", "requirepass", "pw")
@@ -126,15 +126,15 @@ async def test_role_check_follows_a_redis_failover() -> None:
         assert await checker.check() == SUCCESS
 
 
-async def redis_cli(server: Server, *words: str) -> None:
+async def redis_cli(server: Server, *args: str) -> None:
     await trio.run_process(
-        [require_program("redis-cli"), "-p", str(server.port), *words], capture_stdout=True
+        [require_program("redis-cli"), "-p", str(server.port), *args], capture_stdout=True
     )
 
 
-async def until_message(monitor: Monitor, text: str) -> CheckResult:
+async def wait_message(monitor: Monitor, text: str) -> CheckResult:
     """Repeat a check, each time as a new process would, until its message contains ``text``."""
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         while True:
             if text in (result := await check_once(monitor, CheckContext(TrustStore()))).message:
                 return result
@@ -143,34 +143,34 @@ async def until_message(monitor: Monitor, text: str) -> CheckResult:
 
 async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() -> None:
     with running("redis") as primary, running("redis") as server:
-        plain = Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
-        monitor = replace(plain, role="replica", user="me", password=SourcedValue("", "pw"))
-        await until_message(plain, "success")
+        base = Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
+        monitor = replace(base, role="replica", user="me", password=SourcedValue("", "pw"))
+        await wait_message(base, "success")
         await redis_cli(server, "acl", "setuser", "me", "on", ">pw", "+ping", "+role", "+info")
         primary.send_signal(signal.SIGSTOP)
         await redis_cli(server, "replicaof", "127.0.0.1", str(primary.port))
-        assert (await until_message(monitor, "has not synchronized")).healthy is False
+        assert (await wait_message(monitor, "has not synchronized")).healthy is False
         primary.send_signal(signal.SIGCONT)
-        await until_message(monitor, "success")
+        await wait_message(monitor, "success")
         primary.stop()
         await redis_cli(server, "config", "set", "requirepass", "other")
         assert await check_once(monitor, CheckContext(TrustStore())) == SUCCESS
         await redis_cli(server, "-a", "other", "config", "set", "replica-serve-stale-data", "no")
-        assert (await until_message(replace(monitor, role=None), "MASTERDOWN")).healthy is False
-        assert await check_once(plain, CheckContext(TrustStore())) == SUCCESS  # NOAUTH hides it
+        assert (await wait_message(replace(monitor, role=None), "MASTERDOWN")).healthy is False
+        assert await check_once(base, CheckContext(TrustStore())) == SUCCESS  # NOAUTH hides it
 
 
 async def test_pooler_that_reports_a_failed_database_is_down() -> None:
     with running("pgbouncer") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="postgres")
-        assert (await until_message(monitor, "login has been failing")).healthy is False
+        assert (await wait_message(monitor, "login has been failing")).healthy is False
 
 
 async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() -> None:
     with running("postscreen") as server:
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp")
-        await until_message(monitor, "success")
-        await until_message(replace(monitor, greeting_s=SMTP_GREETING_S), "success")
+        await wait_message(monitor, "success")
+        await wait_message(replace(monitor, greeting_s=SMTP_GREETING_S), "success")
         log = "\n".join(await settled_log(server))
     assert "PASS NEW" in log
     assert "PREGREET" not in log
@@ -178,26 +178,28 @@ async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() ->
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:
     with running("mysql") as server, closing(Checker("mysql", server)) as checker:
-        await checker.until(SUCCESS)
-        before = await settled_log(server)
+        await checker.wait_for(SUCCESS)
+        log_before = await settled_log(server)
         server.send_signal(signal.SIGSTOP)
         assert not any([(await checker.check(0.05)).healthy for _ in range(CHECKS)])
         server.send_signal(signal.SIGCONT)
-        await checker.until(SUCCESS)
-        assert await settled_log(server) == before
+        await checker.wait_for(SUCCESS)
+        assert await settled_log(server) == log_before
 
 
 async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.MonkeyPatch) -> None:
     with running("mysql-without-account") as server, closing(Checker("mysql", server)) as checker:
-        await checker.until(mysql.REFUSED)
-        before = await settled_log(server)
-        assert [await checker.check() for _ in range(CHECKS)] == [mysql.REFUSED] * CHECKS
-        assert await settled_log(server) == before
+        await checker.wait_for(mysql.LOGIN_REFUSED_RESULT)
+        log_before = await settled_log(server)
+        assert [await checker.check() for _ in range(CHECKS)] == [
+            mysql.LOGIN_REFUSED_RESULT
+        ] * CHECKS
+        assert await settled_log(server) == log_before
 
         with monkeypatch.context() as patch:
             patch.setattr(mysql, "REFUSED_RETRY_S", 0.0)
-            assert await checker.check() == mysql.REFUSED
-        (line,) = (await settled_log(server))[len(before) :]
+            assert await checker.check() == mysql.LOGIN_REFUSED_RESULT
+        (line,) = (await settled_log(server))[len(log_before) :]
         assert "Access denied for user 'dnslb'" in line
 
         server.stop()

@@ -13,7 +13,7 @@ from tests.system.servers.pdns import KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
 ZONE, CANARY = "example.org", "canary.example.org"
-ONLY_ADDS = """#!/bin/sh
+ADD_ONLY_SCRIPT = """#!/bin/sh
 [ "$1" = set ] || exec cat "$0.records"
 name=$3 type=$4 ttl=$5; shift 5
 [ $# != 0 ] || sed -i "/^$name /d" "$0.records"
@@ -29,14 +29,14 @@ def canary_errors(directory: Path, capsys, provider: str) -> list[str]:
     code = run(["check", "provider", "-cfg", str(config), "--json", "--canary", CANARY])
     findings = json.loads(capsys.readouterr().out)["findings"]
     assert findings[-1]["sentence"] == "the canary test left nothing behind"
-    errors = [one["sentence"] for one in findings if one["level"] == "error"]
+    errors = [finding["sentence"] for finding in findings if finding["level"] == "error"]
     assert code == bool(errors)
     return errors
 
 
 def test_script_that_cannot_withdraw_an_address_fails(tmp_path: Path, capsys) -> None:
     script, records = tmp_path / "adds", tmp_path / "adds.records"
-    script.write_text(ONLY_ADDS)
+    script.write_text(ADD_ONLY_SCRIPT)
     script.chmod(0o700)
     records.touch()
     provider = f'provider = "exec"\nexec-command = "{script}"\nexec-zones = ["{ZONE}"]\n'
@@ -59,5 +59,7 @@ def test_serial_must_increase_where_secondaries_depend_on_it(
         f'verify-servers = "{HOST}:{pdns.port}"\n'
     )
     errors = canary_errors(tmp_path, capsys, provider)
-    assert ["the serial of example.org did not increase" in one for one in errors] == [True] * fails
+    assert ["the serial of example.org did not increase" in error for error in errors] == [
+        True
+    ] * fails
     assert (CANARY, "A") not in pdns.records(ZONE)

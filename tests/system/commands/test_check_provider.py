@@ -26,8 +26,8 @@ from tests.system.servers.named import POLICY, StartNamed
 pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
-OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
-THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
+OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
+OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
 class Check:
@@ -39,13 +39,13 @@ class Check:
         self.dns_setup = dns_setup
         self._cfg = directory / "dnslb.toml"
         self._capsys = capsys
-        verify = "off"
+        verify_servers = "off"
         if isinstance(dns_setup, BindSetup):
-            verify = f"127.0.0.1:{dns_setup.named.port}"
+            verify_servers = f"127.0.0.1:{dns_setup.named.port}"
         lbs = "\n".join(f'"{name}" = ["tcp://192.0.2.9:80"]' for name in names or (WWW,))
         self._cfg.touch(0o600)
         self._cfg.write_text(
-            f'election = "singleton"\n{dns_setup.toml}verify-servers = "{verify}"\n'
+            f'election = "singleton"\n{dns_setup.toml}verify-servers = "{verify_servers}"\n'
             f"verify-timeout = 1\n[lb]\n{lbs}\n"
         )
         self.err = ""
@@ -61,11 +61,11 @@ class Check:
         return code, json.loads(out)
 
     def errors(self, *argv: str) -> list[str]:
-        code, shown = self.json(*argv)
-        errors = (f for f in shown["findings"] if f["level"] == "error")
-        found = [f"{f['subject']}: {f['sentence']}" for f in errors]
-        assert (code, shown["ok"]) == ((1, False) if found else (0, True))
-        return found
+        code, report = self.json(*argv)
+        errors = (f for f in report["findings"] if f["level"] == "error")
+        messages = [f"{f['subject']}: {f['sentence']}" for f in errors]
+        assert (code, report["ok"]) == ((1, False) if messages else (0, True))
+        return messages
 
 
 @pytest.fixture
@@ -76,8 +76,8 @@ def check(dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured) -> Check:
 def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
     dns_setup = check.dns_setup
     dns_setup.set_values(WWW, "192.0.2.1", "192.0.2.2")
-    dns_setup.set_marker(OURS)
-    before = dns_setup.version()
+    dns_setup.set_marker(OWN_MARKER)
+    version = dns_setup.version()
     code, out = check.text()
     assert code == 0, out + check.err
     assert re.search(rf"ok +{WWW}: has A 192.0.2.1, 192.0.2.2 \(TTL 60\) in zone {ZONE}", out)
@@ -87,15 +87,15 @@ def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
     assert ("the server allows the key 'dnslb-key' to update" in out) == is_bind
     assert "add --canary NAME" in out
     assert ("unfenced" in out) != is_bind
-    assert dns_setup.version() == before
+    assert dns_setup.version() == version
 
 
 def test_all_problems_are_reported_at_once(
     dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured
 ) -> None:
     check = Check(dns_setup, tmp_path, capsys, f"ftp.{ZONE}", "www.example.com", "a.example.net")
-    dns_setup.set_marker(THEIRS)
-    before = dns_setup.version()
+    dns_setup.set_marker(OTHER_MARKER)
+    version = dns_setup.version()
     errors = check.errors()
     assert len(errors) == 3
     assert any(
@@ -105,7 +105,7 @@ def test_all_problems_are_reported_at_once(
     assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE}, so" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]
     assert f"'dnslb adopt {ZONE} --config FILE'" in errors[2]
-    assert dns_setup.version() == before
+    assert dns_setup.version() == version
 
 
 def test_wrong_credentials_and_unreachable_server_are_errors(
@@ -129,12 +129,12 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
     policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     dns_setup = BindSetup(tmp_path, named, policy)
     check = Check(dns_setup, tmp_path, capsys, WWW, f"api.{ZONE}")
-    before = dns_setup.version()
+    version = dns_setup.version()
     (error,) = check.errors()
     assert error.startswith(f"api.{ZONE}: cannot fail over: ")
     assert f"to update the A records of api.{ZONE}" in error
     assert f'grant "dnslb-key." name api.{ZONE}. A AAAA;' in error
-    assert dns_setup.version() == before
+    assert dns_setup.version() == version
 
 
 def test_policy_without_a_marker_grant_is_an_error(
@@ -151,7 +151,7 @@ def test_policy_without_a_marker_grant_is_an_error(
 def test_summary_counts_warnings_too(
     tmp_path: Path, capsys: Captured, dns_setup: ProviderSetup
 ) -> None:
-    dns_setup.set_marker(THEIRS)
+    dns_setup.set_marker(OTHER_MARKER)
     check = Check(dns_setup, tmp_path, capsys)
     warnings = len(re.findall(r"^warning ", check.text()[1], re.MULTILINE))
     assert re.search(rf"^1 error, {warnings} warnings?$", check.err, re.MULTILINE)
@@ -165,8 +165,8 @@ def test_provider_is_checked_even_without_load_balancers(
     check._cfg.write_text(text.partition("[lb]")[0])
     assert check.errors() == []
     monkeypatch.setenv("DNSLB_TEST_PASSWORD", "falsch")
-    wrong = ["-bind-server=127.0.0.1:9"] if isinstance(dns_setup, BindSetup) else []
-    assert len(check.errors(*wrong)) == 1
+    bad_flags = ["-bind-server=127.0.0.1:9"] if isinstance(dns_setup, BindSetup) else []
+    assert len(check.errors(*bad_flags)) == 1
 
 
 def test_clock_skew_gives_a_warning(check: Check) -> None:
@@ -185,35 +185,37 @@ def test_clock_skew_gives_a_warning(check: Check) -> None:
 # ---------------------------------------------------------------------------------- the canary
 
 
-@pytest.mark.parametrize("held", [None, OURS])
-def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None) -> None:
+@pytest.mark.parametrize("marker_text", [None, OWN_MARKER])
+def test_a_canary_is_written_measured_and_removed(check: Check, marker_text: str | None) -> None:
     dns_setup = check.dns_setup
-    dns_setup.set_marker(held)
-    foreign = dns_setup.foreign()
-    code, shown = check.json("--canary", CANARY)
-    assert code == 0, shown
-    measured = shown["canary"]
-    assert (measured["zone"], measured["left"]) == (ZONE, None)
+    dns_setup.set_marker(marker_text)
+    foreign_records = dns_setup.foreign()
+    code, report = check.json("--canary", CANARY)
+    assert code == 0, report
+    canary_result = report["canary"]
+    assert (canary_result["zone"], canary_result["left"]) == (ZONE, None)
     for key in ("write_seconds", "readable_seconds", "withdraw_seconds", "delete_seconds"):
-        assert 0 < measured[key] < 10
-    assert measured["ttl_asked"] == measured["ttl_stands"] == 1
+        assert 0 < canary_result[key] < 10
+    assert canary_result["ttl_asked"] == canary_result["ttl_stands"] == 1
     if isinstance(dns_setup, BindSetup):
-        assert measured["fence"] == "holds"
+        assert canary_result["fence"] == "holds"
         for step in ("served", "withdrawn", "deleted"):
-            (server,) = measured[step]
+            (server,) = canary_result[step]
             assert server["seconds"] < 10
     else:
-        assert measured["fence"] == "compared"
-        (fencing,) = (one for one in shown["findings"] if "former leader" in one["sentence"])
+        assert canary_result["fence"] == "compared"
+        (fencing,) = (
+            finding for finding in report["findings"] if "former leader" in finding["sentence"]
+        )
         assert (fencing["level"], fencing["sentence"].partition(":")[0]) == ("warning", "unfenced")
     assert dns_setup.values(CANARY) == set()
-    assert dns_setup.foreign() == foreign
-    assert dns_setup.markers() == ([held] if held else [])
-    assert shown["findings"][-1]["sentence"] == "the canary test left nothing behind"
+    assert dns_setup.foreign() == foreign_records
+    assert dns_setup.markers() == ([marker_text] if marker_text else [])
+    assert report["findings"][-1]["sentence"] == "the canary test left nothing behind"
 
 
 @pytest.mark.parametrize(
-    ("name", "told"),
+    ("name", "message"),
     [
         (WWW, "is a configured or declared name; choose an unused name"),
         (f"mail.{ZONE}", "already exists"),
@@ -225,12 +227,12 @@ def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None
         ("a..b", "is not a valid DNS name"),
     ],
 )
-def test_canary_name_that_may_be_in_use_is_refused(check: Check, name: str, told: str) -> None:
-    before = check.dns_setup.version()
+def test_canary_name_that_may_be_in_use_is_refused(check: Check, name: str, message: str) -> None:
+    version = check.dns_setup.version()
     code, _ = check.text("--canary", name)
     assert code == 1
-    assert told in check.err
-    assert check.dns_setup.version() == before
+    assert message in check.err
+    assert check.dns_setup.version() == version
 
 
 def test_leftover_of_a_killed_canary_is_reported(check: Check) -> None:
@@ -245,8 +247,8 @@ def test_leftover_of_a_killed_canary_is_reported(check: Check) -> None:
 
 def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
     dns_setup = check.dns_setup
-    dns_setup.set_marker(THEIRS)
-    before = dns_setup.version()
+    dns_setup.set_marker(OTHER_MARKER)
+    version = dns_setup.version()
     errors = check.errors("--canary", CANARY)
     assert "belongs to owner id 'them' (another installation), so the test record" in errors[-1]
     code, _ = check.text("--canary", CANARY, "-dry-run")
@@ -254,7 +256,7 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
     assert "cannot be combined with --dry-run" in check.err
     (error,) = check.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
     assert error.startswith(f"{CANARY}: --canary writes a test record")
-    assert dns_setup.version() == before
+    assert dns_setup.version() == version
 
 
 # ------------------------------------------------------------------------- when things go wrong
@@ -265,20 +267,20 @@ def test_an_interrupted_canary_is_removed(
     check: Check, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     """After Ctrl-C at any step, nothing is left behind, and the exit code reports a failure."""
-    foreign = check.dns_setup.foreign()
-    whole = getattr(CanaryTest, step)
+    foreign_records = check.dns_setup.foreign()
+    original_step = getattr(CanaryTest, step)
 
-    async def interrupted(canary: CanaryTest, *arguments: object) -> None:
-        await whole(canary, *arguments)
+    async def interrupt_step(canary: CanaryTest, *arguments: object) -> None:
+        await original_step(canary, *arguments)
         os.kill(os.getpid(), signal.SIGINT)
         await trio.sleep_forever()
 
-    monkeypatch.setattr(CanaryTest, step, interrupted)
+    monkeypatch.setattr(CanaryTest, step, interrupt_step)
     errors = check.errors("--canary", CANARY)
     assert errors == [f"{CANARY}: the canary test was interrupted before it finished"]
     assert check.dns_setup.values(CANARY) == set()
     assert check.dns_setup.markers() == []
-    assert check.dns_setup.foreign() == foreign
+    assert check.dns_setup.foreign() == foreign_records
 
 
 def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
@@ -292,11 +294,11 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
         return await write(canary, wanted, token)
 
     monkeypatch.setattr(CanaryTest, "_write", refuse)
-    code, shown = check.json("--canary", CANARY)
+    code, report = check.json("--canary", CANARY)
     assert code == 0
-    assert shown["canary"]["ttl_stands"] == 60
-    refused = "; a TTL of 1 s was refused: at least 30 s"
-    assert any(f["sentence"].endswith(refused) for f in shown["findings"])
+    assert report["canary"]["ttl_stands"] == 60
+    refusal_text = "; a TTL of 1 s was refused: at least 30 s"
+    assert any(f["sentence"].endswith(refusal_text) for f in report["findings"])
 
 
 def test_canary_that_the_policy_refuses_is_reported_once(
@@ -304,13 +306,13 @@ def test_canary_that_the_policy_refuses_is_reported_once(
 ) -> None:
     policy = POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     check = Check(BindSetup(tmp_path, named, policy), tmp_path, capsys)
-    code, shown = check.json("--canary", CANARY)
+    code, report = check.json("--canary", CANARY)
     assert code == 1
-    troubled = [f for f in shown["findings"] if f["level"] != "ok"]
-    assert [f["subject"] for f in troubled] == [CANARY]
-    assert f"to update {CANARY} (REFUSED)" in troubled[0]["sentence"]
-    assert not any("--canary" in finding["sentence"] for finding in shown["findings"])
-    assert shown["canary"]["left"] is None
+    problems = [f for f in report["findings"] if f["level"] != "ok"]
+    assert [f["subject"] for f in problems] == [CANARY]
+    assert f"to update {CANARY} (REFUSED)" in problems[0]["sentence"]
+    assert not any("--canary" in finding["sentence"] for finding in report["findings"])
+    assert report["canary"]["left"] is None
     assert check.dns_setup.markers() == []
 
 
@@ -321,7 +323,7 @@ def test_a_canary_that_takes_too_long_is_removed(
         await trio.sleep_forever()
 
     monkeypatch.setattr(CanaryTest, "_try_fence", hang)
-    monkeypatch.setattr(provider, "LOOK_S_MAX", 1.0)
+    monkeypatch.setattr(provider, "CHECK_S_MAX", 1.0)
     code, out = check.text("--canary", CANARY)
     assert code == 1
     assert "took longer than 1 s" in check.err
@@ -333,14 +335,14 @@ def test_a_canary_that_takes_too_long_is_removed(
 def test_failed_canary_cleanup_reports_the_leftover_records(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fails(canary: CanaryTest) -> float:
+    async def fail(canary: CanaryTest) -> float:
         raise ProviderTemporary("the disk is full")
 
-    monkeypatch.setattr(CanaryTest, "_delete", fails)
-    monkeypatch.setattr(canary, "CLEAN_S_MAX", 0.5)
-    code, shown = check.json("--canary", CANARY)
-    assert (code, shown["canary"]["left"]) == (1, CANARY)
-    sentences = [f["sentence"] for f in shown["findings"] if f["level"] == "error"]
+    monkeypatch.setattr(CanaryTest, "_delete", fail)
+    monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
+    code, report = check.json("--canary", CANARY)
+    assert (code, report["canary"]["left"]) == (1, CANARY)
+    sentences = [f["sentence"] for f in report["findings"] if f["level"] == "error"]
     assert sentences[0] == "the disk is full"
     assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in sentences[1]
     assert "could not be removed (the disk is full)" in sentences[1]
@@ -352,11 +354,11 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
 def test_canary_cleanup_keeps_an_address_written_by_another_writer(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def meddle(canary: CanaryTest) -> None:
+    async def write_externally(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.dns_setup.set_values, CANARY, "198.51.100.9")
 
-    monkeypatch.setattr(CanaryTest, "_try_fence", meddle)
-    monkeypatch.setattr(canary, "CLEAN_S_MAX", 0.5)
+    monkeypatch.setattr(CanaryTest, "_try_fence", write_externally)
+    monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
     errors = check.errors("--canary", CANARY)
     assert f"another writer changed {CANARY} A" in errors[0]
     assert check.dns_setup.values(CANARY) == {"198.51.100.9"}
@@ -365,22 +367,22 @@ def test_canary_cleanup_keeps_an_address_written_by_another_writer(
 def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def take(canary: CanaryTest) -> None:
-        await trio.to_thread.run_sync(check.dns_setup.set_marker, OURS)
+    async def claim_zone(canary: CanaryTest) -> None:
+        await trio.to_thread.run_sync(check.dns_setup.set_marker, OWN_MARKER)
 
-    monkeypatch.setattr(CanaryTest, "_try_fence", take)
-    code, shown = check.json("--canary", CANARY)
-    assert (code, shown["canary"]["left"]) == (1, None)
-    assert "a running dnslb has claimed the zone" in shown["findings"][-2]["sentence"]
-    assert check.dns_setup.markers() == [OURS]
+    monkeypatch.setattr(CanaryTest, "_try_fence", claim_zone)
+    code, report = check.json("--canary", CANARY)
+    assert (code, report["canary"]["left"]) == (1, None)
+    assert "a running dnslb has claimed the zone" in report["findings"][-2]["sentence"]
+    assert check.dns_setup.markers() == [OWN_MARKER]
     assert check.dns_setup.values(CANARY) == set()
 
 
 def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
     """The provider behaves as if it compared nothing, and accepts a foreign token as ours."""
-    monkeypatch.setattr(FencingToken, "_replace", lambda token, **changed: token)
-    code, shown = check.json("--canary", CANARY)
-    assert (code, shown["canary"]["fence"]) == (1, "broken")
+    monkeypatch.setattr(FencingToken, "_replace", lambda token, **changes: token)
+    code, report = check.json("--canary", CANARY)
+    assert (code, report["canary"]["fence"]) == (1, "broken")
     assert check.dns_setup.values(CANARY) == set()
     assert check.dns_setup.markers() == []
 
@@ -390,8 +392,8 @@ def test_wildcard_answer_after_the_deletion_is_correct(
 ) -> None:
     check = Check(BindSetup(tmp_path, named), tmp_path, capsys)
     check.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
-    code, shown = check.json("--canary", CANARY)
-    assert (code, shown["canary"]["deleted"][0]["sentence"]) == (0, "returns 192.0.2.1 (TTL 60)")
+    code, report = check.json("--canary", CANARY)
+    assert (code, report["canary"]["deleted"][0]["sentence"]) == (0, "returns 192.0.2.1 (TTL 60)")
 
 
 @pytest.mark.parametrize(
@@ -408,16 +410,18 @@ def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_l
 ) -> None:
     check = Check(BindSetup(tmp_path, named), tmp_path, capsys)
     (tmp_path / "copy").mkdir()
-    copy = BindSetup(tmp_path / "copy", named)
-    copy.set_values(CANARY, canary.ADDRESS, canary.WITHDRAWN, ttl=1)
-    for number in range(more_changes):
-        copy.set_values(f"other{number}.{ZONE}", "198.51.100.1")
-    servers = [f"127.0.0.1:{one.named.port}" for one in (check.dns_setup, copy)]
-    _, shown = check.json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
-    (finding,) = (one for one in shown["findings"] if one["level"] in ("warning", "error"))
+    replica = BindSetup(tmp_path / "copy", named)
+    replica.set_values(CANARY, canary.ADDRESS, canary.WITHDRAWN, ttl=1)
+    for i in range(more_changes):
+        replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")
+    servers = [f"127.0.0.1:{setup.named.port}" for setup in (check.dns_setup, replica)]
+    _, report = check.json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
+    (finding,) = (
+        finding for finding in report["findings"] if finding["level"] in ("warning", "error")
+    )
     assert finding["level"] == level
     assert finding["sentence"].startswith(f"{servers[1]} {text}")
-    assert f"{servers[1]} may still return the test record" in shown["findings"][-1]["sentence"]
+    assert f"{servers[1]} may still return the test record" in report["findings"][-1]["sentence"]
     assert check.dns_setup.values(CANARY) == set()
 
 

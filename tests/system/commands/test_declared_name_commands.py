@@ -27,19 +27,19 @@ def bind(named: StartNamed, tmp_path: Path) -> BindSetup:
 
 @pytest.fixture
 def instance(bind: BindSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path, endpoints=2, publisher=bind.toml)
-    head = made.config.read_text().partition("[lb.")[0]
-    made.config.write_text(f"port = 0\n{head}{declare(tmp_path, made.endpoints, WEB)}")
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, endpoints=2, publisher=bind.toml)
+    head = harness.config.read_text().partition("[lb.")[0]
+    harness.config.write_text(f"port = 0\n{head}{declare(tmp_path, harness.endpoints, WEB)}")
+    yield harness
+    harness.close()
 
 
 def run(instance: DaemonHarness, *argv: str, code: int = 0) -> str:
     """Run a command, again if a busy machine stalled it, and return all of its output."""
-    while "stall" in (done := daemons.run(*argv, "-cfg", str(instance.config))).stderr:
+    while "stall" in (result := daemons.run(*argv, "-cfg", str(instance.config))).stderr:
         pass
-    assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    assert result.returncode == code, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
 def test_check_lists_the_names_and_warns_about_refused_ones(instance: DaemonHarness) -> None:
@@ -73,23 +73,23 @@ def test_plan_why_and_replay_cover_a_declared_name(
     bind.set_values(WEB, A, "192.0.2.9")
     assert f"  + {B}\n" in run(instance, "plan", code=2)
     instance.start()
-    instance.wait_row("held-first-contact")
+    instance.wait_alert("held-first-contact")
     run(instance, "plan", "--apply", json.loads(run(instance, "plan", "--json", code=2))["id"])
     assert bind.values(WEB) == {A, B}
     assert f"ready: names discovered below {DOMAIN}" in instance.log
 
     file = str(instance.directory / "names.json")
-    why = json.loads(instance.ctl("--json", "why", WEB).stdout)
-    assert why["declared_by"] == [{"object": "", "source": file}]
+    explanation = json.loads(instance.ctl("--json", "why", WEB).stdout)
+    assert explanation["declared_by"] == [{"object": "", "source": file}]
     assert f"declared by  {file}" in instance.ctl("why", WEB).stdout
-    undeclared = instance.ctl("why", f"shop.{DOMAIN}")
-    assert f"shop.{DOMAIN} is not declared: no source of [{TABLE}]" in undeclared.stderr
+    undeclared_result = instance.ctl("why", f"shop.{DOMAIN}")
+    assert f"shop.{DOMAIN} is not declared: no source of [{TABLE}]" in undeclared_result.stderr
 
     assert f"{A} would be withdrawn from {WEB}" in run(instance, "simulate", "--down", A, code=2)
     instance.endpoints[0].down()
     instance.wait(lambda: bind.values(WEB) == {B})
     declare(instance.directory, ())
-    instance.wait_row("released")
+    instance.wait_alert("released")
     assert f"{WEB} is no longer declared" in instance.ctl("why", WEB).stderr
     assert instance.stop() == 0
     run(instance, "replay", "--exact")

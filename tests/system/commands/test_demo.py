@@ -18,7 +18,7 @@ import trio
 from dnslb.cli.demo.environment import DemoFiles, DemoWebServer
 from dnslb.cli.demo.members import DemoMember
 from dnslb.errors import DnslbError
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system import daemons
 from tests.system.daemons import Process
 from tests.system.ports import free_port
@@ -27,90 +27,92 @@ from tests.system.ports import free_port
 @contextmanager
 def demo(*arguments: str, tmp: Path, stderr: Path) -> Iterator[tuple[Process, IO[str]]]:
     """Start the demo, and return it with its output."""
-    read, write = os.pipe()
+    read_fd, write = os.pipe()
     environ = {**os.environ, "TMPDIR": str(tmp)}
-    with os.fdopen(write, "wb") as told, stderr.open("wb") as errors:
-        process = Process("demo", *arguments, stdout=told, stderr=errors, environ=environ)
+    with os.fdopen(write, "wb") as pipe_writer, stderr.open("wb") as errors:
+        process = Process("demo", *arguments, stdout=pipe_writer, stderr=errors, environ=environ)
     try:
-        with os.fdopen(read) as stdout:
+        with os.fdopen(read_fd) as stdout:
             yield process, stdout
     finally:
         process.kill()
         process.wait()
 
 
-def watch_demo(*arguments: str, tmp_path: Path, enough: Callable[[str], bool]) -> None:
+def watch_demo(*arguments: str, tmp_path: Path, is_done: Callable[[str], bool]) -> None:
     """Interrupt the demo once it has printed enough, and check that it cleans up."""
     errors = tmp_path / "stderr"
-    options = ("--plain", "--duration", str(2 * PATIENCE_S), *arguments)
+    options = ("--plain", "--duration", str(2 * WAIT_TIMEOUT_S), *arguments)
     # A short path: that of a control socket has at most 107 bytes.
     with (
-        tempfile.TemporaryDirectory() as short,
-        demo(*options, tmp=Path(short), stderr=errors) as (process, stdout),
+        tempfile.TemporaryDirectory() as short_dir,
+        demo(*options, tmp=Path(short_dir), stderr=errors) as (process, stdout),
     ):
-        told = ""
+        output = ""
         for line in stdout:
-            told += line
-            if enough(told):
+            output += line
+            if is_done(output):
                 break
         process.send_signal(signal.SIGINT)
-        assert enough(told), told + errors.read_text()
-        assert "\033" not in told
+        assert is_done(output), output + errors.read_text()
+        assert "\033" not in output
         stdout.read()
         assert process.wait() == 0
-        assert list(Path(short).iterdir()) == []
+        assert list(Path(short_dir).iterdir()) == []
     assert errors.read_text() == ""
 
 
 def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
-    everyone = {f"192.0.2.{i}" for i in range(1, 5)}
+    all_ips = {f"192.0.2.{i}" for i in range(1, 5)}
 
-    def enough(told: str) -> bool:
+    def is_done(output: str) -> bool:
         answers = re.findall(
-            r"-> zone file: www\.demo\.test A  (.*?)(?:   \(|$)", told, flags=re.MULTILINE
+            r"-> zone file: www\.demo\.test A  (.*?)(?:   \(|$)", output, flags=re.MULTILINE
         )
-        sets = iter([set(answer.split()) for answer in answers])
+        address_sets = iter([set(answer.split()) for answer in answers])
         # One after the other; what came before is gone from `sets`.
-        seen = all(wanted in sets for wanted in (everyone, everyone - {"192.0.2.2"}, everyone))
-        return seen and "connection refused" in told
+        saw_sequence = all(
+            expected in address_sets for expected in (all_ips, all_ips - {"192.0.2.2"}, all_ips)
+        )
+        return saw_sequence and "connection refused" in output
 
-    watch_demo(tmp_path=tmp_path, enough=enough)
+    watch_demo(tmp_path=tmp_path, is_done=is_done)
 
 
 def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
-    story = re.compile(
+    pattern = re.compile(
         r"""->\ zone\ file:\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
         .*the\ leader,\ (\w+),\ is\ killed\ \(kill\ -9\),\ and\ 192\.0\.2\.3\ crashes
         .*?\b(?!\1\b)(\w+)\ is\ the\ new\ leader""",
         re.DOTALL | re.VERBOSE,
     )
 
-    def enough(told: str) -> bool:
-        if (found := story.search(told)) is None:
+    def is_done(output: str) -> bool:
+        if (match := pattern.search(output)) is None:
             return False
-        after, heir = told[found.end() :], found[2]
+        later_output, new_leader = output[match.end() :], match[2]
         return (
-            "-> zone file: www.demo.test A  192.0.2.1  192.0.2.4 " in after
+            "-> zone file: www.demo.test A  192.0.2.1  192.0.2.4 " in later_output
             # Who wrote it, and why.
-            and re.search(rf"\[{heir}\] .*192\.0\.2\.3", after) is not None
+            and re.search(rf"\[{new_leader}\] .*192\.0\.2\.3", later_output) is not None
         )
 
-    watch_demo("--cluster", tmp_path=tmp_path, enough=enough)
+    watch_demo("--cluster", tmp_path=tmp_path, is_done=is_done)
 
 
 def test_console_address_accepts_connections_as_soon_as_it_is_printed(tmp_path: Path) -> None:
-    def enough(told: str) -> bool:
-        if found := re.search(r"dnslbctl --leader multi:///([\d.]+):(\d+),", told):
-            socket.create_connection((found[1], int(found[2])), PATIENCE_S).close()
-        return found is not None
+    def is_done(output: str) -> bool:
+        if match := re.search(r"dnslbctl --leader multi:///([\d.]+):(\d+),", output):
+            socket.create_connection((match[1], int(match[2])), WAIT_TIMEOUT_S).close()
+        return match is not None
 
-    watch_demo(tmp_path=tmp_path, enough=enough)
+    watch_demo(tmp_path=tmp_path, is_done=is_done)
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
 def test_signal_stops_the_demo_and_removes_its_directory(
-    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, number: int
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, signum: int
 ) -> None:
     tmp = tmp_path_factory.mktemp("demo")  # Short enough for the control sockets below it.
     with demo("--plain", tmp=tmp, stderr=tmp_path / "stderr") as (process, stdout):
@@ -118,7 +120,7 @@ def test_signal_stops_the_demo_and_removes_its_directory(
             if "endpoints are up" in line:
                 break
         assert [path.name.startswith("dnslb-demo-") for path in tmp.iterdir()] == [True]
-        process.send_signal(number)
+        process.send_signal(signum)
         assert process.wait() == 0
     assert list(tmp.iterdir()) == []
 
@@ -129,8 +131,8 @@ def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
         for line in stdout:
             if "-> zone file: www.demo.test A" in line:
                 break
-        everybody = (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal())
-        members = [pid for pid in everybody if state_of(pid)[1] == process.pid]
+        pids = (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal())
+        members = [pid for pid in pids if state_of(pid)[1] == process.pid]
         assert len(members) == 3
         os.kill(members[0], signal.SIGSTOP)
         process.kill()
@@ -157,11 +159,11 @@ def state_of(pid: int) -> tuple[str, int]:
     ],
 )
 def test_invalid_usage_gives_one_error(arguments: list[str], expected: str) -> None:
-    done = daemons.run("demo", *arguments)
-    assert done.returncode == 1
-    assert expected in done.stderr
-    assert done.stderr.replace("\nusage: ", "").count("\n") == 1
-    assert "Traceback" not in done.stderr
+    result = daemons.run("demo", *arguments)
+    assert result.returncode == 1
+    assert expected in result.stderr
+    assert result.stderr.replace("\nusage: ", "").count("\n") == 1
+    assert "Traceback" not in result.stderr
 
 
 async def test_member_startup_failure_is_reported_immediately_with_its_cause(
@@ -175,15 +177,15 @@ async def test_member_startup_failure_is_reported_immediately_with_its_cause(
 
 
 async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio.Nursery) -> None:
-    async def answer(agent: int) -> bytes:
+    async def response_to(agent: int) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", endpoint.port) as stream:
             await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent)
-            return b"".join([part async for part in stream])
+            return b"".join([chunk async for chunk in stream])
 
     endpoint = DemoWebServer("192.0.2.1", free_port(), {3})
     await endpoint.start(nursery)
-    assert await answer(3) == b""
-    assert (await answer(1)).startswith(b"HTTP/1.1 200 ")
-    endpoint.unreached_by.clear()
-    assert (await answer(3)).startswith(b"HTTP/1.1 200 ")
+    assert await response_to(3) == b""
+    assert (await response_to(1)).startswith(b"HTTP/1.1 200 ")
+    endpoint.blocked_agents.clear()
+    assert (await response_to(3)).startswith(b"HTTP/1.1 200 ")
     endpoint.crash()

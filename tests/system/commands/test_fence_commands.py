@@ -16,11 +16,11 @@ from tests.system.servers.named import POLICY, NamedZone, StartNamed
 
 pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
-THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
-OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
+OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
+OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 
 
-class Verbs:
+class CliRunner:
     """Runs commands with the configuration of a provider setup. ``err`` is the last error
     output.
     """
@@ -41,8 +41,8 @@ class Verbs:
 
 
 @pytest.fixture
-def verbs(dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured) -> Verbs:
-    return Verbs(dns_setup, tmp_path, capsys)
+def cli(dns_setup: ProviderSetup, tmp_path: Path, capsys: Captured) -> CliRunner:
+    return CliRunner(dns_setup, tmp_path, capsys)
 
 
 class Terminal(io.StringIO):
@@ -50,7 +50,7 @@ class Terminal(io.StringIO):
         return True
 
 
-def typed(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def set_stdin(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", Terminal(text))
 
 
@@ -59,78 +59,78 @@ def token(dns_setup: ProviderSetup) -> FencingToken:
     return marker.parse_marker(text)
 
 
-def test_adopt_requires_the_current_owner_in_from(verbs: Verbs) -> None:
-    dns_setup = verbs.dns_setup
-    dns_setup.set_marker(THEIRS)
-    foreign, before = dns_setup.foreign(), dns_setup.version()
-    assert verbs.run("adopt", ZONE) == 1
-    assert "has owner id 'them', epoch 1700000000, term 3" in verbs.out
-    assert "without a terminal: use --from OWNER; nothing was changed" in verbs.err
-    assert verbs.run("adopt", ZONE, "--from", "someone") == 1
-    assert "'someone' is not the zone's current owner id; nothing was changed" in verbs.err
-    assert dns_setup.version() == before
-    assert verbs.run("adopt", ZONE, "--from=them") == 0
-    assert "example.org now belongs to owner id 'tests'." in verbs.out
+def test_adopt_requires_the_current_owner_in_from(cli: CliRunner) -> None:
+    dns_setup = cli.dns_setup
+    dns_setup.set_marker(OTHER_MARKER)
+    foreign_records, version = dns_setup.foreign(), dns_setup.version()
+    assert cli.run("adopt", ZONE) == 1
+    assert "has owner id 'them', epoch 1700000000, term 3" in cli.out
+    assert "without a terminal: use --from OWNER; nothing was changed" in cli.err
+    assert cli.run("adopt", ZONE, "--from", "someone") == 1
+    assert "'someone' is not the zone's current owner id; nothing was changed" in cli.err
+    assert dns_setup.version() == version
+    assert cli.run("adopt", ZONE, "--from=them") == 0
+    assert "example.org now belongs to owner id 'tests'." in cli.out
     assert token(dns_setup)[:3] == ("tests", 0, 0)
-    assert dns_setup.foreign() == foreign
-    assert verbs.run("adopt", ZONE) == 0
-    assert "example.org already belongs to this configuration's owner id" in verbs.out
+    assert dns_setup.foreign() == foreign_records
+    assert cli.run("adopt", ZONE) == 0
+    assert "example.org already belongs to this configuration's owner id" in cli.out
 
 
 def test_adopt_prompts_for_the_owner_at_a_terminal(
-    verbs: Verbs, monkeypatch: pytest.MonkeyPatch
+    cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    verbs.dns_setup.set_marker(THEIRS)
-    typed("then\n", monkeypatch)
-    assert verbs.run("adopt", ZONE) == 1
-    typed("", monkeypatch)
-    assert verbs.run("adopt", ZONE) == 1
-    assert "aborted; nothing was changed" in verbs.err
-    assert verbs.dns_setup.markers() == [THEIRS]
-    typed("them\n", monkeypatch)
-    assert verbs.run("adopt", ZONE) == 0
-    assert token(verbs.dns_setup).owner_id == "tests"
+    cli.dns_setup.set_marker(OTHER_MARKER)
+    set_stdin("then\n", monkeypatch)
+    assert cli.run("adopt", ZONE) == 1
+    set_stdin("", monkeypatch)
+    assert cli.run("adopt", ZONE) == 1
+    assert "aborted; nothing was changed" in cli.err
+    assert cli.dns_setup.markers() == [OTHER_MARKER]
+    set_stdin("them\n", monkeypatch)
+    assert cli.run("adopt", ZONE) == 0
+    assert token(cli.dns_setup).owner_id == "tests"
 
 
-def test_zone_without_a_marker_needs_no_adoption(verbs: Verbs) -> None:
-    assert verbs.run("adopt", ZONE) == 0
-    assert "has no ownership marker, so there is nothing to adopt" in verbs.out
-    assert verbs.dns_setup.markers() == []
+def test_zone_without_a_marker_needs_no_adoption(cli: CliRunner) -> None:
+    assert cli.run("adopt", ZONE) == 0
+    assert "has no ownership marker, so there is nothing to adopt" in cli.out
+    assert cli.dns_setup.markers() == []
 
 
 def test_fence_reset_removes_the_marker_only_after_confirmation(
-    verbs: Verbs, monkeypatch: pytest.MonkeyPatch
+    cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dns_setup = verbs.dns_setup
-    dns_setup.set_marker(OURS)
-    foreign, before = dns_setup.foreign(), dns_setup.version()
-    assert verbs.run("fence", "reset", ZONE) == 1
-    assert "has owner id 'tests'" in verbs.out
-    assert "Make sure that only the intended installation is running" in verbs.out
-    assert "use --yes; nothing was changed" in verbs.err
-    typed("example.com\n", monkeypatch)
-    assert verbs.run("fence", "reset", ZONE) == 1
-    assert dns_setup.version() == before
-    typed("Example.org.\n", monkeypatch)
-    assert verbs.run("fence", "reset", "Example.ORG.") == 0
-    assert "Removed the ownership marker of example.org." in verbs.out
+    dns_setup = cli.dns_setup
+    dns_setup.set_marker(OWN_MARKER)
+    foreign_records, version = dns_setup.foreign(), dns_setup.version()
+    assert cli.run("fence", "reset", ZONE) == 1
+    assert "has owner id 'tests'" in cli.out
+    assert "Make sure that only the intended installation is running" in cli.out
+    assert "use --yes; nothing was changed" in cli.err
+    set_stdin("example.com\n", monkeypatch)
+    assert cli.run("fence", "reset", ZONE) == 1
+    assert dns_setup.version() == version
+    set_stdin("Example.org.\n", monkeypatch)
+    assert cli.run("fence", "reset", "Example.ORG.") == 0
+    assert "Removed the ownership marker of example.org." in cli.out
     assert dns_setup.markers() == []
-    assert dns_setup.foreign() == foreign
-    assert verbs.run("fence", "reset", ZONE, "--yes") == 0
-    assert "has no ownership marker: there is nothing to reset" in verbs.out
+    assert dns_setup.foreign() == foreign_records
+    assert cli.run("fence", "reset", ZONE, "--yes") == 0
+    assert "has no ownership marker: there is nothing to reset" in cli.out
 
 
-def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
-    verbs.dns_setup.set_marker("hands off")
-    assert verbs.run("adopt", ZONE, "--from", "them") == 1
-    assert "'dnslb fence reset example.org --config FILE'" in verbs.err
-    assert verbs.run("fence", "reset", ZONE, "--yes") == 0
-    assert "'hands off'" in verbs.out
-    assert verbs.dns_setup.markers() == []
+def test_invalid_marker_can_be_reset_but_not_adopted(cli: CliRunner) -> None:
+    cli.dns_setup.set_marker("hands off")
+    assert cli.run("adopt", ZONE, "--from", "them") == 1
+    assert "'dnslb fence reset example.org --config FILE'" in cli.err
+    assert cli.run("fence", "reset", ZONE, "--yes") == 0
+    assert "'hands off'" in cli.out
+    assert cli.dns_setup.markers() == []
 
 
 @pytest.mark.parametrize(
-    ("argv", "told"),
+    ("argv", "message"),
     [
         (["adopt"], "expected one zone, found nothing\nusage: dnslb adopt ZONE"),
         (["adopt", ZONE, "other"], "expected one zone, found 'other'"),
@@ -149,46 +149,46 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
-    verbs: Verbs, argv: list[str], told: str
+    cli: CliRunner, argv: list[str], message: str
 ) -> None:
-    before = verbs.dns_setup.version()
-    assert verbs.run(*argv) == 1
-    assert told in verbs.err
-    assert verbs.err.replace("\nusage: ", "").count("\n") == 1
-    assert verbs.dns_setup.version() == before
+    version = cli.dns_setup.version()
+    assert cli.run(*argv) == 1
+    assert message in cli.err
+    assert cli.err.replace("\nusage: ", "").count("\n") == 1
+    assert cli.dns_setup.version() == version
 
 
 def test_commands_fail_for_a_provider_without_ownership_markers(
     named: StartNamed, tmp_path: Path, capsys: Captured
 ) -> None:
-    verbs = Verbs(BindSetup(tmp_path, named, POLICY), tmp_path, capsys)
-    assert verbs.run("adopt", ZONE, "-bind-ownership=off") == 1
-    assert "provider bind uses no ownership marker with --bind-ownership off" in verbs.err
+    cli = CliRunner(BindSetup(tmp_path, named, POLICY), tmp_path, capsys)
+    assert cli.run("adopt", ZONE, "-bind-ownership=off") == 1
+    assert "provider bind uses no ownership marker with --bind-ownership off" in cli.err
     files = ["-provider=file", f"-file-dir={tmp_path}"]
-    assert verbs.run("fence", "reset", ZONE, *files) == 1
-    assert "provider file uses no ownership marker, so there is no marker" in verbs.err
+    assert cli.run("fence", "reset", ZONE, *files) == 1
+    assert "provider file uses no ownership marker, so there is no marker" in cli.err
 
 
 ZONES = (ZONE, "example.net", "example.com")
 
 
 @pytest.fixture
-def many(named: StartNamed, tmp_path: Path, capsys: Captured) -> Verbs:
+def multi_zone(named: StartNamed, tmp_path: Path, capsys: Captured) -> CliRunner:
     """Three zones, each with a configured name, and a name that has none."""
-    others = [NamedZone(zone) for zone in ZONES[1:]]
-    dns_setup = BindSetup(tmp_path, lambda one, place: named(one, *others, place=place))
-    verbs = Verbs(dns_setup, tmp_path, capsys)
+    other_zones = [NamedZone(zone) for zone in ZONES[1:]]
+    dns_setup = BindSetup(tmp_path, lambda zone, place: named(zone, *other_zones, place=place))
+    cli = CliRunner(dns_setup, tmp_path, capsys)
     names = [
         f'"{host}.{zone}" = ["tcp://192.0.2.1:80"]\n' for zone in ZONES for host in ("www", "api")
     ]
-    verbs.cfg.write_text(f"{verbs.cfg.read_text()}[lb]\n{''.join(names)}")
-    return verbs
+    cli.cfg.write_text(f"{cli.cfg.read_text()}[lb]\n{''.join(names)}")
+    return cli
 
 
-def marked(verbs: Verbs, **markers: str | None) -> dict[str, str | None]:
+def set_markers(cli: CliRunner, **markers: str | None) -> dict[str, str | None]:
     """Set the markers of zones by their last label, and return the current markers."""
-    assert isinstance(verbs.dns_setup, BindSetup)
-    named, found = verbs.dns_setup.named, dict[str, str | None]()
+    assert isinstance(cli.dns_setup, BindSetup)
+    named, current_markers = cli.dns_setup.named, dict[str, str | None]()
     for zone in ZONES:
         label = zone.rpartition(".")[2]
         if label in markers:
@@ -201,57 +201,61 @@ def marked(verbs: Verbs, **markers: str | None) -> dict[str, str | None]:
 
             named.change(zone, edit)
         lines = [line for line in named.records(zone) if line.startswith("_dnslb.")]
-        found[label] = lines[0].partition('"')[2].rstrip('"') if lines else None
-    return found
+        current_markers[label] = lines[0].partition('"')[2].rstrip('"') if lines else None
+    return current_markers
 
 
-def test_all_zones_of_one_owner_are_adopted_at_once(many: Verbs) -> None:
-    other = THEIRS.replace("them", "others")
-    before = marked(many, org=THEIRS, net=THEIRS, com=other)
-    assert many.run("adopt", "--all") == 1
-    assert "Owner id 'them' holds 2 zones: example.net, example.org" in many.out
-    assert "use --from OWNER; nothing was changed" in many.err
-    assert marked(many) == before
-    assert many.run("adopt", "--all", "--from", "them") == 1
-    assert "Zones that still belong to other owner ids: 1." in many.out
-    assert many.run("adopt", "--all", "--from", "others") == 0
-    assert {str(text).split()[1] for text in marked(many).values()} == {"owner=tests"}
-    assert many.run("adopt", "--all") == 0
-    assert "No zone belongs to another owner id (3 zones checked)." in many.out
+def test_all_zones_of_one_owner_are_adopted_at_once(multi_zone: CliRunner) -> None:
+    third_marker = OTHER_MARKER.replace("them", "others")
+    markers = set_markers(multi_zone, org=OTHER_MARKER, net=OTHER_MARKER, com=third_marker)
+    assert multi_zone.run("adopt", "--all") == 1
+    assert "Owner id 'them' holds 2 zones: example.net, example.org" in multi_zone.out
+    assert "use --from OWNER; nothing was changed" in multi_zone.err
+    assert set_markers(multi_zone) == markers
+    assert multi_zone.run("adopt", "--all", "--from", "them") == 1
+    assert "Zones that still belong to other owner ids: 1." in multi_zone.out
+    assert multi_zone.run("adopt", "--all", "--from", "others") == 0
+    assert {str(text).split()[1] for text in set_markers(multi_zone).values()} == {"owner=tests"}
+    assert multi_zone.run("adopt", "--all") == 0
+    assert "No zone belongs to another owner id (3 zones checked)." in multi_zone.out
 
 
 def test_fence_reset_all_removes_only_our_markers(
-    many: Verbs, monkeypatch: pytest.MonkeyPatch
+    multi_zone: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    before = marked(many, org=OURS, net=THEIRS, com=OURS)
-    typed("3\n", monkeypatch)
-    assert many.run("fence", "reset", "--all") == 1
-    assert "you typed '3' instead of 2; nothing was changed" in many.err
-    assert marked(many) == before
-    typed("2\n", monkeypatch)
-    assert many.run("fence", "reset", "--all") == 0
-    assert marked(many) == {"org": None, "net": THEIRS, "com": None}
-    assert many.run("fence", "reset", "--all", "--yes") == 0
-    assert "there is nothing to reset" in many.out
+    markers = set_markers(multi_zone, org=OWN_MARKER, net=OTHER_MARKER, com=OWN_MARKER)
+    set_stdin("3\n", monkeypatch)
+    assert multi_zone.run("fence", "reset", "--all") == 1
+    assert "you typed '3' instead of 2; nothing was changed" in multi_zone.err
+    assert set_markers(multi_zone) == markers
+    set_stdin("2\n", monkeypatch)
+    assert multi_zone.run("fence", "reset", "--all") == 0
+    assert set_markers(multi_zone) == {"org": None, "net": OTHER_MARKER, "com": None}
+    assert multi_zone.run("fence", "reset", "--all", "--yes") == 0
+    assert "there is nothing to reset" in multi_zone.out
 
 
-def test_unreadable_zone_does_not_block_resetting_the_others(many: Verbs) -> None:
-    marked(many, org="hands off", net=OURS)
-    many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
-    assert many.run("fence", "reset", "--all", "--yes") == 1
-    assert "www.example.edu: the provider has no zone that contains this name" in many.out
-    assert "'dnslb fence reset example.org --config FILE'" in many.out
-    assert marked(many) == {"org": "hands off", "net": None, "com": None}
+def test_unreadable_zone_does_not_block_resetting_the_others(multi_zone: CliRunner) -> None:
+    set_markers(multi_zone, org="hands off", net=OWN_MARKER)
+    multi_zone.cfg.write_text(
+        f'{multi_zone.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n'
+    )
+    assert multi_zone.run("fence", "reset", "--all", "--yes") == 1
+    assert "www.example.edu: the provider has no zone that contains this name" in multi_zone.out
+    assert "'dnslb fence reset example.org --config FILE'" in multi_zone.out
+    assert set_markers(multi_zone) == {"org": "hands off", "net": None, "com": None}
 
 
 @pytest.mark.parametrize("command", [("adopt",), ("fence", "reset")])
 def test_unread_zones_are_not_reported_as_needing_no_change(
-    many: Verbs, command: tuple[str, ...]
+    multi_zone: CliRunner, command: tuple[str, ...]
 ) -> None:
-    many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
-    assert many.run(*command, "--all") == 1
-    assert "No zone" not in many.out
-    assert "not all markers could be read, so nothing was changed" in many.err
+    multi_zone.cfg.write_text(
+        f'{multi_zone.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n'
+    )
+    assert multi_zone.run(*command, "--all") == 1
+    assert "No zone" not in multi_zone.out
+    assert "not all markers could be read, so nothing was changed" in multi_zone.err
 
 
 def test_help_prints_usage(capsys: Captured) -> None:

@@ -34,11 +34,11 @@ def test_long_ttl_is_a_remark_of_check_provider_and_plan(
     flags += ["-state-dir", str(tmp_path / "state")]
     assert run(["check", "provider", *flags]) == 0
     findings = json.loads(capsys.readouterr().out)["findings"]
-    (remark,) = [one["sentence"] for one in findings if one["level"] == "info"]
+    (remark,) = [finding["sentence"] for finding in findings if finding["level"] == "info"]
     assert "TTL of 86400 s" in remark
     assert "ttl = 60" in remark
     assert run(["plan", *flags]) == 0
     plan = json.loads(capsys.readouterr().out)
-    about_ttl, about_reload = plan["notes"]
-    assert (plan["problems"], about_ttl) == ([], f"www.example.org {remark}")
-    assert "no file-reload-command is set" in about_reload
+    ttl_note, reload_note = plan["notes"]
+    assert (plan["problems"], ttl_note) == ([], f"www.example.org {remark}")
+    assert "no file-reload-command is set" in reload_note

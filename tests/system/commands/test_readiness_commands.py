@@ -43,6 +43,6 @@ def test_plan_shows_the_blocked_name_and_the_plan_of_init_fails(
 ) -> None:
     with pytest.raises(DnslbError, match=r"^www\.example\.org cannot fail over \(see above\)"):
         plan.run(flags, requires_readiness=True)
-    shown = capsys.readouterr().out
-    assert "critical: www.example.org cannot fail over" in shown
-    assert "included file" in shown
+    output = capsys.readouterr().out
+    assert "critical: www.example.org cannot fail over" in output
+    assert "included file" in output

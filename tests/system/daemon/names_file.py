@@ -15,9 +15,12 @@ WEB, TABLE = f"web.{DOMAIN}", f'discover."{DOMAIN}"'
 def declare(directory: Path, endpoints: Sequence[Endpoint], *names: str) -> str:
     """Declare ``names`` with the addresses 192.0.2.1 and following, and return the table."""
     groups = [
-        {"targets": [f"127.0.0.1:{one.port}"], "labels": {"name": name, "address": f"192.0.2.{i}"}}
+        {
+            "targets": [f"127.0.0.1:{endpoint.port}"],
+            "labels": {"name": name, "address": f"192.0.2.{i}"},
+        }
         for name in names
-        for i, one in enumerate(endpoints, 1)
+        for i, endpoint in enumerate(endpoints, 1)
     ]
     file = directory / "names.json"
     file.with_suffix(".new").write_text(json.dumps(groups))

@@ -15,22 +15,24 @@ import pytest
 
 from dnslbctl.client import Client, Refused
 from dnslbctl.connection.issued_command import IssuedCommand
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system import daemons
 from tests.system.harness import ZONE, DaemonHarness
 
 
 @pytest.fixture
 def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path)
+    yield harness
+    harness.close()
 
 
-def timed(instance: DaemonHarness) -> list[bool]:
+def has_round_trips(instance: DaemonHarness) -> list[bool]:
     """Return for each endpoint whether a round-trip time is reported."""
-    rows = instance.json("endpoints")
-    return [any("round_trip_seconds" in vote for vote in row["votes"].values()) for row in rows]
+    endpoints = instance.json("endpoints")
+    return [
+        any("round_trip_seconds" in vote for vote in row["votes"].values()) for row in endpoints
+    ]
 
 
 def test_refusing_and_hanging_endpoints_leave_and_return(instance: DaemonHarness) -> None:
@@ -42,10 +44,10 @@ def test_refusing_and_hanging_endpoints_leave_and_return(instance: DaemonHarness
     instance.wait_answer("1", "2")
     instance.endpoints[0].up(hangs=True)
     instance.wait_answer("2")
-    instance.wait(lambda: timed(instance) == [False, True])
+    instance.wait(lambda: has_round_trips(instance) == [False, True])
     instance.endpoints[0].up()
     instance.wait_answer("1", "2")
-    instance.wait(lambda: timed(instance) == [True, True])
+    instance.wait(lambda: has_round_trips(instance) == [True, True])
     assert all({*row["history"]} - {*"9?"} for row in instance.json("endpoints"))
     text = instance.zone.read_text()
     assert "; nobody touches this\nmail   IN   A   192.0.2.77   ; nor this\n" in text
@@ -58,27 +60,27 @@ def test_addresses_stay_published_when_all_endpoints_fail(instance: DaemonHarnes
     for endpoint in instance.endpoints:
         endpoint.down()
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
-    assert instance.answer()
+    assert instance.zone_octets()
     check = instance.ctl("status", "--check")
     assert check.returncode == 1
     assert "www.example.org is down" in check.stdout
 
 
-@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_overrides_survive_a_restart(instance: DaemonHarness, number: int) -> None:
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
+def test_overrides_survive_a_restart(instance: DaemonHarness, signum: int) -> None:
     instance.start()
     instance.wait_answer("1", "2")
     drain_result = instance.ctl("drain", "192.0.2.2", "--reason", "new disk")
     assert drain_result.returncode == 0, drain_result.stderr
     assert "192.0.2.2 was withdrawn from DNS" in drain_result.stdout
     assert instance.ctl("pause", "--reason", "audit").returncode == 0
-    before = instance.zone.read_bytes()
-    instance.stop(number)
+    zone_before = instance.zone.read_bytes()
+    instance.stop(signum)
     instance.start()
     instance.wait(lambda: instance.json("endpoints")[0]["state"] == "up")
     assert instance.json("overrides")[0]["reason"] == "new disk"
     assert instance.json("status")["paused"] is True
-    assert instance.zone.read_bytes() == before
+    assert instance.zone.read_bytes() == zone_before
     assert instance.ctl("resume").returncode == 0
     assert instance.ctl("clear", "192.0.2.2").returncode == 0
     instance.wait_answer("1", "2")
@@ -88,16 +90,16 @@ def test_clear_from_before_a_restart_does_not_end_a_later_drain(instance: Daemon
     """Rule 5.9 of `safety.md`."""
     instance.start()
     instance.wait_answer("1", "2")
-    late, clear = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
+    late_command, clear = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
     assert instance.ctl("drain", "192.0.2.2", "--reason", "new disk").returncode == 0
     instance.stop()
     instance.start()
     instance.wait(lambda: instance.json("status")["role"] == "leader")
-    client = Client(str(instance.socket), PATIENCE_S)
+    client = Client(str(instance.socket), WAIT_TIMEOUT_S)
     with pytest.raises(Refused, match="could undo a command that may be newer"):
-        late.post(client, clear, PATIENCE_S)
-    assert instance.answer() == {"1"}
-    IssuedCommand().post(client, clear, PATIENCE_S)
+        late_command.post(client, clear, WAIT_TIMEOUT_S)
+    assert instance.zone_octets() == {"1"}
+    IssuedCommand().post(client, clear, WAIT_TIMEOUT_S)
     instance.wait_answer("1", "2")
 
 
@@ -106,31 +108,31 @@ def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(instance: Daemo
     instance.configure()
     instance.start()
     instance.wait_answer("1", "2")
-    began = time.monotonic()
-    drained = instance.ctl("drain", "192.0.2.2", "--reason", "new release", "--wait")
-    assert (drained.returncode, instance.answer()) == (0, {"1"})
-    assert time.monotonic() - began >= 1, "resolvers have the address for so long"
+    started_at = time.monotonic()
+    drain_result = instance.ctl("drain", "192.0.2.2", "--reason", "new release", "--wait")
+    assert (drain_result.returncode, instance.zone_octets()) == (0, {"1"})
+    assert time.monotonic() - started_at >= 1, "resolvers have the address for so long"
     instance.endpoints[1].down()
-    dead = instance.ctl("clear", "192.0.2.2")
-    assert (dead.returncode, instance.answer()) == (0, {"1"})
-    assert "connection refused" in dead.stdout
-    late = instance.ctl("clear", "192.0.2.2", "--wait", "--timeout", "1")
-    assert late.returncode == 1
-    assert "connection refused" in late.stderr
+    down_result = instance.ctl("clear", "192.0.2.2")
+    assert (down_result.returncode, instance.zone_octets()) == (0, {"1"})
+    assert "connection refused" in down_result.stdout
+    timeout_result = instance.ctl("clear", "192.0.2.2", "--wait", "--timeout", "1")
+    assert timeout_result.returncode == 1
+    assert "connection refused" in timeout_result.stderr
     instance.endpoints[1].up()
-    back = instance.ctl("clear", "192.0.2.2", "--wait")
-    assert (back.returncode, instance.answer()) == (0, {"1", "2"})
+    up_result = instance.ctl("clear", "192.0.2.2", "--wait")
+    assert (up_result.returncode, instance.zone_octets()) == (0, {"1", "2"})
 
 
 def test_healthy_endpoints_never_vanish_over_restarts(instance: DaemonHarness) -> None:
     instance.start()
     instance.wait_answer("1", "2")
-    for number in (signal.SIGKILL, signal.SIGTERM, signal.SIGKILL):
-        instance.stop(number)
+    for signum in (signal.SIGKILL, signal.SIGTERM, signal.SIGKILL):
+        instance.stop(signum)
         instance.start()
-        end = time.monotonic() + 1.5
-        while time.monotonic() < end:
-            assert instance.answer() == {"1", "2"}
+        deadline = time.monotonic() + 1.5
+        while time.monotonic() < deadline:
+            assert instance.zone_octets() == {"1", "2"}
             time.sleep(0.01)
 
 
@@ -144,37 +146,37 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
     instance.process.send_signal(signal.SIGHUP)
     instance.wait(lambda: "surprise" in instance.log)
     assert instance.json("endpoints")[1]["state"] == "up"
-    gone = instance.endpoints.pop()
-    refused = instance.ctl("reload")
-    assert refused.returncode == 1
-    assert "surprise" in refused.stderr
+    removed_endpoint = instance.endpoints.pop()
+    refusal = instance.ctl("reload")
+    assert refusal.returncode == 1
+    assert "surprise" in refusal.stderr
     instance.configure()
-    done = instance.ctl("reload")
-    assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.startswith("the configuration was reloaded: 1 load balancer")
+    result = instance.ctl("reload")
+    assert (result.returncode, result.stderr) == (0, "")
+    assert result.stdout.startswith("the configuration was reloaded: 1 load balancer")
     instance.wait_answer("1")
-    gone.down()
+    removed_endpoint.down()
 
 
-@pytest.mark.parametrize("what", ["configuration", "secret"])
-def test_hanging_reload_does_not_block_shutdown(instance: DaemonHarness, what: str) -> None:
+@pytest.mark.parametrize("file_kind", ["configuration", "secret"])
+def test_hanging_reload_does_not_block_shutdown(instance: DaemonHarness, file_kind: str) -> None:
     """A pipe without a writer hangs like a file on an unreachable mount."""
     instance.start()
     instance.wait_answer("1", "2")
     assert instance.process is not None
-    pipe = instance.config if what == "configuration" else instance.directory / "password"
-    if what == "secret":
+    pipe = instance.config if file_kind == "configuration" else instance.directory / "password"
+    if file_kind == "secret":
         instance.more = f'etcd-user = "u"\netcd-password = "file:{pipe}"'
         instance.configure()
     pipe.unlink(missing_ok=True)
     os.mkfifo(pipe)
 
-    def asked_again() -> bool:
+    def retry_reload() -> bool:
         assert instance.process is not None
         instance.process.send_signal(signal.SIGHUP)
         return "a reload is already running" in instance.log
 
-    instance.wait(asked_again)
+    instance.wait(retry_reload)
     assert instance.stop() == 0
     assert "reload rejected" not in instance.log
 
@@ -182,14 +184,14 @@ def test_hanging_reload_does_not_block_shutdown(instance: DaemonHarness, what: s
 def test_second_instance_error_lists_all_conflicting_settings(instance: DaemonHarness) -> None:
     """This holds whichever of them is found to be in use first."""
     instance.start()
-    own_state = ("-state-dir", str(instance.config.parent / "second"))
-    for more in ((), own_state):
-        second = daemons.run("-cfg", str(instance.config), *more)
-        assert second.returncode == 1
-        assert "Traceback" not in second.stderr
-        needs = second.stderr.partition("give each a different ")[2]
+    state_flags = ("-state-dir", str(instance.config.parent / "second"))
+    for extra_flags in ((), state_flags):
+        result = daemons.run("-cfg", str(instance.config), *extra_flags)
+        assert result.returncode == 1
+        assert "Traceback" not in result.stderr
+        conflicts = result.stderr.partition("give each a different ")[2]
         for name in ("--instance-id", "--state-dir", "--control-socket"):
-            assert name in needs
+            assert name in conflicts
     assert instance.ctl("status").returncode == 0
 
 
@@ -203,9 +205,9 @@ def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # another program may have it on all addresses
             stack.enter_context(socket.create_server((host, 8080)))
-        done = daemons.run("-cfg", str(instance.config), "-listen", host, "-port", "8080")
-    assert done.returncode == 1
-    assert "--port" in done.stderr.partition("give each a different ")[2]
+        result = daemons.run("-cfg", str(instance.config), "-listen", host, "-port", "8080")
+    assert result.returncode == 1
+    assert "--port" in result.stderr.partition("give each a different ")[2]
 
 
 def test_manual_edit_of_managed_record_is_reverted_and_foreign_one_is_kept(
@@ -214,9 +216,9 @@ def test_manual_edit_of_managed_record_is_reverted_and_foreign_one_is_kept(
     instance.start()
     instance.wait_answer("1", "2")
     text = instance.zone.read_text()
-    edited = text.replace("192.0.2.2\n", "192.0.2.99\n") + "new IN A 192.0.2.55\n"
-    assert edited != text
-    instance.zone.write_text(edited)
+    edited_zone = text.replace("192.0.2.2\n", "192.0.2.99\n") + "new IN A 192.0.2.55\n"
+    assert edited_zone != text
+    instance.zone.write_text(edited_zone)
     instance.ctl("sync")
     instance.wait_answer("1", "2")
     assert "new IN A 192.0.2.55\n" in instance.zone.read_text()
@@ -226,50 +228,52 @@ def test_an_unknown_rrset_is_held_until_approved(instance: DaemonHarness) -> Non
     instance.zone.write_text(ZONE + "www IN A 192.0.2.200\n")
     instance.start()
 
-    def held() -> list[str]:
+    def held_changes() -> list[str]:
         """The change to both addresses; it is another one while only the first is up."""
-        found = [change for change in instance.json("changes") if change["state"] == "held"]
-        return [change["id"] for change in found if len(change["after"]) == 2]
+        changes = [change for change in instance.json("changes") if change["state"] == "held"]
+        return [change["id"] for change in changes if len(change["after"]) == 2]
 
-    instance.wait(lambda: len(held()) == 1)
-    assert instance.answer() == {"200"}
-    assert instance.ctl("approve", *held()).returncode == 0
+    instance.wait(lambda: len(held_changes()) == 1)
+    assert instance.zone_octets() == {"200"}
+    assert instance.ctl("approve", *held_changes()).returncode == 0
     instance.wait_answer("1", "2")
 
 
 def test_a_cname_and_a_broken_file_are_left_alone(instance: DaemonHarness) -> None:
     instance.zone.write_text(ZONE + "www IN CNAME elsewhere.example.net.\n")
     instance.start()
-    instance.wait(lambda: "cname" in [row["kind"] for row in instance.json("status")["attention"]])
+    instance.wait(
+        lambda: "cname" in [alert["kind"] for alert in instance.json("status")["attention"]]
+    )
     assert "CNAME elsewhere" in instance.zone.read_text()
-    broken = ZONE + "www IN A not-an-address\n"
-    instance.zone.write_text(broken)
+    broken_zone = ZONE + "www IN A not-an-address\n"
+    instance.zone.write_text(broken_zone)
     instance.ctl("sync")
     instance.wait(
-        lambda: "zone-error" in [row["kind"] for row in instance.json("status")["attention"]]
+        lambda: "zone-error" in [alert["kind"] for alert in instance.json("status")["attention"]]
     )
-    assert instance.zone.read_text() == broken
+    assert instance.zone.read_text() == broken_zone
 
 
 def test_a_dry_run_writes_nothing_and_shows_what_it_would(instance: DaemonHarness) -> None:
-    before = instance.zone.read_bytes()
+    zone_before = instance.zone.read_bytes()
     instance.start("-dry-run")
     instance.wait(lambda: instance.json("status")["pending_changes"] == 1)
-    assert instance.zone.read_bytes() == before
-    refused = instance.ctl("drain", "192.0.2.1", "--reason", "x")
-    assert refused.returncode == 1
-    assert "dry run" in refused.stderr
+    assert instance.zone.read_bytes() == zone_before
+    refusal = instance.ctl("drain", "192.0.2.1", "--reason", "x")
+    assert refusal.returncode == 1
+    assert "dry run" in refusal.stderr
 
 
 def test_plan_shows_changes_without_applying_them(instance: DaemonHarness) -> None:
     def plan() -> subprocess.CompletedProcess[str]:
         return daemons.run("plan", "-cfg", str(instance.config))
 
-    before = instance.zone.read_bytes()
-    wanted = plan()
-    assert wanted.returncode == 2, wanted.stdout + wanted.stderr
-    assert "+ 192.0.2.1" in wanted.stdout
-    assert instance.zone.read_bytes() == before
+    zone_before = instance.zone.read_bytes()
+    result = plan()
+    assert result.returncode == 2, result.stdout + result.stderr
+    assert "+ 192.0.2.1" in result.stdout
+    assert instance.zone.read_bytes() == zone_before
     instance.start()
     instance.wait_answer("1", "2")
     assert plan().returncode == 0

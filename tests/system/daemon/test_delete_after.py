@@ -14,7 +14,7 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
 
-API, BOTH = f"api.{DOMAIN}", {"192.0.2.1", "192.0.2.2"}
+API, BOTH_IPS = f"api.{DOMAIN}", {"192.0.2.1", "192.0.2.2"}
 
 
 @pytest.fixture
@@ -24,11 +24,11 @@ def bind(named: StartNamed, tmp_path: Path) -> BindSetup:
 
 @pytest.fixture
 def instance(bind: BindSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path, endpoints=2, publisher=bind.toml)
-    head, table = made.config.read_text().partition("[lb.")[0], declare(tmp_path, ())
-    made.config.write_text(f"port = 0\n{head}{table}delete-after = 10\n")
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, endpoints=2, publisher=bind.toml)
+    head, table = harness.config.read_text().partition("[lb.")[0], declare(tmp_path, ())
+    harness.config.write_text(f"port = 0\n{head}{table}delete-after = 10\n")
+    yield harness
+    harness.close()
 
 
 @pytest.mark.long
@@ -37,18 +37,18 @@ def test_one_name_is_deleted_and_the_last_one_needs_approval(
 ) -> None:
     declare(instance.directory, instance.endpoints, WEB, API)
     instance.start()
-    instance.wait(lambda: bind.values(WEB) == bind.values(API) == BOTH)
+    instance.wait(lambda: bind.values(WEB) == bind.values(API) == BOTH_IPS)
     declare(instance.directory, instance.endpoints, API)
     instance.wait(lambda: not bind.values(WEB))
 
     declare(instance.directory, ())
-    instance.wait_row("held-deletion")
-    assert bind.values(API) == BOTH
-    rows = json.loads(instance.ctl("--json", "status").stdout)["attention"]
-    (id_,) = (row["subject"] for row in rows if row["kind"] == "held-deletion")
-    approved = instance.ctl("approve", id_)
-    assert approved.returncode == 0, approved.stderr
+    instance.wait_alert("held-deletion")
+    assert bind.values(API) == BOTH_IPS
+    alerts = json.loads(instance.ctl("--json", "status").stdout)["attention"]
+    (id_,) = (alert["subject"] for alert in alerts if alert["kind"] == "held-deletion")
+    approval = instance.ctl("approve", id_)
+    assert approval.returncode == 0, approval.stderr
     instance.wait(lambda: not bind.values(API))
     assert instance.stop() == 0
-    replayed = daemons.run("replay", "--exact", "-cfg", str(instance.config))
-    assert replayed.returncode == 0, replayed.stdout + replayed.stderr
+    replay_result = daemons.run("replay", "--exact", "-cfg", str(instance.config))
+    assert replay_result.returncode == 0, replay_result.stdout + replay_result.stderr

@@ -18,8 +18,8 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
-BOTH = {"192.0.2.1", "192.0.2.2"}
-THEIRS = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0"))
+BOTH_IPS = {"192.0.2.1", "192.0.2.2"}
+OTHER_MARKER = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0"))
 
 
 class FencedDeployment:
@@ -29,14 +29,14 @@ class FencedDeployment:
         self.instance.more = 'verify-servers = "off"'
         self.instance.configure()
 
-    def verb(self, *argv: str) -> str:
-        done = daemons.run(*argv, "-cfg", str(self.instance.config))
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+    def run_command(self, *argv: str) -> str:
+        result = daemons.run(*argv, "-cfg", str(self.instance.config))
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
-    def row(self, kind: str) -> dict[str, Any] | None:
-        rows = self.instance.json("status")["attention"]
-        return next((row for row in rows if row["kind"] == kind), None)
+    def alert(self, kind: str) -> dict[str, Any] | None:
+        alerts = self.instance.json("status")["attention"]
+        return next((alert for alert in alerts if alert["kind"] == kind), None)
 
     def wait_values(self, values: set[str]) -> None:
         self.instance.wait(lambda: self.dns_setup.values(WWW) == values)
@@ -44,42 +44,42 @@ class FencedDeployment:
 
 @pytest.fixture
 def deployment(named: StartNamed, tmp_path: Path) -> Iterator[FencedDeployment]:
-    made = FencedDeployment(named, tmp_path)
-    yield made
-    made.instance.close()
+    harness = FencedDeployment(named, tmp_path)
+    yield harness
+    harness.instance.close()
 
 
 def test_an_adopted_zone_is_taken_by_the_instance_that_waits_for_it(
     deployment: FencedDeployment,
 ) -> None:
-    deployment.dns_setup.set_marker(THEIRS)
-    foreign = deployment.dns_setup.foreign()
+    deployment.dns_setup.set_marker(OTHER_MARKER)
+    foreign_records = deployment.dns_setup.foreign()
     instance = deployment.instance
     instance.start()
     instance.wait(lambda: "'them'" in str(instance.json("status")["attention"]))
     assert f"dnslb adopt {ZONE}" in str(instance.json("status")["attention"])
     assert deployment.dns_setup.values(WWW) == set()
-    deployment.verb("adopt", ZONE, "--from", "them")
+    deployment.run_command("adopt", ZONE, "--from", "them")
     assert instance.ctl("sync").returncode == 0
-    deployment.wait_values(BOTH)
+    deployment.wait_values(BOTH_IPS)
     (text,) = deployment.dns_setup.markers()
     token = marker.parse_marker(text)
     assert token.owner_id == "tests"
     assert token.epoch > 0
     assert instance.stop() == 0
-    assert deployment.dns_setup.foreign() == foreign
+    assert deployment.dns_setup.foreign() == foreign_records
 
 
 def test_a_marker_that_is_removed_is_taken_again(deployment: FencedDeployment) -> None:
     instance = deployment.instance
     instance.start()
-    deployment.wait_values(BOTH)
-    before = deployment.dns_setup.markers()
-    deployment.verb("fence", "reset", ZONE, "--yes")
+    deployment.wait_values(BOTH_IPS)
+    markers = deployment.dns_setup.markers()
+    deployment.run_command("fence", "reset", ZONE, "--yes")
     instance.endpoints[0].down()
     deployment.wait_values({"192.0.2.2"})
-    assert deployment.dns_setup.markers() == before
-    assert deployment.row("resigned") is None
+    assert deployment.dns_setup.markers() == markers
+    assert deployment.alert("resigned") is None
     assert instance.stop() == 0
 
 
@@ -89,51 +89,54 @@ def test_zone_recreated_without_marker_is_reclaimed_and_republished(
     """The recreated zone has neither our marker nor our addresses."""
     instance, named = deployment.instance, deployment.dns_setup.named
     conf, (zone,) = named.directory / "named.conf", named.directory.glob(f"{ZONE}*")
-    whole, first = conf.read_text(), zone.read_bytes()
+    original_conf, original_zone = conf.read_text(), zone.read_bytes()
     instance.start()
-    deployment.wait_values(BOTH)
-    conf.write_text(whole[: whole.index(f'zone "{ZONE}"')])
+    deployment.wait_values(BOTH_IPS)
+    conf.write_text(original_conf[: original_conf.index(f'zone "{ZONE}"')])
     named.rndc("reconfig")
     for file in named.directory.glob(f"{ZONE}*"):
         file.unlink()
-    zone.write_bytes(first)
-    conf.write_text(whole)
+    zone.write_bytes(original_zone)
+    conf.write_text(original_conf)
     named.rndc("reconfig")
     instance.endpoints[0].down()
     deployment.wait_values({"192.0.2.2"})
     assert len(deployment.dns_setup.markers()) == 1
-    assert deployment.row("resigned") is None
+    assert deployment.alert("resigned") is None
     assert instance.stop() == 0
 
 
-@pytest.mark.parametrize("copied", [False, True])
+@pytest.mark.parametrize("is_copied", [False, True])
 def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
-    deployment: FencedDeployment, tmp_path: Path, copied: bool
+    deployment: FencedDeployment, tmp_path: Path, is_copied: bool
 ) -> None:
     """The second one has a state directory of its own, or a copy of the first one's."""
-    instance, other = deployment.instance, tmp_path / "other"
+    instance, other_dir = deployment.instance, tmp_path / "other"
     instance.start()
-    deployment.wait_values(BOTH)
-    if copied:
-        shutil.copytree(tmp_path / "state", other, ignore=shutil.ignore_patterns("*.lock"))
+    deployment.wait_values(BOTH_IPS)
+    if is_copied:
+        shutil.copytree(tmp_path / "state", other_dir, ignore=shutil.ignore_patterns("*.lock"))
     else:
-        other.mkdir()
-    ours = deployment.dns_setup.markers()
-    with beside(instance, other):
-        instance.wait(lambda: deployment.dns_setup.markers() not in ([], ours))
-    theirs = deployment.dns_setup.markers()
+        other_dir.mkdir()
+    own_markers = deployment.dns_setup.markers()
+    with second_daemon(instance, other_dir):
+        instance.wait(lambda: deployment.dns_setup.markers() not in ([], own_markers))
+    new_markers = deployment.dns_setup.markers()
     for _ in range(2):
         instance.endpoints[0].down()
-        instance.wait(lambda: deployment.row("resigned") is not None)
-        assert (deployment.dns_setup.markers(), deployment.dns_setup.values(WWW)) == (theirs, BOTH)
-        row = deployment.row("resigned")
-        assert row is not None
-        assert "dnslb fence reset" in row["next"]
-        assert "restart this instance" in row["next"]
+        instance.wait(lambda: deployment.alert("resigned") is not None)
+        assert (deployment.dns_setup.markers(), deployment.dns_setup.values(WWW)) == (
+            new_markers,
+            BOTH_IPS,
+        )
+        alert = deployment.alert("resigned")
+        assert alert is not None
+        assert "dnslb fence reset" in alert["next"]
+        assert "restart this instance" in alert["next"]
         assert instance.stop() == 0
         instance.start()
-    instance.wait(lambda: deployment.row("resigned") is not None)
-    deployment.verb("fence", "reset", ZONE, "--yes")
+    instance.wait(lambda: deployment.alert("resigned") is not None)
+    deployment.run_command("fence", "reset", ZONE, "--yes")
     assert instance.stop() == 0
     instance.start()
     deployment.wait_values({"192.0.2.2"})
@@ -141,7 +144,7 @@ def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
 
 
 @contextmanager
-def beside(instance: DaemonHarness, state: Path) -> Iterator[None]:
+def second_daemon(instance: DaemonHarness, state: Path) -> Iterator[None]:
     """A second process of the same configuration, with another state directory."""
     config = state.with_suffix(".toml")
     text = instance.config.read_text().replace(str(instance.directory / "state"), str(state))
@@ -155,9 +158,9 @@ def beside(instance: DaemonHarness, state: Path) -> Iterator[None]:
         process.wait()
 
 
-@pytest.mark.parametrize("copied", [False, True])
+@pytest.mark.parametrize("is_copied", [False, True])
 def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
-    deployment: FencedDeployment, copied: bool
+    deployment: FencedDeployment, is_copied: bool
 ) -> None:
     instance = deployment.instance
     bind, instance.publisher = (
@@ -169,16 +172,16 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     instance.wait(lambda: "192.0.2.2" in instance.zone.read_text())
     assert instance.stop() == 0
     deployment.dns_setup.set_values(WWW, "192.0.2.99")
-    if copied:
+    if is_copied:
         deployment.dns_setup.set_marker(marker.format_marker(FencingToken("tests", 1, 0, "n0")))
     instance.publisher = bind
     instance.configure()
     instance.start()
-    if copied:
-        deployment.wait_values(BOTH)
+    if is_copied:
+        deployment.wait_values(BOTH_IPS)
     else:
-        instance.wait(lambda: deployment.row("held-first-contact") is not None)
-        assert "that dnslb does not manage yet" in str(deployment.row("held-first-contact"))
+        instance.wait(lambda: deployment.alert("held-first-contact") is not None)
+        assert "that dnslb does not manage yet" in str(deployment.alert("held-first-contact"))
         assert deployment.dns_setup.values(WWW) == {"192.0.2.99"}
     assert instance.stop() == 0
 
@@ -187,21 +190,21 @@ def test_released_name_is_reported_after_losing_the_state_directory(
     deployment: FencedDeployment,
 ) -> None:
     """Its name left the configuration while the state directory was lost."""
-    instance, old = deployment.instance, f"old.{ZONE}"
+    instance, old_name = deployment.instance, f"old.{ZONE}"
     instance.configure()
     text = instance.config.read_text()
-    instance.config.write_text(f'{text}[lb."{old}"]\nendpoints = ["none://192.0.2.7:80"]\n')
+    instance.config.write_text(f'{text}[lb."{old_name}"]\nendpoints = ["none://192.0.2.7:80"]\n')
     instance.start()
-    deployment.wait_values(BOTH)
-    instance.wait(lambda: deployment.dns_setup.values(old) == {"192.0.2.7"})
+    deployment.wait_values(BOTH_IPS)
+    instance.wait(lambda: deployment.dns_setup.values(old_name) == {"192.0.2.7"})
     assert instance.stop() == 0
     shutil.rmtree(instance.directory / "state")
     (instance.directory / "state").mkdir()
     instance.config.write_text(text)
     instance.start()
-    instance.wait(lambda: deployment.row("released") is not None)
-    assert old in str(deployment.row("released"))
-    assert deployment.dns_setup.values(old) == {"192.0.2.7"}
-    assert instance.ctl("release", old, "--delete").returncode == 0
-    instance.wait(lambda: deployment.dns_setup.values(old) == set())
+    instance.wait(lambda: deployment.alert("released") is not None)
+    assert old_name in str(deployment.alert("released"))
+    assert deployment.dns_setup.values(old_name) == {"192.0.2.7"}
+    assert instance.ctl("release", old_name, "--delete").returncode == 0
+    instance.wait(lambda: deployment.dns_setup.values(old_name) == set())
     assert instance.stop() == 0

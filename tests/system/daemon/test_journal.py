@@ -9,15 +9,15 @@ import pytest
 
 from dnslb.api.codec import from_time, to_time
 from dnslb.journal.files import DIRECTORY
-from tests.journal.recorded import replayed
+from tests.journal.recorded import recorded_and_replayed
 from tests.system.harness import DaemonHarness
 
 
 @pytest.fixture
 def instance(tmp_path):
-    made = DaemonHarness(tmp_path)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path)
+    yield harness
+    harness.close()
 
 
 def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
@@ -32,17 +32,22 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
 
     instance.wait(lambda: bool(changes()[1:]))
     # Not the present time: the journal only covers a short while after its last line.
-    within = max(from_time(one["applied_at"]) for one in changes() if one["applied_at"]) + 0.01
+    outage_at = (
+        max(from_time(change["applied_at"]) for change in changes() if change["applied_at"]) + 0.01
+    )
     instance.endpoints[1].up()
     instance.stop(signal.SIGKILL)
     instance.start()
     instance.wait_answer("1", "2")
 
-    shown = instance.ctl("--json", "why", "www.example.org", "--at", to_time(within))
-    assert shown.returncode == 0, shown.stderr
-    why = json.loads(shown.stdout)
-    assert why["published"] == ["192.0.2.1"]
-    assert [one["votes"]["t1"]["vote"] for one in why["endpoints"]] == ["up", "down"]
+    result = instance.ctl("--json", "why", "www.example.org", "--at", to_time(outage_at))
+    assert result.returncode == 0, result.stderr
+    explanation = json.loads(result.stdout)
+    assert explanation["published"] == ["192.0.2.1"]
+    assert [endpoint["votes"]["t1"]["vote"] for endpoint in explanation["endpoints"]] == [
+        "up",
+        "down",
+    ]
     events = instance.ctl("events", "--since", "1h").stdout
     assert events.count("DNS updates enabled") == 2
     rows = json.loads(instance.ctl("--json", "availability", "www.example.org").stdout)
@@ -50,6 +55,6 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
     assert rows[2]["withdrawal_seconds"] < 60
 
     assert instance.stop() == 0
-    decided, again = replayed(instance.directory / "state" / DIRECTORY)
-    assert len(decided) > 20
-    assert again == decided
+    decisions, replayed_decisions = recorded_and_replayed(instance.directory / "state" / DIRECTORY)
+    assert len(decisions) > 20
+    assert replayed_decisions == decisions

@@ -16,11 +16,11 @@ from tests.system.harness import DaemonHarness
 @pytest.fixture
 def heartbeat() -> Iterator[tuple[str, list[str]]]:
     """Provide the URL of a server, and the paths that were requested."""
-    asked: list[str] = []
+    paths: list[str] = []
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            asked.append(self.path)
+            paths.append(self.path)
             self.send_response(200)
             self.end_headers()
 
@@ -29,27 +29,27 @@ def heartbeat() -> Iterator[tuple[str, list[str]]]:
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        yield f"http://127.0.0.1:{server.server_port}/s3cret", asked
+        yield f"http://127.0.0.1:{server.server_port}/s3cret", paths
         server.shutdown()
 
 
 def test_outage_runs_the_notify_command(tmp_path: Path, heartbeat: tuple[str, list[str]]) -> None:
     instance = DaemonHarness(tmp_path)
-    url, asked = heartbeat
-    heard = tmp_path / "heard"
-    command = f"sh -c 'cat > {heard}.new; mv {heard}.new {heard}'"
+    url, paths = heartbeat
+    output_file = tmp_path / "heard"
+    command = f"sh -c 'cat > {output_file}.new; mv {output_file}.new {output_file}'"
     with instance.config.open("a") as file:
         file.write(f'[notify]\ncommand = "{command}"\nheartbeat = "{url}"\n')
     for endpoint in instance.endpoints:
         endpoint.down()
     try:
         instance.start()
-        instance.wait(heard.exists)
-        message = json.loads(heard.read_text())
+        instance.wait(output_file.exists)
+        message = json.loads(output_file.read_text())
         assert (message["state"], message["severity"]) == ("firing", "critical")
         assert message["problems"][0]["kind"] == "outage"
         instance.wait(lambda: "notification sent (firing): outage (" in instance.log)
-        instance.wait(lambda: "/s3cret" in asked)
+        instance.wait(lambda: "/s3cret" in paths)
         assert "s3cret" not in instance.log
     finally:
         instance.close()
@@ -57,16 +57,16 @@ def test_outage_runs_the_notify_command(tmp_path: Path, heartbeat: tuple[str, li
 
 @pytest.mark.long
 def test_failover_is_notified_on_request_under_the_installations_name(tmp_path: Path) -> None:
-    instance, heard = DaemonHarness(tmp_path), tmp_path / "heard"
-    command = f"sh -c 'cat > {heard}.new; mv {heard}.new {heard}'"
+    instance, output_file = DaemonHarness(tmp_path), tmp_path / "heard"
+    command = f"sh -c 'cat > {output_file}.new; mv {output_file}.new {output_file}'"
     with instance.config.open("a") as file:
         file.write(f'[notify]\ncommand = "{command}"\nfailovers = true\ninstallation = "eu"\n')
     try:
         instance.start()
         instance.wait_answer("1", "2")
         instance.endpoints[0].down()
-        instance.wait(heard.exists)
-        text = json.loads(heard.read_text())["text"]
+        instance.wait(output_file.exists)
+        text = json.loads(output_file.read_text())["text"]
         assert text == "failover of www.example.org A: withdrew 192.0.2.1 [eu]"
     finally:
         instance.close()

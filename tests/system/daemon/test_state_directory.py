@@ -16,16 +16,16 @@ from tests.system.harness import DaemonHarness
 
 @pytest.fixture
 def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path, endpoints=3)
-    made.start()
-    made.wait_answer("1", "2", "3")
-    assert made.ctl("drain", "192.0.2.1", "--reason", "new disk").returncode == 0
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, endpoints=3)
+    harness.start()
+    harness.wait_answer("1", "2", "3")
+    assert harness.ctl("drain", "192.0.2.1", "--reason", "new disk").returncode == 0
+    yield harness
+    harness.close()
 
 
 @contextmanager
-def frozen(instance: DaemonHarness) -> Iterator[None]:
+def suspend_daemon(instance: DaemonHarness) -> Iterator[None]:
     """Keep the daemon from repairing the directory while the test is still changing it."""
     assert instance.process is not None
     instance.process.send_signal(signal.SIGSTOP)
@@ -38,7 +38,7 @@ def frozen(instance: DaemonHarness) -> Iterator[None]:
 def test_removed_state_is_rewritten_without_any_other_change(
     instance: DaemonHarness, tmp_path: Path
 ) -> None:
-    with frozen(instance):
+    with suspend_daemon(instance):
         shutil.rmtree(tmp_path / "state")
     instance.wait(lambda: "restored its lock and the current state" in instance.log)
     instance.stop(signal.SIGKILL)
@@ -49,17 +49,17 @@ def test_removed_state_is_rewritten_without_any_other_change(
 def test_instance_stops_writing_while_another_process_has_its_directory(
     instance: DaemonHarness, tmp_path: Path
 ) -> None:
-    with frozen(instance):
+    with suspend_daemon(instance):
         shutil.rmtree(tmp_path / "state")
-        other = StateDirectory(tmp_path / "state")
-    with other:
-        assert instance.wait_row("state-directory")["severity"] == "critical"
-        refused = instance.ctl("undrain", "192.0.2.1")
-        assert refused.returncode == 4
-        assert "nothing was changed" in refused.stderr
+        other_owner = StateDirectory(tmp_path / "state")
+    with other_owner:
+        assert instance.wait_alert("state-directory")["severity"] == "critical"
+        refusal = instance.ctl("undrain", "192.0.2.1")
+        assert refusal.returncode == 4
+        assert "nothing was changed" in refusal.stderr
         instance.endpoints[1].down()
         instance.wait(lambda: instance.json("status")["endpoints"]["living"] == 1)
         assert "DNS updates stopped" in instance.log
-        assert instance.answer() == {"2", "3"}
+        assert instance.zone_octets() == {"2", "3"}
         assert not (tmp_path / "state" / "state.json").exists()
     instance.wait_answer("3")

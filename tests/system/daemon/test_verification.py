@@ -13,7 +13,7 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import Named, NamedZone, StartNamed
@@ -21,9 +21,9 @@ from tests.system.servers.named import Named, NamedZone, StartNamed
 
 @pytest.fixture
 def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path)
+    yield harness
+    harness.close()
 
 
 def serve(instance: DaemonHarness, start: StartNamed) -> Named:
@@ -42,11 +42,11 @@ def serve(instance: DaemonHarness, start: StartNamed) -> Named:
     return server
 
 
-def served(server: Named) -> set[str]:
+def served_octets(server: Named) -> set[str]:
     """Return the last octets of the addresses that the server returns for www."""
     query = dns.message.make_query("www.example.org", "A")
-    answer = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=PATIENCE_S)
-    return {r.to_text().rpartition(".")[2] for rrset in answer.answer for r in rrset}
+    response = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
+    return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
 
 def changes(instance: DaemonHarness) -> list[Any]:
@@ -54,14 +54,14 @@ def changes(instance: DaemonHarness) -> list[Any]:
     return [change for change in instance.json("changes?all=1") if not change.get("serial_only")]
 
 
-def newest(instance: DaemonHarness) -> Any:
+def last_change(instance: DaemonHarness) -> Any:
     """The newest change; one without a state while there is none."""
-    none = {"state": None, "after": None}
-    return max(changes(instance), key=lambda c: c["created_at"], default=none)
+    placeholder = {"state": None, "after": None}
+    return max(changes(instance), key=lambda c: c["created_at"], default=placeholder)
 
 
 def kinds(instance: DaemonHarness) -> list[str]:
-    return [row["kind"] for row in instance.json("status")["attention"]]
+    return [alert["kind"] for alert in instance.json("status")["attention"]]
 
 
 def lags(instance: DaemonHarness) -> list[tuple[str, bool, bool]]:
@@ -72,8 +72,10 @@ def lags(instance: DaemonHarness) -> list[tuple[str, bool, bool]]:
 
 def metrics(instance: DaemonHarness) -> str:
     port = instance.json("status")["port"]
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
-        return str(answer.read().decode())
+    with urllib.request.urlopen(
+        f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
+    ) as response:
+        return str(response.read().decode())
 
 
 def test_withdrawal_is_marked_published_once_the_server_serves_it(
@@ -82,12 +84,12 @@ def test_withdrawal_is_marked_published_once_the_server_serves_it(
     server = serve(instance, named)
     instance.start()
     instance.wait_answer("1", "2")
-    instance.wait(lambda: newest(instance)["state"] == "published")
+    instance.wait(lambda: last_change(instance)["state"] == "published")
     instance.endpoints[1].down()
-    instance.wait(lambda: newest(instance)["after"] == ["192.0.2.1"])
-    instance.wait(lambda: newest(instance)["state"] == "published")
-    assert served(server) == {"1"}
-    change = newest(instance)
+    instance.wait(lambda: last_change(instance)["after"] == ["192.0.2.1"])
+    instance.wait(lambda: last_change(instance)["state"] == "published")
+    assert served_octets(server) == {"1"}
+    change = last_change(instance)
     assert change["created_at"] <= change["applied_at"] <= change["published_at"]
     instance.wait(lambda: "degraded" in kinds(instance))
 
@@ -98,33 +100,33 @@ def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
     server = serve(instance, named)
     instance.start()
     instance.wait_answer("1", "2")
-    instance.wait(lambda: newest(instance)["state"] == "published")
+    instance.wait(lambda: last_change(instance)["state"] == "published")
     server.stop()
-    for endpoint, left in (
+    for endpoint, octets in (
         (instance.endpoints[1].down, ("1",)),
         (instance.endpoints[1].up, ("1", "2")),
     ):
         endpoint()
-        instance.wait_answer(*left)
-    row = instance.wait_row("not-published")
-    assert row["severity"] == "warning"
-    assert f"127.0.0.1:{server.port} does not respond (connection refused)" in row["sentence"]
-    assert "changes to example.org cannot be verified" in row["sentence"]
-    instance.wait(lambda: newest(instance)["state"] == "applied")
+        instance.wait_answer(*octets)
+    alert = instance.wait_alert("not-published")
+    assert alert["severity"] == "warning"
+    assert f"127.0.0.1:{server.port} does not respond (connection refused)" in alert["sentence"]
+    assert "changes to example.org cannot be verified" in alert["sentence"]
+    instance.wait(lambda: last_change(instance)["state"] == "applied")
     states = [change["state"] for change in changes(instance)]
     assert states[:2] == ["applied", "applied"]
     assert "published" in states[2:]
     server.start()
     instance.wait(lambda: "not-published" not in kinds(instance))
-    assert newest(instance)["state"] == "published"
-    assert served(server) == {"1", "2"}
+    assert last_change(instance)["state"] == "published"
+    assert served_octets(server) == {"1", "2"}
 
 
 def test_changes_are_written_while_a_server_never_responds(instance: DaemonHarness) -> None:
     """Verification hangs, which does not affect writes."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as deaf:
-        deaf.bind(("127.0.0.1", 0))
-        instance.more = f'verify-servers = "127.0.0.1:{deaf.getsockname()[1]}"\n'
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as unread_socket:
+        unread_socket.bind(("127.0.0.1", 0))
+        instance.more = f'verify-servers = "127.0.0.1:{unread_socket.getsockname()[1]}"\n'
         instance.configure()
         instance.start()
         instance.wait_answer("1", "2")
@@ -133,14 +135,14 @@ def test_changes_are_written_while_a_server_never_responds(instance: DaemonHarne
         instance.endpoints[1].up()
         instance.wait_answer("1", "2")
         assert len(changes(instance)) >= 3
-        instance.wait(lambda: {one["state"] for one in changes(instance)} == {"applied"})
+        instance.wait(lambda: {change["state"] for change in changes(instance)} == {"applied"})
         assert instance.stop() == 0
 
 
 def test_change_stays_applied_without_verification_servers(instance: DaemonHarness) -> None:
     instance.start()
     instance.wait_answer("1", "2")
-    instance.wait(lambda: newest(instance)["state"] == "applied")
+    instance.wait(lambda: last_change(instance)["state"] == "applied")
     assert "not-published" not in kinds(instance)
 
 
@@ -149,12 +151,12 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
     dns_setup = BindSetup(tmp_path, named)
     primaries = f'primaries port {dns_setup.named.port} {{ 127.0.0.1 key "admin-key."; }};'
     options = f"{primaries} masterfile-format text;"
-    second = named(NamedZone("example.org", "", options, "secondary"))
-    second.rndc("retransfer", "example.org")
+    secondary = named(NamedZone("example.org", "", options, "secondary"))
+    secondary.rndc("retransfer", "example.org")
     (tmp_path / "instance").mkdir()
     instance = DaemonHarness(tmp_path / "instance", publisher=dns_setup.toml, ttl=1)
     instance.more = (
-        f'verify-servers = ["127.0.0.1:{dns_setup.named.port}", "127.0.0.1:{second.port}"]\n'
+        f'verify-servers = ["127.0.0.1:{dns_setup.named.port}", "127.0.0.1:{secondary.port}"]\n'
         "verify-timeout = 1\n"
     )
     instance.configure()
@@ -162,24 +164,24 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
         instance.start()
         instance.wait(lambda: "not-published" in kinds(instance))
         instance.wait(lambda: dns_setup.values("www.example.org") == {"192.0.2.1", "192.0.2.2"})
-        lagging = [(f"127.0.0.1:{second.port}", False, True)]
-        instance.wait(lambda: lags(instance) == lagging)
-        assert f"127.0.0.1:{second.port} returns" in instance.ctl("changes").stdout
+        expected_lags = [(f"127.0.0.1:{secondary.port}", False, True)]
+        instance.wait(lambda: lags(instance) == expected_lags)
+        assert f"127.0.0.1:{secondary.port} returns" in instance.ctl("changes").stdout
         assert "dnslb_zone_server_lagging{" in metrics(instance)
-        second.rndc("retransfer", "example.org")
-        instance.wait(lambda: newest(instance)["state"] == "published")
+        secondary.rndc("retransfer", "example.org")
+        instance.wait(lambda: last_change(instance)["state"] == "published")
         instance.wait(lambda: "not-published" not in kinds(instance))
         instance.wait(lambda: "dnslb_zone_server_lagging{" not in metrics(instance))
-        drain = ("drain", "192.0.2.2", "--reason", "new disk", "--wait")
+        drain_args = ("drain", "192.0.2.2", "--reason", "new disk", "--wait")
 
         def timeout_names_the_secondary() -> bool:
             """On a busy machine, the first attempt can time out before the servers are queried."""
-            early = instance.ctl(*drain, "--timeout", "2")
-            assert early.returncode == 1, "the server may not be stopped yet"
-            return f"127.0.0.1:{second.port}" in early.stderr
+            result = instance.ctl(*drain_args, "--timeout", "2")
+            assert result.returncode == 1, "the server may not be stopped yet"
+            return f"127.0.0.1:{secondary.port}" in result.stderr
 
         instance.wait(timeout_names_the_secondary)
-        second.rndc("retransfer", "example.org")
-        assert instance.ctl(*drain).returncode == 0
+        secondary.rndc("retransfer", "example.org")
+        assert instance.ctl(*drain_args).returncode == 0
     finally:
         instance.close()

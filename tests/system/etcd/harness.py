@@ -15,7 +15,7 @@ from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.observe.logs import file_of
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import VOTE_WORDS, Report
+from dnslb.model.votes.health import VOTE_STATES, Report
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.tls import TlsFiles
@@ -23,19 +23,19 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.etcd import source
 from dnslb.sources.etcd.client import EtcdHttp, Login
 from dnslb.sources.etcd.source import EtcdSource
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 
 A, B = "192.0.2.1:80", "192.0.2.2:80"
 AGENTS = ("ams", "fra", "waw")
 
 
-def listing(*urls: str) -> MonitorList:
+def monitor_list(*urls: str) -> MonitorList:
     monitors = tuple(Monitor.from_url(url) for url in dict.fromkeys(urls))
     index = {monitor.url: i for i, monitor in enumerate(monitors)}
     return MonitorList(monitors, tuple(index[url] for url in urls))
 
 
-LIST = listing(f"http://{A}", f"http://{B}")
+MONITORS = monitor_list(f"http://{A}", f"http://{B}")
 
 
 @dataclass
@@ -47,41 +47,45 @@ class EtcdSourceHarness:
     reports: list[Report] = field(default_factory=list)
 
     @property
-    def rows(self) -> dict[str, str]:
-        return {kind: row.sentence for (kind, _), row in self.alerts._rows.items()}
+    def alert_texts(self) -> dict[str, str]:
+        return {kind: alert.sentence for (kind, _), alert in self.alerts._alerts.items()}
 
-    def last(self, agent: str) -> Report | None:
+    def last_report(self, agent: str) -> Report | None:
         return next((r for r in reversed(self.reports) if r.agent == agent), None)
 
     def votes(self, agent: str) -> str:
-        report = self.last(agent)
-        return " ".join(VOTE_WORDS[vote] for vote in report.votes) if report else "-"
+        report = self.last_report(agent)
+        return " ".join(VOTE_STATES[vote] for vote in report.votes) if report else "-"
 
-    def has_counted(self, what: str, count: int) -> bool:
-        return self.source.counters[what] == count
+    def has_counted(self, counter: str, count: int) -> bool:
+        return self.source.counters[counter] == count
 
-    async def wait(self, what: Callable[[], bool]) -> None:
+    async def wait(self, condition: Callable[[], bool]) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        end = time.monotonic() + PATIENCE_S
-        while not what():
-            assert time.monotonic() < end, (self.rows, self.source.counters, self.reports[-2:])
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        while not condition():
+            assert time.monotonic() < deadline, (
+                self.alert_texts,
+                self.source.counters,
+                self.reports[-2:],
+            )
             await trio.sleep(0.01)
 
     async def wait_votes(self, agent: str, votes: str) -> None:
         await self.wait(lambda: self.votes(agent) == votes)
 
-    async def wait_row(self, kind: str) -> None:
-        await self.wait(lambda: kind in self.rows)
+    async def wait_alert(self, kind: str) -> None:
+        await self.wait(lambda: kind in self.alert_texts)
 
     async def wait_live(self) -> None:
         await self.wait(lambda: self.source._live_at_mono is not None)
 
     async def put_list(self) -> None:
         """Write the monitor list as the lease holder's worker does."""
-        with trio.fail_after(PATIENCE_S):
-            prepared = await self.source.prepare(self.monitors.value)
-            if prepared is not None:
-                await prepared.send()
+        with trio.fail_after(WAIT_TIMEOUT_S):
+            list_write = await self.source.prepare(self.monitors.value)
+            if list_write is not None:
+                await list_write.send()
 
 
 @pytest.fixture
@@ -96,7 +100,7 @@ async def reader(
     *urls: str,
     api: str = "auto",
     files: TlsFiles | None = None,
-    monitors: MonitorList = LIST,
+    monitors: MonitorList = MONITORS,
     user: str | None = None,
     password: str | Secret = "",
     poll_interval_s: float = 0.5,
@@ -115,17 +119,17 @@ async def reader(
         login=Login(user, secret.reveal, file_of(secret)),
         jitter=lambda: 0.0,
     )
-    made = EtcdSourceHarness(source, agents, Watchable(monitors), alerts)
+    harness = EtcdSourceHarness(source, agents, Watchable(monitors), alerts)
 
     async def deliver(report: Report) -> None:
-        made.reports.append(report)
+        harness.reports.append(report)
         await trio.lowlevel.checkpoint()
 
     try:
         await source.open()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(source.run, deliver, made.monitors)
-            yield made
+            nursery.start_soon(source.run, deliver, harness.monitors)
+            yield harness
             nursery.cancel_scope.cancel()
     finally:
         await source.aclose()

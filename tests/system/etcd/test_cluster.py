@@ -20,30 +20,32 @@ async def test_one_member_may_fail_but_no_reports_are_accepted_without_quorum(
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 1.0)
     peers = [free_port() for _ in range(3)]
-    members = [etcd(v2=api == "v2", peers=peers, number=number) for number in range(3)]
+    members = [etcd(v2=api == "v2", peers=peers, index=i) for i in range(3)]
     for member in members:
         await trio.to_thread.run_sync(member.wait_ready)
     stores = [Store(member, api) for member in members]
-    async with reader(*(member.url for member in members)) as b:
-        await b.wait_live()
-        await b.put_list()
+    async with reader(*(member.url for member in members)) as harness:
+        await harness.wait_live()
+        await harness.put_list()
         # Written at one member, seen at another.
         stores[1].report("ams", {A: True, B: True})
-        await b.wait_votes("ams", "up up")
+        await harness.wait_votes("ams", "up up")
         await trio.to_thread.run_sync(members[0].stop)
         await trio.to_thread.run_sync(members[1].wait_ready)
         stores[1].report("ams", {A: True, B: False})
-        await b.wait_votes("ams", "up down")
-        await b.wait(lambda: b.rows == {})
-        told = len(b.reports)
-        used = next(member for member in members[1:] if member.url == b.source._http.url)
-        other = next(member for member in members[1:] if member is not used)
+        await harness.wait_votes("ams", "up down")
+        await harness.wait(lambda: harness.alert_texts == {})
+        report_count = len(harness.reports)
+        active_member = next(
+            member for member in members[1:] if member.url == harness.source._http.url
+        )
+        other_member = next(member for member in members[1:] if member is not active_member)
         # The endpoint in use keeps running, and would never report anything.
-        await trio.to_thread.run_sync(other.stop)
-        await b.wait_row("etcd")
-        assert len(b.reports) == told
-        await trio.to_thread.run_sync(other.start)
-        await trio.to_thread.run_sync(used.wait_ready)
-        Store(used, api).report("ams", {A: False, B: False})
-        await b.wait_votes("ams", "down down")
-        await b.wait(lambda: b.rows == {})
+        await trio.to_thread.run_sync(other_member.stop)
+        await harness.wait_alert("etcd")
+        assert len(harness.reports) == report_count
+        await trio.to_thread.run_sync(other_member.start)
+        await trio.to_thread.run_sync(active_member.wait_ready)
+        Store(active_member, api).report("ams", {A: False, B: False})
+        await harness.wait_votes("ams", "down down")
+        await harness.wait(lambda: harness.alert_texts == {})

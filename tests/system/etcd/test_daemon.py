@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from tests.system.harness import DaemonHarness
-from tests.system.servers.etcd import Etcd, StartEtcd, Store, stored
+from tests.system.servers.etcd import Etcd, StartEtcd, Store, report_json
 
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.
-both = pytest.mark.parametrize("installed", ["v2", "v3"], indirect=True)
+both_apis = pytest.mark.parametrize("installed", ["v2", "v3"], indirect=True)
 
 
 class Installation:
@@ -29,9 +29,9 @@ class Installation:
         self.store = Store(server, api)
         self.configure()
 
-    def configure(self, *more: str) -> None:
+    def configure(self, *extra_lines: str) -> None:
         agents = json.dumps(AGENTS)
-        lines = (f"agents = {agents}", f'etcd = "{self.server.url}"', *more)
+        lines = (f"agents = {agents}", f'etcd = "{self.server.url}"', *extra_lines)
         self.instance.more = "\n".join(lines)
         self.instance.configure()
 
@@ -40,26 +40,26 @@ class Installation:
         return [f"127.0.0.1:{endpoint.port}" for endpoint in self.instance.endpoints]
 
     @property
-    def list(self) -> str:
+    def list_json(self) -> str:
         return json.dumps([f"http://{a}" for a in self.addresses], separators=(",", ":"))
 
-    def vote(self, *up: bool, agents: tuple[str, ...] = AGENTS, age_s: float = 0.0) -> None:
+    def vote(self, *health: bool, agents: tuple[str, ...] = AGENTS, age_s: float = 0.0) -> None:
         for agent in agents:
-            votes = dict(zip(self.addresses, up, strict=True))
+            votes = dict(zip(self.addresses, health, strict=True))
             self.store.report(agent, votes, age_s=age_s)
 
-    def stays(self, *octets: str, seconds: float = 1.0) -> None:
-        end = time.monotonic() + seconds
-        while time.monotonic() < end:
-            assert self.instance.answer() == set(octets)
+    def assert_stable(self, *octets: str, seconds: float = 1.0) -> None:
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            assert self.instance.zone_octets() == set(octets)
             time.sleep(0.02)
 
-    def rows(self) -> dict[str, str]:
-        found = self.instance.json("status")["attention"]
-        return {row["kind"]: row["sentence"] for row in found}
+    def alerts(self) -> dict[str, str]:
+        alerts = self.instance.json("status")["attention"]
+        return {alert["kind"]: alert["sentence"] for alert in alerts}
 
     def wait_list(self) -> None:
-        self.instance.wait(lambda: self.store.get("monitors") == self.list)
+        self.instance.wait(lambda: self.store.get("monitors") == self.list_json)
 
     def close(self) -> None:
         self.instance.close()
@@ -69,8 +69,8 @@ class Installation:
 def made() -> Iterator[list[Installation]]:
     installations: list[Installation] = []
     yield installations
-    for one in installations:
-        one.close()
+    for installation in installations:
+        installation.close()
 
 
 @pytest.fixture
@@ -83,7 +83,7 @@ def installed(
     return made[0]
 
 
-@both
+@both_apis
 def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installation) -> None:
     instance, store = installed.instance, installed.store
     instance.start()
@@ -92,22 +92,22 @@ def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installat
     installed.wait_list()
     store.delete("monitors")
     installed.wait_list()
-    gone = instance.endpoints.pop()
+    removed_endpoint = instance.endpoints.pop()
     installed.configure()
     assert instance.process is not None
     instance.process.send_signal(signal.SIGHUP)
     installed.wait_list()
-    gone.down()
+    removed_endpoint.down()
 
 
-@both
+@both_apis
 def test_two_of_three_agents_decide(installed: Installation) -> None:
     instance = installed.instance
     installed.vote(True, True)
     instance.start()
     instance.wait_answer("1", "2")
     installed.vote(True, False, agents=("ams",))
-    installed.stays("1", "2")
+    installed.assert_stable("1", "2")
     installed.vote(True, False, agents=("fra",))
     instance.wait_answer("1")
     installed.vote(True, True, agents=("waw", "fra"))
@@ -124,7 +124,7 @@ def test_five_minute_old_report_does_not_count(installed: Installation) -> None:
     installed.vote(True, False, agents=("fra",), age_s=300)
     instance.start()
     instance.wait(lambda: instance.json("endpoints")[1]["votes"]["ams"]["vote"] == "down")
-    installed.stays("1", "2")
+    installed.assert_stable("1", "2")
     votes = instance.json("endpoints")[1]["votes"]
     assert votes["fra"]["vote"] == "unknown"
     installed.vote(True, False, agents=("fra",))
@@ -138,7 +138,7 @@ def test_all_down_leaves_the_name_alone(installed: Installation) -> None:
     instance.wait_answer("1", "2")
     installed.vote(False, False)
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
-    installed.stays("1", "2")
+    installed.assert_stable("1", "2")
     assert instance.ctl("status", "--check").returncode == 1
 
 
@@ -149,14 +149,14 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Install
     instance.wait_answer("1", "2")
     installed.wait_list()
     server.wipe()
-    row = instance.wait_row("etcd")
-    assert "DNS is left unchanged" in row["sentence"]
-    assert row["since"]
-    installed.stays("1", "2")
+    alert = instance.wait_alert("etcd")
+    assert "DNS is left unchanged" in alert["sentence"]
+    assert alert["since"]
+    installed.assert_stable("1", "2")
     server.start()
     # An empty etcd: the list is written again, and nothing is concluded from missing keys.
     installed.wait_list()
-    installed.stays("1", "2")
+    installed.assert_stable("1", "2")
     installed.vote(True, False)
     instance.wait_answer("1")
     assert instance.stop() == 0
@@ -189,14 +189,14 @@ def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
     try:
         instance.wait(lambda: instance.json("endpoints")[1]["votes"]["fra"]["vote"] == "unknown")
 
-        def is_told() -> bool:
+        def is_reported() -> bool:
             """A Time has whole seconds."""
             (ams,) = [a for a in instance.json("status")["agents"] if a["name"] == "ams"]
-            ahead = re.search("is ignored, .* (59|60) s ahead of this host's", ams["sentence"])
-            return bool(ahead) and -61.5 < ams["skew_seconds"] < -58.5
+            skew_match = re.search("is ignored, .* (59|60) s ahead of this host's", ams["sentence"])
+            return bool(skew_match) and -61.5 < ams["skew_seconds"] < -58.5
 
-        instance.wait(is_told)
-        installed.stays("1", "2")
+        instance.wait(is_reported)
+        installed.assert_stable("1", "2")
     finally:
         stop.set()
         poster.join()
@@ -208,8 +208,8 @@ def test_daemon_starts_while_etcd_is_unreachable(
     instance = installed.instance
     installed.server.stop()
     instance.start()
-    instance.wait(lambda: "etcd" in installed.rows())
-    assert "connection refused" in installed.rows()["etcd"]
+    instance.wait(lambda: "etcd" in installed.alerts())
+    assert "connection refused" in installed.alerts()["etcd"]
     installed.server.start()
     installed.vote(True, True)
     instance.wait_answer("1", "2")
@@ -218,10 +218,10 @@ def test_daemon_starts_while_etcd_is_unreachable(
 
 def test_simulated_go_reports_match_the_documented_format() -> None:
     """The other tests write these reports in place of Go's healthd (`health-protocol.md`)."""
-    assert stored({"10.0.0.1:80": True}, at=1_700_000_000.9) == (
+    assert report_json({"10.0.0.1:80": True}, at=1_700_000_000.9) == (
         '{"Status":[{"DidChange":false,"Healthy":true,"IP":"10.0.0.1","Message":"success",'
         '"Port":80}],"Time":1700000000}'
     )
-    assert stored({"10.0.0.1:80": None}, at=1.0) == (
+    assert report_json({"10.0.0.1:80": None}, at=1.0) == (
         '{"Status":[{"DidChange":false,"Healthy":false,"IP":"","Message":"","Port":0}],"Time":1}'
     )

@@ -19,7 +19,7 @@ from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.tls import TlsFiles, client_context
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import Process
 from tests.system.harness import DaemonHarness
 from tests.system.ports import free_port
@@ -34,12 +34,12 @@ class StoringHealthd(GoHealthd):
         self._server = server
 
     async def _handle(self, request: ServerRequest) -> Response:
-        listed = await trio.to_thread.run_sync(self._server.get, "monitors")
-        self.monitors = json.loads(listed or "[]")
+        list_json = await trio.to_thread.run_sync(self._server.get, "monitors")
+        self.monitors = json.loads(list_json or "[]")
         agent = request.headers.get("x-agent-name", "")
-        before = len(self.stored.get(agent, []))
+        post_count = len(self.posts_by_agent.get(agent, []))
         response = await super()._handle(request)
-        if len(posts := self.stored.get(agent, [])) > before:
+        if len(posts := self.posts_by_agent.get(agent, [])) > post_count:
             value = {"Status": posts[-1], "Time": int(time.time())}
             text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, sort_keys=True)
             await trio.to_thread.run_sync(self._server.put, agent, text)
@@ -55,18 +55,18 @@ class GoHealthagent:
 
     def post(self, *healthy: bool) -> None:
         with httpx.Client(
-            verify=self._context, trust_env=False, headers=self._headers, timeout=PATIENCE_S
+            verify=self._context, trust_env=False, headers=self._headers, timeout=WAIT_TIMEOUT_S
         ) as client:
             monitors = client.get(self._url).json()
-            answer = client.post(self._url, content=self._body(monitors, healthy))
-        assert answer.status_code == 200
+            response = client.post(self._url, content=self._body(monitors, healthy))
+        assert response.status_code == 200
 
     def _body(self, monitors: list[str], healthy: tuple[bool, ...]) -> bytes:
         statuses = []
-        for monitor, up in zip(monitors, healthy, strict=True):
+        for monitor, is_up in zip(monitors, healthy, strict=True):
             ip, port = monitor.split("://")[1].split(":")
-            said = "success" if up else "dial tcp: connect: connection refused"
-            status = {"IP": ip, "Port": int(port), "Healthy": up, "Message": said}
+            message = "success" if is_up else "dial tcp: connect: connection refused"
+            status = {"IP": ip, "Port": int(port), "Healthy": is_up, "Message": message}
             statuses.append({**status, "DidChange": False})
         return json.dumps(statuses, separators=(",", ":")).encode()
 
@@ -78,11 +78,11 @@ class Fleet:
         self.healthd = StoringHealthd(self.pki.issue("127.0.0.1", name="healthd"), server)
         self.processes: list[Process] = []
         self.port = free_port()
-        ours = self.pki.issue("127.0.0.1", name="receiver")
+        receiver_cert = self.pki.issue("127.0.0.1", name="receiver")
         self.instance.more = (
             f'agents = ["ams", "fra", "waw"]\netcd = "{server.url}"\n'
-            f'healthd-listen = "127.0.0.1:{self.port}"\nhealthd-ca = "{ours.ca}"\n'
-            f'healthd-crt = "{ours.cert}"\nhealthd-key = "{ours.key}"\n'
+            f'healthd-listen = "127.0.0.1:{self.port}"\nhealthd-ca = "{receiver_cert.ca}"\n'
+            f'healthd-crt = "{receiver_cert.cert}"\nhealthd-key = "{receiver_cert.key}"\n'
         )
         self.instance.configure()
 
@@ -97,8 +97,8 @@ class Fleet:
             self.processes.append(Process("agent", *map(str, flags), stderr=log))
 
     def votes(self, endpoint: int) -> dict[str, str]:
-        seen = self.instance.json("endpoints")[endpoint]["votes"]
-        return {agent: vote["vote"] for agent, vote in seen.items()}
+        agent_votes = self.instance.json("endpoints")[endpoint]["votes"]
+        return {agent: vote["vote"] for agent, vote in agent_votes.items()}
 
     def close(self) -> None:
         for process in self.processes:
@@ -109,37 +109,39 @@ class Fleet:
 
 @pytest.fixture
 async def fleet(tmp_path: Path, etcd: StartEtcd, nursery: trio.Nursery) -> AsyncIterator[Fleet]:
-    made = Fleet(tmp_path, etcd())
-    await nursery.start(made.healthd.serve)
-    yield made
-    made.close()
+    new_fleet = Fleet(tmp_path, etcd())
+    await nursery.start(new_fleet.healthd.serve)
+    yield new_fleet
+    new_fleet.close()
 
 
 async def test_mixed_fleet_votes_through_healthd_and_directly(fleet: Fleet) -> None:
-    await trio.to_thread.run_sync(play, fleet)
-    assert fleet.healthd.refused == []
+    await trio.to_thread.run_sync(run_scenario, fleet)
+    assert fleet.healthd.refusals == []
 
 
-def play(fleet: Fleet) -> None:
+def run_scenario(fleet: Fleet) -> None:
     instance = fleet.instance
     instance.start()
     instance.wait(lambda: fleet.healthd._server.get("monitors") is not None)
     fleet.start_agent("ams", fleet.healthd.url)  # ours → Go's healthd → etcd
     fleet.start_agent("fra", f"https://127.0.0.1:{fleet.port}/")  # ours → straight
-    go = GoHealthagent("waw", fleet.healthd.url, fleet.certificate("waw"))
+    go_agent = GoHealthagent("waw", fleet.healthd.url, fleet.certificate("waw"))
     instance.wait_answer("1", "2")
-    go.post(True, True)
+    go_agent.post(True, True)
     instance.wait(lambda: fleet.votes(1) == {"ams": "up", "fra": "up", "waw": "up"})
     # One of them alone is not believed; with one of ours it decides.
-    go.post(True, False)
+    go_agent.post(True, False)
     instance.wait(lambda: fleet.votes(1)["waw"] == "down")
-    assert instance.answer() == {"1", "2"}
-    go.post(True, True)
+    assert instance.zone_octets() == {"1", "2"}
+    go_agent.post(True, True)
     instance.endpoints[1].down()
     instance.wait_answer("1")
     instance.endpoints[1].up()
     instance.wait_answer("1", "2")
     # A Go healthagent's direct report to the daemon supersedes its report through etcd.
-    straight = GoHealthagent("waw", f"https://127.0.0.1:{fleet.port}/", fleet.certificate("waw"))
-    straight.post(False, True)
+    direct_agent = GoHealthagent(
+        "waw", f"https://127.0.0.1:{fleet.port}/", fleet.certificate("waw")
+    )
+    direct_agent.post(False, True)
     instance.wait(lambda: fleet.votes(0)["waw"] == "down")

@@ -12,93 +12,102 @@ from dnslb.config.syntax.value_parsing import read_secret
 from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from tests.doubles.pki import Authority
-from tests.system.etcd.harness import AGENTS, LIST, A, B, EtcdSourceHarness, listing, quick, reader
+from tests.system.etcd.harness import (
+    AGENTS,
+    MONITORS,
+    A,
+    B,
+    EtcdSourceHarness,
+    monitor_list,
+    quick,
+    reader,
+)
 from tests.system.servers.etcd import Etcd, StartEtcd, Store
 
 __all__ = ["quick"]
 pytestmark = pytest.mark.usefixtures("quick")
-both = pytest.mark.parametrize("api", ["v2", "v3"])
-OURS = f'["http://{A}","http://{B}"]'
+both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
+OWN_LIST = f'["http://{A}","http://{B}"]'
 
 
-async def differs(b: EtcdSourceHarness) -> bool:
+async def list_differs(harness: EtcdSourceHarness) -> bool:
     with trio.move_on_after(0.3):
-        await b.source.wait_differs(b.monitors.value)
+        await harness.source.wait_differs(harness.monitors.value)
         return True
     return False
 
 
-@both
+@both_apis
 async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
     etcd: StartEtcd, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
-    async with reader(server.url) as b:
-        await b.wait_live()
-        for stands in (None, "", "[]", "no json", '{"a":1}', '["tcp://203.0.113.1:22"]'):
-            if stands is not None:
-                store.put("monitors", stands)
-            await b.source.wait_differs(LIST)
-            await b.put_list()
-            assert store.get("monitors") == OURS
+    async with reader(server.url) as harness:
+        await harness.wait_live()
+        for stored_list in (None, "", "[]", "no json", '{"a":1}', '["tcp://203.0.113.1:22"]'):
+            if stored_list is not None:
+                store.put("monitors", stored_list)
+            await harness.source.wait_differs(MONITORS)
+            await harness.put_list()
+            assert store.get("monitors") == OWN_LIST
         store.put("monitors", f'[ "http://{A}",\n "http://{B}" ]')
-        assert not await differs(b)
-        assert await b.source.prepare(LIST) is None
+        assert not await list_differs(harness)
+        assert await harness.source.prepare(MONITORS) is None
         store.delete("monitors")
-        await b.source.wait_differs(LIST)
+        await harness.source.wait_differs(MONITORS)
 
 
-@both
+@both_apis
 async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
-    async with reader(server.url) as b:
-        await b.wait_live()
-        for before in (None, '["tcp://203.0.113.1:22"]'):
-            if before is not None:
-                store.put("monitors", before)
+    async with reader(server.url) as harness:
+        await harness.wait_live()
+        for stored_list in (None, '["tcp://203.0.113.1:22"]'):
+            if stored_list is not None:
+                store.put("monitors", stored_list)
             else:
                 assert store.get("monitors") is None
-            prepared = await b.source.prepare(LIST)
-            assert prepared is not None
+            list_write = await harness.source.prepare(MONITORS)
+            assert list_write is not None
             store.put("monitors", '["tcp://203.0.113.2:22"]')
             with pytest.raises(SourceError, match="the key was changed concurrently"):
-                await prepared.send()
+                await list_write.send()
             assert store.get("monitors") == '["tcp://203.0.113.2:22"]'
 
 
 async def test_an_empty_list_is_never_written(etcd: StartEtcd) -> None:
     server = etcd()
-    server.put("monitors", OURS)
-    for monitors in (MonitorList(), listing("http://[2001:db8::1]:80")):
-        async with reader(server.url, monitors=monitors) as b:
-            await b.wait_live()
-            assert not await differs(b)
-            assert await b.source.prepare(monitors) is None
-    assert server.get("monitors") == OURS
+    server.put("monitors", OWN_LIST)
+    for monitors in (MonitorList(), monitor_list("http://[2001:db8::1]:80")):
+        async with reader(server.url, monitors=monitors) as harness:
+            await harness.wait_live()
+            assert not await list_differs(harness)
+            assert await harness.source.prepare(monitors) is None
+    assert server.get("monitors") == OWN_LIST
 
 
 async def test_monitors_that_go_agents_cannot_parse_are_omitted_and_reported(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = etcd()
-    monitors = listing(f"http://{A}", "http://[2001:db8::1]:80", f"http://{B}/ready")
-    async with reader(server.url, monitors=monitors) as b:
-        await b.wait_live()
-        await b.put_list()
+    monitors = monitor_list(f"http://{A}", "http://[2001:db8::1]:80", f"http://{B}/ready")
+    async with reader(server.url, monitors=monitors) as harness:
+        await harness.wait_live()
+        await harness.put_list()
         assert server.get("monitors") == f'["http://{A}"]'
-        row = b.rows["etcd-left-out"]
-        assert "http://[2001:db8::1]:80, http://192.0.2.2:80/ready" in row
-        assert row not in caplog.text, "the alert log writes it"
+        alert = harness.alert_texts["etcd-left-out"]
+        assert "http://[2001:db8::1]:80, http://192.0.2.2:80/ready" in alert
+        assert alert not in caplog.text, "the alert log writes it"
         Store(server, "v2").report("ams", {A: True})
-        await b.wait_votes("ams", "up unknown unknown")
-        report = b.last("ams")
+        await harness.wait_votes("ams", "up unknown unknown")
+        report = harness.last_report("ams")
         assert report is not None
         assert report.complete
-        b.monitors.set(LIST)
-        await b.source.wait_differs(LIST)
-        assert "etcd-left-out" not in b.rows
+        harness.monitors.set(MONITORS)
+        await harness.source.wait_differs(MONITORS)
+        assert "etcd-left-out" not in harness.alert_texts
 
 
 async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: StartEtcd) -> None:
@@ -106,20 +115,23 @@ async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: Star
     Store(server, "v2").report("ams", {A: True, B: True})
     Store(server, "v3").report("ams", {A: False, B: False})
     Store(server, "v3").report("fra", {A: False, B: False})
-    async with reader(server.url, poll_interval_s=0.05) as b:
-        await b.wait_live()
-        assert b.source.api == "v2"
-        await b.wait(lambda: "etcd-both" in b.rows)
-        assert "reports from ams, fra in etcd's v3 store are ignored" in b.rows["etcd-both"]
-        assert "dnslb reads only the v2 store" in b.rows["etcd-both"]
-        assert b.votes("ams") == "up up"
-        assert b.votes("fra") == "-"
-        await b.put_list()
-        assert server.get("monitors") == OURS
+    async with reader(server.url, poll_interval_s=0.05) as harness:
+        await harness.wait_live()
+        assert harness.source.api == "v2"
+        await harness.wait(lambda: "etcd-both" in harness.alert_texts)
+        assert (
+            "reports from ams, fra in etcd's v3 store are ignored"
+            in harness.alert_texts["etcd-both"]
+        )
+        assert "dnslb reads only the v2 store" in harness.alert_texts["etcd-both"]
+        assert harness.votes("ams") == "up up"
+        assert harness.votes("fra") == "-"
+        await harness.put_list()
+        assert server.get("monitors") == OWN_LIST
         assert server.get3("monitors") is None
         server.delete3("ams")
         server.delete3("fra")
-        await b.wait(lambda: b.rows == {})
+        await harness.wait(lambda: harness.alert_texts == {})
 
 
 async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEtcd) -> None:
@@ -127,120 +139,124 @@ async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEt
     Store(server, "v2").report("ams", {A: True, B: True})
     Store(server, "v3").report("ams", {A: False, B: False})
     Store(server, "v2").report("fra", {A: True, B: True})
-    async with reader(server.url, api="v3", poll_interval_s=0.05) as b:
-        await b.wait_votes("ams", "down down")
-        await b.wait(lambda: "etcd-both" in b.rows)
+    async with reader(server.url, api="v3", poll_interval_s=0.05) as harness:
+        await harness.wait_votes("ams", "down down")
+        await harness.wait(lambda: "etcd-both" in harness.alert_texts)
         # The statuses of ams in both are no news to whoever has chosen.
-        assert "reports from fra in etcd's v2 store are ignored" in b.rows["etcd-both"]
+        assert "reports from fra in etcd's v2 store are ignored" in harness.alert_texts["etcd-both"]
 
 
 async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
     server = etcd(gateway=False)
-    async with reader(server.url, poll_interval_s=0.05) as b:
-        await b.wait_live()
+    async with reader(server.url, poll_interval_s=0.05) as harness:
+        await harness.wait_live()
         Store(server, "v2").report("ams", {A: True, B: True})
-        await b.wait_votes("ams", "up up")
+        await harness.wait_votes("ams", "up up")
         await trio.sleep(0.3)
-        assert b.rows == {}
+        assert harness.alert_texts == {}
 
 
 async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) -> None:
     server = etcd(v2=False, gateway=False)
-    async with reader(server.url) as b:
-        await b.wait(lambda: "the v3 JSON gateway is not available" in b.rows.get("etcd", ""))
-        assert not await differs(b)
+    async with reader(server.url) as harness:
+        await harness.wait(
+            lambda: "the v3 JSON gateway is not available" in harness.alert_texts.get("etcd", "")
+        )
+        assert not await list_differs(harness)
 
 
 async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> None:
     """Endpoints of one cluster may be of several versions while it is upgraded."""
-    without, having = etcd(v2=False), etcd()
-    Store(having, "v2").report("ams", {A: True, B: True})
-    Store(without, "v3").report("ams", {A: False, B: False})
-    async with reader(without.url, having.url) as b:
-        await b.wait_votes("ams", "up up")
-        assert b.source.api == "v2"
-        await trio.to_thread.run_sync(having.stop)
-        await b.wait(lambda: "etcd" in b.rows)
-        assert "querying another etcd endpoint failed" in b.rows["etcd"]
-        assert b.votes("ams") == "up up"
+    v3_server, v2_server = etcd(v2=False), etcd()
+    Store(v2_server, "v2").report("ams", {A: True, B: True})
+    Store(v3_server, "v3").report("ams", {A: False, B: False})
+    async with reader(v3_server.url, v2_server.url) as harness:
+        await harness.wait_votes("ams", "up up")
+        assert harness.source.api == "v2"
+        await trio.to_thread.run_sync(v2_server.stop)
+        await harness.wait(lambda: "etcd" in harness.alert_texts)
+        assert "querying another etcd endpoint failed" in harness.alert_texts["etcd"]
+        assert harness.votes("ams") == "up up"
 
 
-@both
+@both_apis
 async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     _lock(server, api)
     store = Store(server, api)
-    async with reader(server.url, user="root", password="geheim-1") as b:
-        await b.wait_live()
+    async with reader(server.url, user="root", password="geheim-1") as harness:
+        await harness.wait_live()
         store.report("ams", {A: True, B: True})
-        await b.wait_votes("ams", "up up")
-        await b.put_list()
-        assert store.get("monitors") == OURS
-        before = b.source.counters["failures"]
-        b.source._v3._token = "expired.7"
-        assert await b.source.prepare(LIST) is None
-        assert b.source.counters["failures"] == before
+        await harness.wait_votes("ams", "up up")
+        await harness.put_list()
+        assert store.get("monitors") == OWN_LIST
+        failures = harness.source.counters["failures"]
+        harness.source._v3._token = "expired.7"
+        assert await harness.source.prepare(MONITORS) is None
+        assert harness.source.counters["failures"] == failures
         # What a restart forgets are the tokens.
         await trio.to_thread.run_sync(server.stop)
         await trio.to_thread.run_sync(server.start)
         if api == "v3":
-            _take_token(server)
+            _fetch_token(server)
         store.report("ams", {A: False, B: True})
-        await b.wait_votes("ams", "down up")
+        await harness.wait_votes("ams", "down up")
 
 
-@both
+@both_apis
 @pytest.mark.parametrize("user", ["root", None])
 async def test_wrong_password_raises_an_alert_without_showing_it(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
 ) -> None:
     server = etcd(v2=api == "v2")
     _lock(server, api)
-    async with reader(server.url, user=user, password="geheim-2") as b:
-        await b.wait(lambda: "etcd rejected the request: 40" in b.rows.get("etcd", ""))
-        assert "geheim" not in caplog.text + str(b.rows)
-        (row,) = b.alerts._rows.values()
+    async with reader(server.url, user=user, password="geheim-2") as harness:
+        await harness.wait(
+            lambda: "etcd rejected the request: 40" in harness.alert_texts.get("etcd", "")
+        )
+        assert "geheim" not in caplog.text + str(harness.alert_texts)
+        (alert,) = harness.alerts._alerts.values()
         step = "etcd requires authentication" if user is None else "check the etcd user, password"
-        assert row.next.startswith(step)
+        assert alert.next.startswith(step)
 
 
 async def test_permission_denied_alert_names_the_missing_permission(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
     server.v3("auth/user/add", name="dnslb", password="geheim-2")
     _lock(server, "v3")
-    async with reader(server.url, user="dnslb", password="geheim-2") as b:
-        await b.wait_row("etcd")
-        (row,) = b.alerts._rows.values()
-        assert "permission denied (key monitors)). " in row.sentence
-        assert row.next.startswith("grant the etcd user dnslb read access to each agent's key")
+    async with reader(server.url, user="dnslb", password="geheim-2") as harness:
+        await harness.wait_alert("etcd")
+        (alert,) = harness.alerts._alerts.values()
+        assert "permission denied (key monitors)). " in alert.sentence
+        assert alert.next.startswith("grant the etcd user dnslb read access to each agent's key")
         server.v3("auth/role/add", name="few")
         kinds = {"monitors": "READWRITE", **dict.fromkeys(AGENTS, "READ")}
         for key, kind in kinds.items():
-            right = {"permType": kind, "key": b64encode(key.encode()).decode()}
-            server.v3("auth/role/grant", name="few", perm=right)
+            permission = {"permType": kind, "key": b64encode(key.encode()).decode()}
+            server.v3("auth/role/grant", name="few", perm=permission)
         server.v3("auth/user/grant", user="dnslb", role="few")
-        _take_token(server)
+        _fetch_token(server)
         Store(server, "v3").report("ams", {A: True, B: True})
-        await b.wait_votes("ams", "up up")
-        await b.put_list()
-        await b.wait(lambda: b.rows == {})
+        await harness.wait_votes("ams", "up up")
+        await harness.put_list()
+        await harness.wait(lambda: harness.alert_texts == {})
 
 
 async def test_source_logs_in_when_authentication_is_enabled_later(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
     store = Store(server, "v3")
-    async with reader(server.url, user="root", password="geheim-1") as b:
-        await b.wait_live()
+    async with reader(server.url, user="root", password="geheim-1") as harness:
+        await harness.wait_live()
         store.report("ams", {A: True, B: True})
-        await b.wait_votes("ams", "up up")
+        await harness.wait_votes("ams", "up up")
         _lock(server, "v3")
-        await b.put_list()
-        assert store.get("monitors") == OURS
+        await harness.put_list()
+        assert store.get("monitors") == OWN_LIST
         store.report("ams", {A: False, B: True})
-        await b.wait_votes("ams", "down up")
+        await harness.wait_votes("ams", "down up")
 
 
-@both
+@both_apis
 async def test_changed_password_file_is_picked_up_without_reload(
     etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
@@ -250,54 +266,56 @@ async def test_changed_password_file_is_picked_up_without_reload(
     store.report("ams", {A: True, B: True})
     file.write_text("the one before")
     secret = read_secret(f"file:{file}", {})
-    async with reader(server.url, api=api, user="root", password=secret) as b:
-        await b.wait_row("etcd")
-        assert b.votes("ams") == "-"
+    async with reader(server.url, api=api, user="root", password=secret) as harness:
+        await harness.wait_alert("etcd")
+        assert harness.votes("ams") == "-"
         file.write_text("geheim-1")
-        await b.wait_live()
-        await b.wait(lambda: b.rows == {})
+        await harness.wait_live()
+        await harness.wait(lambda: harness.alert_texts == {})
 
 
 def _lock(server: Etcd, api: str) -> None:
     if api == "v2":
-        http, root = server._http, ("root", "geheim-1")
+        http, root_auth = server._http, ("root", "geheim-1")
         user = {"user": "root", "password": "geheim-1", "roles": ["root"]}
         assert http.put("/v2/auth/users/root", json=user).is_success
-        assert http.put("/v2/auth/enable", auth=root).is_success
-        assert http.delete("/v2/auth/roles/guest", auth=root).is_success
-        pair = b64encode(b"root:geheim-1").decode()
-        server.authorization = {"Authorization": f"Basic {pair}"}
+        assert http.put("/v2/auth/enable", auth=root_auth).is_success
+        assert http.delete("/v2/auth/roles/guest", auth=root_auth).is_success
+        credentials = b64encode(b"root:geheim-1").decode()
+        server.authorization = {"Authorization": f"Basic {credentials}"}
         return
     server.v3("auth/user/add", name="root", password="geheim-1")
     server.v3("auth/role/add", name="root")
     server.v3("auth/user/grant", user="root", role="root")
     server.v3("auth/enable")
-    _take_token(server)
+    _fetch_token(server)
 
 
-def _take_token(server: Etcd) -> None:
+def _fetch_token(server: Etcd) -> None:
     server.authorization = {}
     token = server.v3("auth/authenticate", name="root", password="geheim-1")["token"]
     server.authorization = {"Authorization": token}
 
 
-@both
+@both_apis
 async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
     etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
-    ca, other = Authority(tmp_path / "pki"), Authority(tmp_path / "other")
-    ours = ca.issue("dnslb.test", name="client")
-    server = etcd(v2=api == "v2", tls=ca.issue("127.0.0.1", name="server"), client=ours)
+    ca, other_ca = Authority(tmp_path / "pki"), Authority(tmp_path / "other")
+    client_cert = ca.issue("dnslb.test", name="client")
+    server = etcd(v2=api == "v2", tls=ca.issue("127.0.0.1", name="server"), client=client_cert)
     store = Store(server, api)
-    async with reader(server.url, files=ours) as b:
-        await b.wait_live()
+    async with reader(server.url, files=client_cert) as harness:
+        await harness.wait_live()
         store.report("ams", {A: True, B: True})
-        await b.wait_votes("ams", "up up")
-    strangers = {
-        "certificate comes from an unknown CA": other.issue("dnslb.test", name="stranger"),
-        "the peer rejected our certificate": other.issue("dnslb.test", name="unknown", trusting=ca),
+        await harness.wait_votes("ams", "up up")
+    bad_certs = {
+        "certificate comes from an unknown CA": other_ca.issue("dnslb.test", name="stranger"),
+        "the peer rejected our certificate": other_ca.issue(
+            "dnslb.test", name="unknown", trusted_ca=ca
+        ),
     }
-    for sentence, files in strangers.items():
-        async with reader(server.url, files=files) as b:
-            await b.wait_row("etcd")
-            assert sentence in b.rows["etcd"]
+    for sentence, files in bad_certs.items():
+        async with reader(server.url, files=files) as harness:
+            await harness.wait_alert("etcd")
+            assert sentence in harness.alert_texts["etcd"]

@@ -14,7 +14,7 @@ _UPDATE = 5
 
 
 class HoldingProxy:
-    """The proxy, which listens on ``port``; the caller closes it. ``held`` is set during
+    """The proxy, which listens on ``port``; the caller closes it. ``message_held`` is set during
     a delay.
     """
 
@@ -24,14 +24,14 @@ class HoldingProxy:
         self.port: int = self._listener.getsockname()[1]
         self._armed = threading.Event()
         self._is_cut = False
-        self.held = threading.Event()
+        self.message_held = threading.Event()
         self._released = threading.Event()
         self._released.set()
         threading.Thread(target=self._accept, daemon=True).start()
 
     def hold_next(self) -> None:
         """The next update that changes something is held until `release`."""
-        self.held.clear()
+        self.message_held.clear()
         self._released.clear()
         self._armed.set()
 
@@ -60,19 +60,22 @@ class HoldingProxy:
             except OSError:
                 client.close()
                 continue
-            for target, ends in ((self._upward, (client, server)), (_pipe, (server, client))):
-                threading.Thread(target=target, args=ends, daemon=True).start()
+            for target, sockets in (
+                (self._forward_queries, (client, server)),
+                (_pipe, (server, client)),
+            ):
+                threading.Thread(target=target, args=sockets, daemon=True).start()
 
-    def _upward(self, client: socket.socket, server: socket.socket) -> None:
+    def _forward_queries(self, client: socket.socket, server: socket.socket) -> None:
         """Forward to the server message by message (RFC 1035 4.2.2)."""
         with client, server:
             try:
-                while size := _exactly(client, 2):
-                    message = _exactly(client, int.from_bytes(size, "big"))
+                while size := _read_exactly(client, 2):
+                    message = _read_exactly(client, int.from_bytes(size, "big"))
                     changes = message[2] >> 3 & 15 == _UPDATE and message[8:10] != b"\0\0"
                     if changes and self._armed.is_set():
                         self._armed.clear()
-                        self.held.set()
+                        self.message_held.set()
                         self._released.wait()
                     if not self._is_cut:
                         server.sendall(size + message)
@@ -89,9 +92,9 @@ def _pipe(source: socket.socket, target: socket.socket) -> None:
         return
 
 
-def _exactly(source: socket.socket, size: int) -> bytes:
+def _read_exactly(source: socket.socket, size: int) -> bytes:
     """Read this many bytes, or fewer if the peer closes the connection."""
     data = b""
-    while len(data) < size and (more := source.recv(size - len(data))):
-        data += more
+    while len(data) < size and (chunk := source.recv(size - len(data))):
+        data += chunk
     return data

@@ -22,83 +22,85 @@ SPARE_FILES = 200
 # Of one host's many addresses; members come from the first one, too.
 SOURCES = ("127.0.0.1", "127.0.0.2")
 HELLO = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(64)
-Guest = Callable[[socket.socket, int], socket.socket]
+StallStrategy = Callable[[socket.socket, int], socket.socket]
 
 
-def silent(one: socket.socket, number: int) -> socket.socket:
+def stall_handshake(sock: socket.socket, index: int) -> socket.socket:
     """Stall in the TLS handshake, sending nothing or only part of the first message."""
-    one.sendall(HELLO[: number % len(HELLO)])
-    return one
+    sock.sendall(HELLO[: index % len(HELLO)])
+    return sock
 
 
-def half_greeted(pair: Path) -> Guest:
+def stall_greeting(cert_path: Path) -> StallStrategy:
     """Complete the handshake with a non-member's certificate, and send only part of MAGIC."""
-    context = ssl.create_default_context(cafile=str(pair.parent / "ca.crt"))
-    context.load_cert_chain(f"{pair}.crt", f"{pair}.key")
+    context = ssl.create_default_context(cafile=str(cert_path.parent / "ca.crt"))
+    context.load_cert_chain(f"{cert_path}.crt", f"{cert_path}.key")
 
-    def guest(one: socket.socket, number: int) -> socket.socket:
-        secured = context.wrap_socket(one, server_hostname="localhost")
+    def stall(sock: socket.socket, index: int) -> socket.socket:
+        tls_socket = context.wrap_socket(sock, server_hostname="localhost")
         try:
-            secured.sendall(MAGIC[: 1 + number % (len(MAGIC) - 1)])
+            tls_socket.sendall(MAGIC[: 1 + index % (len(MAGIC) - 1)])
         except OSError:
-            secured.close()
+            tls_socket.close()
             raise
-        return secured
+        return tls_socket
 
-    return guest
+    return stall
 
 
 class IdleClients:
     """Keeps as many connections of one kind from one address as allowed, and reconnects."""
 
-    def __init__(self, port: int, source: str, guest: Guest, many: int) -> None:
-        self.came = 0
-        self._port, self._source, self._guest = port, source, guest
-        self._many = many
-        self._over = threading.Event()
+    def __init__(self, port: int, source: str, strategy: StallStrategy, target_count: int) -> None:
+        self.opened_count = 0
+        self._port, self._source, self._strategy = port, source, strategy
+        self._target_count = target_count
+        self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
 
-    def end(self) -> None:
-        self._over.set()
+    def stop(self) -> None:
+        self._stop_event.set()
         self._thread.join()
 
     def _run(self) -> None:
-        held: list[socket.socket] = []
+        sockets: list[socket.socket] = []
         # Once all are connected they take turns, which leaves the members some CPU.
-        while not self._over.wait(0.5 if len(held) >= self._many else 0.02):
-            if len(held) >= self._many:
-                held.pop(0).close()
+        while not self._stop_event.wait(0.5 if len(sockets) >= self._target_count else 0.02):
+            if len(sockets) >= self._target_count:
+                sockets.pop(0).close()
             with contextlib.suppress(OSError):
-                held.append(self._come())
-        for one in held:
-            one.close()
+                sockets.append(self._connect())
+        for sock in sockets:
+            sock.close()
 
-    def _come(self) -> socket.socket:
-        plain = socket.create_connection(
+    def _connect(self) -> socket.socket:
+        tcp_socket = socket.create_connection(
             ("127.0.0.1", self._port), timeout=2, source_address=(self._source, 0)
         )
         try:
-            guest = self._guest(plain, self.came)
+            idle_socket = self._strategy(tcp_socket, self.opened_count)
         except OSError:
-            plain.close()
+            tcp_socket.close()
             raise
-        self.came += 1
-        return guest
+        self.opened_count += 1
+        return idle_socket
 
 
 @contextlib.contextmanager
-def idle_clients(pair: Path, *ports: int) -> Iterator[list[IdleClients]]:
-    """Keep the idle connections open within the context. ``pair`` is a non-member's certificate."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = CONNECTIONS + SPARE_FILES
-    resource.setrlimit(resource.RLIMIT_NOFILE, (min(max(soft, wanted), hard), hard))
-    guests = (silent, half_greeted(pair), half_greeted(pair))
-    ways = list(itertools.product(ports, SOURCES, guests))
-    sieges = [IdleClients(*way, CONNECTIONS // len(ways)) for way in ways]
+def idle_clients(cert_path: Path, *ports: int) -> Iterator[list[IdleClients]]:
+    """Keep the idle connections open within the context. ``cert_path`` is a non-member's certificate."""
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    fd_count = CONNECTIONS + SPARE_FILES
+    resource.setrlimit(
+        resource.RLIMIT_NOFILE, (min(max(soft_limit, fd_count), hard_limit), hard_limit)
+    )
+    strategies = (stall_handshake, stall_greeting(cert_path), stall_greeting(cert_path))
+    variants = list(itertools.product(ports, SOURCES, strategies))
+    groups = [IdleClients(*variant, CONNECTIONS // len(variants)) for variant in variants]
     try:
-        yield sieges
+        yield groups
     finally:
-        for one in sieges:
-            one.end()
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+        for group in groups:
+            group.stop()
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))

@@ -20,7 +20,7 @@ import pytest
 from tests.programs import require_program
 
 _PROGRAMS = ("ip", "nsenter", "unshare")
-_HOLD = ("unshare", "--net", "sh", "-c", "ip link set lo up && echo && exec cat")
+_HOLDER_COMMAND = ("unshare", "--net", "sh", "-c", "ip link set lo up && echo && exec cat")
 # A rule drops without an error, and can match the sender, which a blackhole route cannot.
 _CUT_PRIORITY = 100
 
@@ -48,10 +48,10 @@ class NetNamespace:
 
     def inside(self) -> AbstractContextManager[None]:
         """Create this thread's sockets in the namespace for the duration of the context."""
-        return _visiting(self.namespaces[0]) if self.namespaces else contextlib.nullcontext()
+        return _in_namespace(self.namespaces[0]) if self.namespaces else contextlib.nullcontext()
 
 
-HERE = NetNamespace()
+HOST_NETNS = NetNamespace()
 
 
 @dataclass(eq=False)
@@ -60,32 +60,32 @@ class Network:
     closes it.
     """
 
-    places: dict[str, NetNamespace] = field(default_factory=dict)
+    hosts: dict[str, NetNamespace] = field(default_factory=dict)
     _holders: list[subprocess.Popen[bytes]] = field(default_factory=list)
-    _router: NetNamespace = HERE
+    _router: NetNamespace = HOST_NETNS
 
     def build(self, *hosts: str) -> None:
-        self._router = NetNamespace(pid=self._hold())
+        self._router = NetNamespace(pid=self._start_holder())
         _run(self._router, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
-        for number, host in enumerate(hosts, 1):
-            pid, gate, address = self._hold(), f"10.0.{number}.1", f"10.0.{number}.2"
-            self.places[host] = place = NetNamespace(address, address, pid)
+        for index, host in enumerate(hosts, 1):
+            pid, gateway, address = self._start_holder(), f"10.0.{index}.1", f"10.0.{index}.2"
+            self.hosts[host] = netns = NetNamespace(address, address, pid)
             _ip(
                 self._router,
                 f"link add to-{host} type veth peer name out netns {pid}",
-                f"address add {gate}/24 dev to-{host}",
+                f"address add {gateway}/24 dev to-{host}",
                 f"link set to-{host} up",
             )
             _ip(
-                place,
+                netns,
                 f"address add {address}/24 dev out",
                 "link set out up",
-                f"route add default via {gate}",
+                f"route add default via {gateway}",
             )
 
-    def _hold(self) -> int:
+    def _start_holder(self) -> int:
         """A process that keeps a namespace until we are gone; its id."""
-        holder = subprocess.Popen(_HOLD, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        holder = subprocess.Popen(_HOLDER_COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self._holders.append(holder)
         assert holder.stdout is not None
         assert holder.stdout.read(1) == b"\n"
@@ -98,56 +98,56 @@ class Network:
 
     # -------------------------------------------------------------------------------- cutting
 
-    def cut(self, *ways: tuple[str, str]) -> None:
-        """Drop the packets from the first host to the second, for each of ``ways``."""
-        self._change("add", ways)
+    def cut(self, *routes: tuple[str, str]) -> None:
+        """Drop the packets from the first host to the second, for each of ``routes``."""
+        self._change("add", routes)
 
-    def heal(self, *ways: tuple[str, str]) -> None:
+    def heal(self, *routes: tuple[str, str]) -> None:
         """Undo the same cuts."""
-        self._change("delete", ways)
+        self._change("delete", routes)
 
-    def _change(self, verb: str, ways: tuple[tuple[str, str], ...]) -> None:
+    def _change(self, verb: str, routes: tuple[tuple[str, str], ...]) -> None:
         _ip(
             self._router,
             *(
-                f"rule {verb} from {self.places[source].address} to {self.places[target].address} "
+                f"rule {verb} from {self.hosts[source].address} to {self.hosts[target].address} "
                 f"priority {_CUT_PRIORITY} blackhole"
-                for source, target in ways
+                for source, target in routes
             ),
         )
 
 
-def both_ways(one: str, *others: str) -> tuple[tuple[str, str], ...]:
-    """Nothing passes between ``one`` and each of the others."""
-    return tuple(way for other in others for way in ((one, other), (other, one)))
+def both_ways(host: str, *peers: str) -> tuple[tuple[str, str], ...]:
+    """Nothing passes between ``host`` and each of the others."""
+    return tuple(route for peer in peers for route in ((host, peer), (peer, host)))
 
 
-def _ip(place: NetNamespace, *commands: str) -> None:
-    _run(place, "ip", "-batch", "-", given="\n".join(commands))
+def _ip(netns: NetNamespace, *commands: str) -> None:
+    _run(netns, "ip", "-batch", "-", stdin="\n".join(commands))
 
 
-def _run(place: NetNamespace, *command: str, given: str = "") -> None:
-    done = subprocess.run(
-        [*place.command, *command], input=given, capture_output=True, text=True, check=False
+def _run(netns: NetNamespace, *command: str, stdin: str = "") -> None:
+    result = subprocess.run(
+        [*netns.command, *command], input=stdin, capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, f"{command} {given}: {done.stderr}"
+    assert result.returncode == 0, f"{command} {stdin}: {result.stderr}"
 
 
 @contextlib.contextmanager
-def _visiting(namespace: str) -> Iterator[None]:
+def _in_namespace(namespace: str) -> Iterator[None]:
     """Enter the namespace with this thread only, and leave it afterwards."""
-    with open("/proc/thread-self/ns/net", "rb") as home:
+    with open("/proc/thread-self/ns/net", "rb") as original_ns:
         enter(namespace)
         try:
             yield
         finally:
-            _set_namespace(home.fileno())
+            _set_namespace(original_ns.fileno())
 
 
 def enter(namespace: str) -> None:
     """Move this thread into the namespace."""
-    with open(namespace, "rb") as there:
-        _set_namespace(there.fileno())
+    with open(namespace, "rb") as target_ns:
+        _set_namespace(target_ns.fileno())
 
 
 def _set_namespace(namespace: int) -> None:
@@ -159,15 +159,15 @@ def _set_namespace(namespace: int) -> None:
 def _require_namespaces() -> None:
     for program in _PROGRAMS:
         require_program(program)
-    done = subprocess.run(
+    result = subprocess.run(
         ["unshare", "--net", "ip", "link", "add", "a1", "type", "veth", "peer", "name", "a2"],
         capture_output=True,
         text=True,
         check=False,
     )
-    if done.returncode:
+    if result.returncode:
         pytest.skip(
-            f"cannot create a network namespace ({done.stderr.strip()}): "
+            f"cannot create a network namespace ({result.stderr.strip()}): "
             "run as root with CAP_SYS_ADMIN and CAP_NET_ADMIN"
         )
 
@@ -179,13 +179,13 @@ MakeNetwork = Callable[..., Network]
 def network() -> Iterator[MakeNetwork]:
     """Makes networks of the hosts named, and ends them all with the test."""
     _require_namespaces()
-    made: list[Network] = []
+    networks: list[Network] = []
 
     def make(*hosts: str) -> Network:
-        made.append(Network())
-        made[-1].build(*hosts)
-        return made[-1]
+        networks.append(Network())
+        networks[-1].build(*hosts)
+        return networks[-1]
 
     yield make
-    for one in made:
-        one.close()
+    for test_network in networks:
+        test_network.close()

@@ -16,7 +16,7 @@ import pytest
 
 from tests.system.faults.network import NetNamespace
 
-_HOLD = 'mount -t tmpfs -o size="$2",mode=0700 tmpfs "$1" && echo && exec cat'
+_HOLDER_SCRIPT = 'mount -t tmpfs -o size="$2",mode=0700 tmpfs "$1" && echo && exec cat'
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class SmallDisk(NetNamespace):
                 except OSError:
                     continue
 
-    def make_room(self) -> None:
+    def free_space(self) -> None:
         (self.files / "filler").unlink()
 
 
@@ -63,14 +63,14 @@ def small_disk() -> Iterator[MakeDisk]:
 
     def make(directory: Path, size: str) -> SmallDisk:
         directory.mkdir(parents=True)
-        command = ["unshare", "--mount", "sh", "-c", _HOLD, "sh", str(directory), size]
+        command = ["unshare", "--mount", "sh", "-c", _HOLDER_SCRIPT, "sh", str(directory), size]
         pipe = subprocess.PIPE
         holder = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe)
         holders.append(holder)
         assert holder.stdout is not None
         if not holder.stdout.read(1):
-            _, why = holder.communicate()
-            pytest.skip(f"cannot mount ({why.decode().strip()}): run as root with CAP_SYS_ADMIN")
+            _, stderr = holder.communicate()
+            pytest.skip(f"cannot mount ({stderr.decode().strip()}): run as root with CAP_SYS_ADMIN")
         return SmallDisk(pid=holder.pid, directory=directory)
 
     yield make

@@ -7,30 +7,30 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-from tests.system.faults.network import HERE, NetNamespace
+from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.ports import HOST
 
 
 class TcpRelay:
-    """Listens at ``place``, which may be in another network namespace. The caller closes it."""
+    """Listens at ``netns``, which may be in another network namespace. The caller closes it."""
 
-    def __init__(self, target_port: int, place: NetNamespace = HERE) -> None:
+    def __init__(self, target_port: int, netns: NetNamespace = HOST_NETNS) -> None:
         self._target_port = target_port
-        with place.inside():
-            self._listener = socket.create_server((place.address, 0))
+        with netns.inside():
+            self._listener = socket.create_server((netns.address, 0))
         self.port: int = self._listener.getsockname()[1]
-        self._flowing = threading.Event()
-        self._flowing.set()
+        self._forwarding = threading.Event()
+        self._forwarding.set()
         self._sockets: list[socket.socket] = []
         self._threads: list[threading.Thread] = []
         self._acceptor = _start(self._accept)
 
     def pause(self) -> None:
         """Keep accepting connections but forward nothing, like a server that hangs."""
-        self._flowing.clear()
+        self._forwarding.clear()
 
     def resume(self) -> None:
-        self._flowing.set()
+        self._forwarding.set()
 
     def drop_all(self) -> None:
         """Drop all connections and refuse new ones, like a server that has stopped."""
@@ -62,7 +62,7 @@ class TcpRelay:
     def _forward(self, source: socket.socket, sink: socket.socket) -> None:
         with suppress(OSError):  # a reset is passed on as the end of the connection
             while data := source.recv(65536):
-                self._flowing.wait()
+                self._forwarding.wait()
                 sink.sendall(data)
         _shut_down(sink)
 

@@ -7,17 +7,17 @@ from tests.tidy import ROOT
 
 def blocks(page: str, language: str) -> list[str]:
     """Return the page's code blocks in this language."""
-    found: list[str] = []
+    code_blocks: list[str] = []
     lines: list[str] | None = None
-    opened = ""
+    block_language = ""
     for line in (ROOT / page).read_text().splitlines():
         if not line.startswith("```"):
             if lines is not None:
                 lines.append(line)
         elif lines is None:
-            opened, lines = line.removeprefix("```"), []
+            block_language, lines = line.removeprefix("```"), []
         else:
-            if opened == language:
-                found.append("\n".join(lines) + "\n")
+            if block_language == language:
+                code_blocks.append("\n".join(lines) + "\n")
             lines = None
-    return found
+    return code_blocks

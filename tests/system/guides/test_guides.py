@@ -24,15 +24,15 @@ from dnslbctl import cli
 from dnslbctl.client import Client
 from dnslbctl.connection.session import READ_TIMEOUT_S
 from dnslbctl.pages.headline import headline
-from tests.patience import PATIENCE_S, poll_attempts
-from tests.system.faults.network import HERE, MakeNetwork, NetNamespace
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
+from tests.system.faults.network import HOST_NETNS, MakeNetwork, NetNamespace
 from tests.system.guides.code_blocks import blocks
 from tests.system.harness import CLI, DaemonHarness
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 from tests.tidy import ROOT
 
-BIND = "docs/providers/bind.md"
+BIND_GUIDE = "docs/providers/bind.md"
 
 
 def free_port() -> int:
@@ -44,58 +44,58 @@ def free_port() -> int:
 (FIRST_ZONE,) = [text for text in blocks("docs/getting-started.md", "sh") if "mkdir zones" in text]
 
 
-class Newcomer:
-    """A user who follows the tutorial on the host ``place``. Call `close` afterwards."""
+class TutorialUser:
+    """A user who follows the tutorial on the host ``netns``. Call `close` afterwards."""
 
-    def __init__(self, tmp_path: Path, script: str, place: NetNamespace = HERE) -> None:
-        programs, self.here, self.log = tmp_path / "bin", tmp_path / "here", tmp_path / "log"
-        self.socket, self._place = tmp_path / "s.sock", place
-        for directory in (programs, self.here):
+    def __init__(self, tmp_path: Path, script: str, netns: NetNamespace = HOST_NETNS) -> None:
+        bin_dir, self.cwd, self.log = tmp_path / "bin", tmp_path / "here", tmp_path / "log"
+        self.socket, self._netns = tmp_path / "s.sock", netns
+        for directory in (bin_dir, self.cwd):
             directory.mkdir()
         for name, command in (
             ("dnslb", f"{CLI[0]} {CLI[1]} '{CLI[2]}'"),
             ("dnslbctl", f"{CLI[0]} -m dnslbctl --socket '{self.socket}'"),
         ):
-            (programs / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-            (programs / name).chmod(0o755)
+            (bin_dir / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+            (bin_dir / name).chmod(0o755)
         self._environment = {
             **os.environ,
-            "PATH": f"{programs}:{os.environ['PATH']}",
+            "PATH": f"{bin_dir}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
             "STATE_DIR": str(tmp_path / "state"),
             "CONTROL_SOCKET": str(self.socket),
         }
         with self.log.open("wb") as log:
             self._shell = subprocess.Popen(
-                [*place.command, "bash", "-c", script],
-                cwd=self.here,
+                [*netns.command, "bash", "-c", script],
+                cwd=self.cwd,
                 env=self._environment,
                 stdout=log,
                 stderr=log,
                 process_group=0,
             )
 
-    def type(self, step: str) -> str:
-        done = subprocess.run(
-            [*self._place.command, "bash", "-ec", step],
-            cwd=self.here,
+    def run_step(self, step: str) -> str:
+        result = subprocess.run(
+            [*self._netns.command, "bash", "-ec", step],
+            cwd=self.cwd,
             env=self._environment,
             capture_output=True,
             text=True,
             check=False,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
             process_group=self._shell.pid,
         )
-        assert done.returncode == 0, done
-        return done.stdout
+        assert result.returncode == 0, result
+        return result.stdout
 
     def wait_for(self, *last_bytes: int) -> None:
         """Wait until the zone file has these addresses."""
-        end = time.monotonic() + PATIENCE_S
-        wanted = [f"192.0.2.{number}" for number in last_bytes]
-        zone = self.here / "zones/example.org.zone"
-        while sorted(re.findall(r"^www.*\s(\S+)$", read(zone), re.MULTILINE)) != wanted:
-            assert time.monotonic() < end, read(self.log)
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        expected = [f"192.0.2.{octet}" for octet in last_bytes]
+        zone = self.cwd / "zones/example.org.zone"
+        while sorted(re.findall(r"^www.*\s(\S+)$", read(zone), re.MULTILINE)) != expected:
+            assert time.monotonic() < deadline, read(self.log)
             time.sleep(0.05)
 
     def close(self) -> None:
@@ -107,41 +107,41 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
     script, steps = FIRST_ZONE, blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
         assert port in "".join((script, *steps))
-        free = str(free_port())
-        script, *steps = (text.replace(port, free) for text in (script, *steps))
-    newcomer = Newcomer(tmp_path, script)
+        test_port = str(free_port())
+        script, *steps = (text.replace(port, test_port) for text in (script, *steps))
+    user = TutorialUser(tmp_path, script)
     try:
-        newcomer.wait_for(1, 2)
-        for step, published in zip(steps, [(1, 2, 3), (1, 3, 4)], strict=True):
-            newcomer.type(step)
-            newcomer.wait_for(*published)
+        user.wait_for(1, 2)
+        for step, octets in zip(steps, [(1, 2, 3), (1, 3, 4)], strict=True):
+            user.run_step(step)
+            user.wait_for(*octets)
     finally:
-        newcomer.close()
-    assert "0 errors" in read(newcomer.log)
+        user.close()
+    assert "0 errors" in read(user.log)
 
 
 def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_path: Path) -> None:
     page = "docs/getting-started.md"
     steps = [step for step in blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
-    newcomer = Newcomer(tmp_path, FIRST_ZONE, network("host").places["host"])
+    user = TutorialUser(tmp_path, FIRST_ZONE, network("host").hosts["host"])
     try:
-        newcomer.wait_for(1, 2)
-        for step, shown in zip(steps, blocks(page, "text"), strict=True):
+        user.wait_for(1, 2)
+        for step, expected in zip(steps, blocks(page, "text"), strict=True):
             *preparation, command = step.splitlines()
-            before = newcomer.type("\n".join(preparation))
-            for in_time in poll_attempts(PATIENCE_S):
-                printed = before + newcomer.type(command)
-                if re.fullmatch(output_pattern(shown), printed):
+            setup_output = user.run_step("\n".join(preparation))
+            for in_time in poll_attempts(WAIT_TIMEOUT_S):
+                output = setup_output + user.run_step(command)
+                if re.fullmatch(output_pattern(expected), output):
                     break
-                assert in_time, printed
+                assert in_time, output
     finally:
-        newcomer.close()
+        user.close()
 
 
-def output_pattern(shown: str) -> str:
+def output_pattern(sample: str) -> str:
     """Return a pattern for an excerpt of output, whatever the host name, times and durations."""
-    varying = r"(^\.\.\.\n|laptop|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b)"
-    parts = re.split(varying, shown, flags=re.MULTILINE)
+    variable_pattern = r"(^\.\.\.\n|laptop|\d\d:\d\d:\d\dZ|[\d.]+ ?m?s\b)"
+    parts = re.split(variable_pattern, sample, flags=re.MULTILINE)
     return "".join(
         r"(?:.*\n)*" if part == "...\n" else ".+" if index % 2 else re.escape(part)
         for index, part in enumerate(parts)
@@ -152,44 +152,46 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     named: StartNamed, network: MakeNetwork, tmp_path: Path
 ) -> None:
     """The status becomes HEALTHY only once named serves the file that the tutorial writes."""
-    host = network("host").places["host"]
-    copy = tmp_path / "copy.zone"
+    host = network("host").hosts["host"]
+    zone_copy = tmp_path / "copy.zone"
     zone = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE, re.DOTALL)
     assert zone is not None
-    copy.write_text(zone[1])
-    server = Resident(host, copy)
-    newcomer = Newcomer(tmp_path, FIRST_ZONE, host)
-    words: list[str] = []
+    zone_copy.write_text(zone[1])
+    server = DefaultPortNamed(host, zone_copy)
+    user = TutorialUser(tmp_path, FIRST_ZONE, host)
+    headlines: list[str] = []
 
-    def word() -> str:
-        words.append(headline(ask("/status")).word)
-        return words[-1]
+    def read_headline() -> str:
+        headlines.append(headline(api_get("/status")).label)
+        return headlines[-1]
 
-    def ask(path: str) -> Any:
-        return Client(str(newcomer.socket), PATIENCE_S).get(path).value
+    def api_get(path: str) -> Any:
+        return Client(str(user.socket), WAIT_TIMEOUT_S).get(path).value
 
     try:
-        newcomer.wait_for(1, 2)
-        wait_until(lambda: word() == "UPDATING")
-        (second,) = [
+        user.wait_for(1, 2)
+        wait_until(lambda: read_headline() == "UPDATING")
+        (second_step,) = [
             step for step in blocks("docs/getting-started.md", "sh") if "echo 'api" in step
         ]
-        newcomer.type(second)
-        wait_until(lambda: word() == "ACTION REQUIRED" and ask("/status")["held_changes"] == 1)
-        (held,) = [change["id"] for change in ask("/changes") if change["state"] == "held"]
-        newcomer.type(f"dnslbctl approve {held}")
-        wait_until(lambda: word() == "UPDATING")
-        assert "HEALTHY" not in words
-        copy.unlink()
-        copy.symlink_to(newcomer.here / "zones/example.org.zone")
+        user.run_step(second_step)
+        wait_until(
+            lambda: read_headline() == "ACTION REQUIRED" and api_get("/status")["held_changes"] == 1
+        )
+        (change_id,) = [change["id"] for change in api_get("/changes") if change["state"] == "held"]
+        user.run_step(f"dnslbctl approve {change_id}")
+        wait_until(lambda: read_headline() == "UPDATING")
+        assert "HEALTHY" not in headlines
+        zone_copy.unlink()
+        zone_copy.symlink_to(user.cwd / "zones/example.org.zone")
         server.reload()
-        wait_until(lambda: word() == "HEALTHY")
+        wait_until(lambda: read_headline() == "HEALTHY")
     finally:
-        newcomer.close()
+        user.close()
         server.stop()
 
 
-class Resident:
+class DefaultPortNamed:
     """named at the usual port of a host, with ``file`` as example.org."""
 
     def __init__(self, host: NetNamespace, file: Path) -> None:
@@ -227,7 +229,7 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
     (script,) = blocks("docs/guides/rolling-deploys.md", "sh")
     script = script.replace("--timeout 60", "--timeout 1")
     instance = DaemonHarness(tmp_path, endpoints=3, ttl=1)
-    restarting = tmp_path / "restarting"
+    restart_flag = tmp_path / "restarting"
     ctl = f"#!/bin/sh\nexec {CLI[0]} -m dnslbctl --socket '{instance.socket}' \"$@\"\n"
     for name, text in (("ssh", SSH), ("dnslbctl", ctl)):
         (tmp_path / name).write_text(text)
@@ -243,46 +245,46 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
             process_group=0,
         )
         try:
-            for number, others in ((1, {"2", "3"}), (2, {"1", "3"})):
-                instance.wait(restarting.exists)
-                assert restarting.read_text() == f"192.0.2.{number}\n"
-                assert instance.answer() == others, "nobody is sent there any more"
-                instance.endpoints[number - 1].down()
-                if number == 1:
+            for octet, other_octets in ((1, {"2", "3"}), (2, {"1", "3"})):
+                instance.wait(restart_flag.exists)
+                assert restart_flag.read_text() == f"192.0.2.{octet}\n"
+                assert instance.zone_octets() == other_octets, "nobody is sent there any more"
+                instance.endpoints[octet - 1].down()
+                if octet == 1:
                     instance.endpoints[0].up()
-                restarting.unlink()
-            assert deployment.wait(PATIENCE_S) == 1
+                restart_flag.unlink()
+            assert deployment.wait(WAIT_TIMEOUT_S) == 1
         finally:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(deployment.pid, signal.SIGKILL)
-        assert not restarting.exists()
-        assert instance.answer() == {"1", "3"}
+        assert not restart_flag.exists()
+        assert instance.zone_octets() == {"1", "3"}
     finally:
         instance.close()
 
 
 def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
     pod = yaml.safe_load(blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
-    (web,) = pod["containers"]
-    variables = {one["name"]: one.get("value", "192.0.2.1") for one in web["env"]}
+    (container,) = pod["containers"]
+    variables = {entry["name"]: entry.get("value", "192.0.2.1") for entry in container["env"]}
     calls = {}
-    for hook, action in web["lifecycle"].items():
+    for hook, action in container["lifecycle"].items():
         *shell, command = action["exec"]["command"]
         assert shell == ["sh", "-c"]
-        words = shlex.split(Template(command).substitute(variables).partition("||")[0])
-        calls[hook] = cli.parse(words[1:])
-    end, start = calls["preStop"], calls["postStart"]
-    assert (end.command, end.arguments) == ("drain", ["192.0.2.1"])
+        argv = shlex.split(Template(command).substitute(variables).partition("||")[0])
+        calls[hook] = cli.parse(argv[1:])
+    pre_stop, start = calls["preStop"], calls["postStart"]
+    assert (pre_stop.command, pre_stop.arguments) == ("drain", ["192.0.2.1"])
     assert (start.command, start.arguments) == ("clear", ["192.0.2.1"])
-    assert end.has("--wait")
+    assert pre_stop.has("--wait")
     assert start.has("--wait")
-    answered_s = end.seconds("--timeout", 0.0) + READ_TIMEOUT_S
-    assert answered_s < pod["terminationGracePeriodSeconds"]
+    response_s = pre_stop.seconds("--timeout", 0.0) + READ_TIMEOUT_S
+    assert response_s < pod["terminationGracePeriodSeconds"]
 
 
-def wait_until(what: Callable[[], bool]) -> None:
-    for in_time in poll_attempts(PATIENCE_S):
-        if what():
+def wait_until(condition: Callable[[], bool]) -> None:
+    for in_time in poll_attempts(WAIT_TIMEOUT_S):
+        if condition():
             return
         assert in_time
 
@@ -292,46 +294,46 @@ def read(path: Path) -> str:
 
 
 def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path) -> None:
-    (conf,) = blocks(BIND, "")
+    (conf,) = blocks(BIND_GUIDE, "")
     policy = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
     assert policy is not None
     # Any other change to the zone in these tests is external.
     options = policy[0].replace("{", '{ grant "admin-key." zonesub ANY;', 1)
     dns_setup = BindSetup(tmp_path, named, options)
-    foreign = dns_setup.foreign()
-    (toml,) = blocks(BIND, "toml")
-    given = tomllib.loads(toml)
-    assert given["provider"] == "bind"
+    foreign_records = dns_setup.foreign()
+    (toml,) = blocks(BIND_GUIDE, "toml")
+    config = tomllib.loads(toml)
+    assert config["provider"] == "bind"
     instance = DaemonHarness(tmp_path)
     publisher = toml.partition("[lb]")[0].replace('election = "singleton"\n', "")
     publisher = publisher.replace(
-        f'"{given["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"'
-    ).replace(f'"{given["bind-key-file"]}"', f'"{dns_setup.key_file}"')
+        f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"'
+    ).replace(f'"{config["bind-key-file"]}"', f'"{dns_setup.key_file}"')
     instance.publisher = publisher
     instance.configure()
-    commands = [line.split("#")[0].split() for line in blocks(BIND, "sh")[1].splitlines()]
-    shown = []
+    commands = [line.split("#")[0].split() for line in blocks(BIND_GUIDE, "sh")[1].splitlines()]
+    exit_codes = []
     for command in commands:
         if command[0] == "dnslb" and command[1] in ("check", "plan"):
             arguments = [str(instance.config) if a == "dnslb.toml" else a for a in command[1:]]
-            done = subprocess.run(
+            result = subprocess.run(
                 [*CLI, *arguments, "-verify-servers", f"127.0.0.1:{dns_setup.named.port}"],
                 capture_output=True,
                 text=True,
                 check=False,
-                timeout=PATIENCE_S,
+                timeout=WAIT_TIMEOUT_S,
             )
-            shown.append((command[1], done.returncode))
-    assert shown == [("check", 0), ("plan", 2)]
+            exit_codes.append((command[1], result.returncode))
+    assert exit_codes == [("check", 0), ("plan", 2)]
     try:
         instance.start()
         instance.wait(lambda: dns_setup.values(f"www.{ZONE}") == {"192.0.2.1", "192.0.2.2"})
         instance.endpoints[0].down()
         instance.wait(lambda: dns_setup.values(f"www.{ZONE}") == {"192.0.2.2"})
         (marker,) = dns_setup.markers()
-        assert f"owner={given['owner-id']} " in marker
+        assert f"owner={config['owner-id']} " in marker
         assert instance.stop() == 0
-        assert dns_setup.foreign() == foreign
+        assert dns_setup.foreign() == foreign_records
     finally:
         instance.close()
 
@@ -340,50 +342,50 @@ def test_readme_configuration_fails_over_with_a_real_named(
     named: StartNamed, network: MakeNetwork, tmp_path: Path
 ) -> None:
     """The example's addresses exist in a private network, so only BIND's port and key differ."""
-    host = NetNamespace(pid=network("host").places["host"].pid)
+    host = NetNamespace(pid=network("host").hosts["host"].pid)
     dns_setup = BindSetup(tmp_path, named, place=host)
     (toml,) = blocks("README.md", "toml")
-    given = tomllib.loads(toml)
-    toml = toml.replace(f'"{given["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
-    toml = toml.replace(given["bind-key-file"], str(dns_setup.key_file))
-    ((name, (first, second)),) = given["lb"].items()
+    config = tomllib.loads(toml)
+    toml = toml.replace(f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
+    toml = toml.replace(config["bind-key-file"], str(dns_setup.key_file))
+    ((name, (endpoint_a, endpoint_b)),) = config["lb"].items()
     command = "dnslb run --config dnslb.toml"
     assert f"`{command}`" in (ROOT / "README.md").read_text()
     servers = "".join(
         f"ip address add {address}/32 dev lo\n"
         f"python3 -m http.server 80 --bind {address} & echo $! >{address}.pid\n"
-        for address in (first, second)
+        for address in (endpoint_a, endpoint_b)
     )
-    newcomer = Newcomer(tmp_path, f"{servers}cat >dnslb.toml <<'END'\n{toml}END\n{command}", host)
+    user = TutorialUser(tmp_path, f"{servers}cat >dnslb.toml <<'END'\n{toml}END\n{command}", host)
     try:
-        wait_until(lambda: dns_setup.values(name) == {first, second})
-        newcomer.type(f"kill $(cat {first}.pid)")
-        wait_until(lambda: dns_setup.values(name) == {second})
+        wait_until(lambda: dns_setup.values(name) == {endpoint_a, endpoint_b})
+        user.run_step(f"kill $(cat {endpoint_a}.pid)")
+        wait_until(lambda: dns_setup.values(name) == {endpoint_b})
     finally:
-        newcomer.close()
+        user.close()
 
 
 def test_bind_guide_key_command_creates_the_granted_key(tmp_path: Path, named: StartNamed) -> None:
-    command = blocks(BIND, "sh")[0].partition("|")[0].split()
+    command = blocks(BIND_GUIDE, "sh")[0].partition("|")[0].split()
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin"
-    made = subprocess.run(
+    result = subprocess.run(
         command, capture_output=True, text=True, check=True, env={**os.environ, "PATH": path}
     )
-    (tmp_path / "key").write_text(made.stdout)
+    (tmp_path / "key").write_text(result.stdout)
     key = load_key(tmp_path / "key")
-    (conf,) = blocks(BIND, "")
+    (conf,) = blocks(BIND_GUIDE, "")
     assert f'grant "{key.name}." zonesub A AAAA;' in conf
 
 
 def test_bind_guide_zone_file_is_valid(tmp_path: Path, named: StartNamed) -> None:
-    (text,) = blocks(BIND, "dns")
+    (text,) = blocks(BIND_GUIDE, "dns")
     (tmp_path / "zone").write_text(text)
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin:/usr/bin"
-    done = subprocess.run(
+    result = subprocess.run(
         ["named-checkzone", ZONE, str(tmp_path / "zone")],
         capture_output=True,
         text=True,
         check=False,
         env={**os.environ, "PATH": path},
     )
-    assert done.returncode == 0, done.stdout
+    assert result.returncode == 0, result.stdout

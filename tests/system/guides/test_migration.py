@@ -22,17 +22,17 @@ import pytest
 import yaml
 
 from tests.doubles.autodns.server import PASSWORD, USER
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system import daemons
 from tests.system.daemons import Process
 from tests.system.provider_setups import ZONE, AutoDnsSetup
-from tests.system.servers.etcd import Etcd, StartEtcd, stored
+from tests.system.servers.etcd import Etcd, StartEtcd, report_json
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")
-A, B, STALE = "192.0.2.1", "192.0.2.2", "192.0.2.9"
-LIST = f'["http://{A}:80","http://{B}:80"]'
-ELSEWHERE = ("python3", "export", "systemctl")
+A, B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
+LIST_JSON = f'["http://{A}:80","http://{B}:80"]'
+HOST_COMMANDS = ("python3", "export", "systemctl")
 """Commands of the guide that are the machine's business, not this program's."""
 
 
@@ -45,8 +45,8 @@ def blocks(step: str, language: str) -> list[str]:
 
 def commands(step: str) -> list[list[str]]:
     lines = [line for block in blocks(step, "sh") for line in block.splitlines()]
-    found = [shlex.split(line, comments=True) for line in lines]
-    return [words for words in found if words[0] not in ELSEWHERE]
+    argvs = [shlex.split(line, comments=True) for line in lines]
+    return [argv for argv in argvs if argv[0] not in HOST_COMMANDS]
 
 
 class Migration:
@@ -56,10 +56,10 @@ class Migration:
         self.directory = directory
         self.server = server
         self.autodns = AutoDnsSetup()
-        self.autodns.api.limiter = False
+        self.autodns.api.is_limiter_on = False
         self.daemons: list[Process] = []
         self.votes: dict[str, bool] = {}
-        self.ended = threading.Event()
+        self.stop_event = threading.Event()
         environment = {
             **os.environ,
             "AUTODNS_URL": self.autodns.api.url,
@@ -76,52 +76,52 @@ class Migration:
             "preset": "unhurried",
         }
         (text,) = blocks("2. Convert the file", "yaml")
-        given = yaml.safe_load(text)
-        assert (given["etcEndpoint"], given["port"]) == (["http://10.0.0.1:2379"], 8080)
+        config = yaml.safe_load(text)
+        assert (config["etcEndpoint"], config["port"]) == (["http://10.0.0.1:2379"], 8080)
         text = text.replace("http://10.0.0.1:2379", server.url).replace("port: 8080", "port: 0")
         (directory / "dnslb.yaml").write_text(text.replace("robot", USER))
-        server.put("monitors", LIST)
+        server.put("monitors", LIST_JSON)
         self.vote(a=True, b=True)
-        self.fleet = threading.Thread(target=self.keep_alive)
-        self.fleet.start()
+        self.agent_thread = threading.Thread(target=self.keep_alive)
+        self.agent_thread.start()
 
     def vote(self, *, a: bool, b: bool) -> None:
         self.votes = {f"{A}:80": a, f"{B}:80": b}
         for agent in AGENTS:
-            self.server.put(agent, stored(self.votes, at=time.time()))
+            self.server.put(agent, report_json(self.votes, at=time.time()))
 
     def keep_alive(self) -> None:
         """Post unchanged statuses periodically, as agents do."""
-        while not self.ended.wait(10):
+        while not self.stop_event.wait(10):
             self.vote(a=self.votes[f"{A}:80"], b=self.votes[f"{B}:80"])
 
     def run(self, words: list[str]) -> subprocess.CompletedProcess[str]:
         return daemons.run(*words[1:], program=words[0], **self.where)
 
-    def start(self, words: list[str]) -> None:
+    def start(self, argv: list[str]) -> None:
         with (self.directory / "log").open("ab") as log:
-            self.daemons.append(Process(*words[1:], stderr=log, **self.where))
+            self.daemons.append(Process(*argv[1:], stderr=log, **self.where))
         self.wait(lambda: self.run(["dnslbctl", "status"]).returncode == 0)
 
     def stop(self) -> None:
         daemon = self.daemons.pop()
         daemon.send_signal(signal.SIGTERM)
-        assert daemon.wait(timeout=PATIENCE_S) == 0
+        assert daemon.wait(timeout=WAIT_TIMEOUT_S) == 0
 
-    def wait(self, what: Callable[[], object]) -> None:
+    def wait(self, condition: Callable[[], object]) -> None:
         for in_time in poll_attempts():
-            if what():
+            if condition():
                 return
             assert in_time, (self.directory / "log").read_text()[-3000:]
 
-    def shown(self, *words: str) -> str:
-        done = self.run(["dnslbctl", *words])
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+    def ctl_output(self, *args: str) -> str:
+        result = self.run(["dnslbctl", *args])
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     def close(self) -> None:
-        self.ended.set()
-        self.fleet.join()
+        self.stop_event.set()
+        self.agent_thread.join()
         for daemon in self.daemons:
             daemon.kill()
             daemon.wait()
@@ -130,76 +130,76 @@ class Migration:
 
 @pytest.fixture
 def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[Migration]:
-    made = Migration(tmp_path, etcd())
-    yield made
-    made.close()
+    harness = Migration(tmp_path, etcd())
+    yield harness
+    harness.close()
 
 
 def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> None:
     m = migration
     # The Go program published both, and one more that has failed since.
-    m.autodns.set_values(f"www.{ZONE}", A, B, STALE)
-    foreign, version = m.autodns.foreign(), m.autodns.version()
-    convert, check = commands("2. Convert the file")
-    done = m.run(convert)
-    assert done.returncode == 0, done.stderr
+    m.autodns.set_values(f"www.{ZONE}", A, B, STALE_IP)
+    foreign_records, version = m.autodns.foreign(), m.autodns.version()
+    convert_cmd, check = commands("2. Convert the file")
+    result = m.run(convert_cmd)
+    assert result.returncode == 0, result.stderr
     (m.directory / "dnslb.toml").chmod(0o600)
-    done = m.run(check)
-    assert done.returncode == 0, done.stderr
-    assert "0 errors" in done.stdout
-    assert "built-in agent:  off" in done.stdout
-    (ask,) = commands("3. Check the provider")
-    done = m.run(ask)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert ZONE in done.stdout
-    rehearse(m)
+    result = m.run(check)
+    assert result.returncode == 0, result.stderr
+    assert "0 errors" in result.stdout
+    assert "built-in agent:  off" in result.stdout
+    (provider_cmd,) = commands("3. Check the provider")
+    result = m.run(provider_cmd)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert ZONE in result.stdout
+    do_dry_run(m)
     # So far nothing at all was written.
     assert m.autodns.version() == version
-    assert m.server.get("monitors") == LIST
+    assert m.server.get("monitors") == LIST_JSON
     switch(m)
-    assert m.autodns.foreign() == foreign
-    go_back(m)
-    assert m.autodns.foreign() == foreign
+    assert m.autodns.foreign() == foreign_records
+    roll_back(m)
+    assert m.autodns.foreign() == foreign_records
 
 
-def rehearse(m: Migration) -> None:
-    dry, *looks = commands("4. Do a dry run")
-    m.start(dry)
-    m.wait(lambda: STALE in m.shown("changes"))
-    for words in looks:
-        done = m.run(words)
-        assert done.returncode == 0, (words, done.stderr)
-    votes = m.shown("--json", "why", f"www.{ZONE}")
+def do_dry_run(migration: Migration) -> None:
+    dry_run_cmd, *inspect_cmds = commands("4. Do a dry run")
+    migration.start(dry_run_cmd)
+    migration.wait(lambda: STALE_IP in migration.ctl_output("changes"))
+    for argv in inspect_cmds:
+        result = migration.run(argv)
+        assert result.returncode == 0, (argv, result.stderr)
+    votes = migration.ctl_output("--json", "why", f"www.{ZONE}")
     assert all(agent in votes for agent in AGENTS)
-    assert "(-192.0.2.9)" in m.shown("why", f"www.{ZONE}")
-    assert "DRY RUN" in m.run(["dnslbctl", "status"]).stdout
-    m.stop()
+    assert "(-192.0.2.9)" in migration.ctl_output("why", f"www.{ZONE}")
+    assert "DRY RUN" in migration.run(["dnslbctl", "status"]).stdout
+    migration.stop()
 
 
-def switch(m: Migration) -> None:
-    start, look, approve = commands("5. Switch")
-    m.start(start)
-    m.wait(lambda: re.search(r"\bheld\b", m.shown("changes")))
-    (marker,) = m.autodns.markers()
+def switch(migration: Migration) -> None:
+    start, inspect_cmd, approve_cmd = commands("5. Switch")
+    migration.start(start)
+    migration.wait(lambda: re.search(r"\bheld\b", migration.ctl_output("changes")))
+    (marker,) = migration.autodns.markers()
     assert "owner=example-eu " in marker
-    assert m.autodns.values(f"www.{ZONE}") == {A, B, STALE}
-    found = m.run(look).stdout
-    (held,) = [line for line in found.splitlines() if "held" in line]
-    m.shown(approve[1], held.split()[0])
-    m.wait(lambda: m.autodns.values(f"www.{ZONE}") == {A, B})
-    m.vote(a=True, b=False)
-    m.wait(lambda: m.autodns.values(f"www.{ZONE}") == {A})
-    assert m.server.get("monitors") == LIST
-    m.stop()
+    assert migration.autodns.values(f"www.{ZONE}") == {A, B, STALE_IP}
+    output = migration.run(inspect_cmd).stdout
+    (held_line,) = [line for line in output.splitlines() if "held" in line]
+    migration.ctl_output(approve_cmd[1], held_line.split()[0])
+    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {A, B})
+    migration.vote(a=True, b=False)
+    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {A})
+    assert migration.server.get("monitors") == LIST_JSON
+    migration.stop()
 
 
-def go_back(m: Migration) -> None:
-    (reset,) = commands("Rolling back")
-    assert m.autodns.markers()
-    done = m.run(reset)
-    assert done.returncode == 0, done.stderr
-    assert m.autodns.markers() == []
-    assert m.autodns.values(f"www.{ZONE}") == {A}
+def roll_back(migration: Migration) -> None:
+    (reset_cmd,) = commands("Rolling back")
+    assert migration.autodns.markers()
+    result = migration.run(reset_cmd)
+    assert result.returncode == 0, result.stderr
+    assert migration.autodns.markers() == []
+    assert migration.autodns.values(f"www.{ZONE}") == {A}
 
 
 @pytest.mark.long
@@ -208,12 +208,12 @@ def test_correct_records_of_the_go_program_are_adopted_without_approval(
 ) -> None:
     m = migration
     m.autodns.set_values(f"www.{ZONE}", A, B)
-    convert, _ = commands("2. Convert the file")
-    assert m.run(convert).returncode == 0
+    convert_cmd, _ = commands("2. Convert the file")
+    assert m.run(convert_cmd).returncode == 0
     m.start(commands("5. Switch")[0])
-    m.wait(lambda: "  yes  " in m.shown("endpoints"))
+    m.wait(lambda: "  yes  " in m.ctl_output("endpoints"))
     assert m.autodns.markers()
-    assert m.autodns.api.zones.writes == 1
+    assert m.autodns.api.zones.write_count == 1
     m.vote(a=False, b=True)
     m.wait(lambda: m.autodns.values(f"www.{ZONE}") == {B})
     m.stop()
@@ -226,4 +226,4 @@ def test_only_host_specific_guide_commands_are_not_run() -> None:
         for line in block.splitlines()
     ]
     programs = {line.split()[0] for line in lines}
-    assert programs == {"dnslb", "dnslbctl", *ELSEWHERE}
+    assert programs == {"dnslb", "dnslbctl", *HOST_COMMANDS}

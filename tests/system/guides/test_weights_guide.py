@@ -20,7 +20,7 @@ import pytest
 from botocore.validate import validate_parameters
 
 from tests.doubles.route53_moto import MotoRoute53
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.providers.route53.harness import use_fake_aws_credentials
 from tests.system import daemons
@@ -28,7 +28,7 @@ from tests.system.guides.code_blocks import blocks
 from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST
 from tests.system.servers import geoip
-from tests.system.servers.named import HEAD, KEY, StartNamed, key_statement, named
+from tests.system.servers.named import KEY, ZONE_HEAD, StartNamed, key_statement, named
 from tests.system.servers.pdns import KEY as API_KEY, Pdns, rrset, start_pdns, start_pdns_49
 
 __all__ = ["named"]
@@ -65,8 +65,8 @@ class Pools(DaemonHarness):
         super().configure()
         pools = POOLS.replace("endpoints =", "up-after = 0\nendpoints =")
         for address, server in zip((FRA, IAD), self.endpoints, strict=True):
-            local = f'"http://{HOST}:{server.port}/healthz", address = "{address}"'
-            pools = pools.replace(f'"http://{address}/healthz"', local)
+            local_monitor = f'"http://{HOST}:{server.port}/healthz", address = "{address}"'
+            pools = pools.replace(f'"http://{address}/healthz"', local_monitor)
         self.config.write_text(self.config.read_text().partition("[lb.")[0] + pools)
 
     def run_with(self, publisher: str) -> None:
@@ -84,10 +84,10 @@ class Pools(DaemonHarness):
         self.wait_published(IAD, IAD)
 
     def wait_published(self, *addresses: str) -> None:
-        def published() -> list[object]:
-            return [self.json(f"why/{one}.pool.{ZONE}")["published"] for one in ("fra", "iad")]
+        def published_ips() -> list[object]:
+            return [self.json(f"why/{site}.pool.{ZONE}")["published"] for site in ("fra", "iad")]
 
-        self.wait(lambda: published() == [[address] for address in addresses])
+        self.wait(lambda: published_ips() == [[address] for address in addresses])
 
 
 @pytest.fixture
@@ -101,7 +101,7 @@ def resolve(port: int, *, source: str = HOST, subnet: str = "", name: str = WWW)
     """Return the only address of ``name``, following a CNAME as a resolver would."""
     options = [dns.edns.ECSOption.from_text(subnet)] if subnet else None
     query = dns.message.make_query(name, "A", use_edns=0, options=options)
-    response = dns.query.udp(query, HOST, PATIENCE_S, port, source)
+    response = dns.query.udp(query, HOST, WAIT_TIMEOUT_S, port, source)
     (record,) = response.answer[-1]
     if record.rdtype == dns.rdatatype.CNAME:
         return resolve(port, source=source, subnet=subnet, name=record.to_text())
@@ -128,8 +128,10 @@ class Apex(DaemonHarness):
         super().configure()
         table = f"{PLAIN_NAME}up-after = 0\n"
         for address, server in zip((FRA, IAD), self.endpoints, strict=True):
-            local = f'{{ monitor = "http://{HOST}:{server.port}/healthz", address = "{address}" }}'
-            table = table.replace(f'"http://{address}/healthz"', local)
+            local_monitor = (
+                f'{{ monitor = "http://{HOST}:{server.port}/healthz", address = "{address}" }}'
+            )
+            table = table.replace(f'"http://{address}/healthz"', local_monitor)
         self.config.write_text(self.config.read_text().partition("[lb.")[0] + table)
 
     def steer(self, records: str) -> None:
@@ -150,15 +152,15 @@ class Apex(DaemonHarness):
         command = CANARY_SHIFT.replace("/etc/dnslb/powerdns-key", str(key))
         command = command.replace("http://127.0.0.1:8081", self.server.url)
         command = command.replace(f"{FRA}=95 {IAD}=5", f"{FRA}={fra} {IAD}={iad}")
-        subprocess.run(["sh", "-c", command], check=True, timeout=PATIENCE_S)
+        subprocess.run(["sh", "-c", command], check=True, timeout=WAIT_TIMEOUT_S)
 
     def query(self, rtype: str = "A", subnet: str = UNLISTED) -> set[str]:
         """Return the addresses in one response for the apex, which must not be an error."""
         options = [dns.edns.ECSOption.from_text(subnet)]
         query = dns.message.make_query(ZONE, rtype, use_edns=0, options=options)
-        response = dns.query.udp(query, HOST, PATIENCE_S, self.server.port)
+        response = dns.query.udp(query, HOST, WAIT_TIMEOUT_S, self.server.port)
         assert response.rcode() == dns.rcode.NOERROR
-        return {record.to_text() for found in response.answer for record in found}
+        return {record.to_text() for answer_rrset in response.answer for record in answer_rrset}
 
     def count(self, queries: int) -> Counter[str]:
         return Counter(address for _ in range(queries) for address in self.query())
@@ -217,29 +219,29 @@ def test_drained_server_leaves_the_apex(apex: Apex) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("records", "unlisted"), [(NEAREST, FRA), (ORDER, IAD)], ids=["nearest", "order"]
+    ("records", "fallback_ip"), [(NEAREST, FRA), (ORDER, IAD)], ids=["nearest", "order"]
 )
 def test_apex_is_steered_by_location_among_healthy_servers(
-    apex: Apex, records: str, unlisted: str
+    apex: Apex, records: str, fallback_ip: str
 ) -> None:
     def answers() -> list[set[str]]:
-        return [apex.query(subnet=one) for one in (MADRID, CHICAGO, UNLISTED)]
+        return [apex.query(subnet=subnet) for subnet in (MADRID, CHICAGO, UNLISTED)]
 
     apex.steer(records)
-    assert answers() == [{FRA}, {IAD}, {unlisted}]
+    assert answers() == [{FRA}, {IAD}, {fallback_ip}]
     apex.endpoints[0].down()
     apex.wait_published(IAD)
     assert answers() == [{IAD}] * 3
     apex.endpoints[0].up()
     apex.wait_published(FRA, IAD)
-    assert answers() == [{FRA}, {IAD}, {unlisted}]
+    assert answers() == [{FRA}, {IAD}, {fallback_ip}]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("records", [WEIGHTS, NEAREST, ORDER], ids=["weights", "nearest", "order"])
 def test_ipv6_copy_returns_no_address_or_an_unlisted_one(apex: Apex, records: str) -> None:
-    steering = records[records.index(f"{ZONE}. 30 IN LUA A ") :]
-    apex.server.edit(ZONE, records + re.sub(r"\bA\b", "AAAA", steering))
+    steering_record = records[records.index(f"{ZONE}. 30 IN LUA A ") :]
+    apex.server.edit(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
     apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA))
     assert (apex.query("A"), apex.query("AAAA")) == ({FRA}, set())
     apex.server.change(ZONE, rrset(f"up.{ZONE}", "A"), rrset(f"up.{ZONE}", "AAAA", "2001:db8::1"))
@@ -252,16 +254,16 @@ def test_ipv6_copy_returns_no_address_or_an_unlisted_one(apex: Apex, records: st
 @pytest.fixture
 def powerdns(tmp_path: Path) -> Iterator[StartPdns]:
     """Start PowerDNS with the guide's settings and one of its LUA records."""
-    started: list[Pdns] = []
+    servers: list[Pdns] = []
 
     def start(record: str, *settings: str) -> Pdns:
-        started.append(start_pdns(tmp_path / "pdns", LUA_SETTINGS, *settings))
+        servers.append(start_pdns(tmp_path / "pdns", LUA_SETTINGS, *settings))
         name, ttl, _, rtype, content = record.strip().split(None, 4)
-        started[0].add(ZONE, rrset(name.removesuffix("."), rtype, content, ttl=int(ttl)))
-        return started[0]
+        servers[0].add(ZONE, rrset(name.removesuffix("."), rtype, content, ttl=int(ttl)))
+        return servers[0]
 
     yield start
-    for server in started:
+    for server in servers:
         server.stop()
 
 
@@ -290,9 +292,9 @@ def test_powerdns_steers_by_network_and_a_site_can_be_drained(
     server = powerdns(BY_NETWORK)
     pools.run_with(powerdns_provider(server))
     subnets = ("10.1.2.0/24", "10.2.2.0/24")
-    assert [resolve(server.port, subnet=one) for one in subnets] == [FRA, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [FRA, IAD]
     assert pools.ctl("drain", "site:fra", "--reason", "maintenance").returncode == 0
-    assert [resolve(server.port, subnet=one) for one in subnets] == [IAD, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [IAD, IAD]
 
 
 @pytest.mark.long
@@ -302,9 +304,9 @@ def test_powerdns_steers_by_continent_until_a_pool_fails(
     require_program("libgeoipbackend.so")
     server = powerdns(BY_CONTINENT, geoip_settings(tmp_path))
     pools.run_with(powerdns_provider(server))
-    assert [resolve(server.port, subnet=one) for one in (MADRID, UNLISTED)] == [FRA, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED)] == [FRA, IAD]
     pools.fail_fra()
-    assert [resolve(server.port, subnet=one) for one in (MADRID, UNLISTED)] == [IAD, IAD]
+    assert [resolve(server.port, subnet=subnet) for subnet in (MADRID, UNLISTED)] == [IAD, IAD]
 
 
 @pytest.mark.long
@@ -312,14 +314,14 @@ def test_bind_secondary_returns_an_empty_answer_for_a_lua_record(
     powerdns: StartPdns, named: StartNamed
 ) -> None:
     primary, secondary = powerdns(BY_WEIGHT), named()
-    primary.change(ZONE, *(rrset(f"{one}.pool.{ZONE}", "A", FRA) for one in ("fra", "iad")))
+    primary.change(ZONE, *(rrset(f"{site}.pool.{ZONE}", "A", FRA) for site in ("fra", "iad")))
     with (secondary.directory / "named.conf").open("a") as conf:
         source = f"primaries port {primary.port} {{ {HOST}; }};"
         print(f'zone "{ZONE}" {{ type secondary; {source} }};', file=conf)
     secondary.rndc("reconfig")
     query = dns.message.make_query(WWW, "A")
     for in_time in poll_attempts():
-        response = dns.query.udp(query, HOST, PATIENCE_S, secondary.port)
+        response = dns.query.udp(query, HOST, WAIT_TIMEOUT_S, secondary.port)
         if response.rcode() == dns.rcode.NOERROR:
             break
         assert in_time, secondary.log
@@ -332,11 +334,11 @@ def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns:
     server = powerdns(BY_WEIGHT)
     instance = DaemonHarness(tmp_path, publisher=f'owner-id = "tests"\n{powerdns_provider(server)}')
     try:
-        done = daemons.run("check", "provider", "-cfg", str(instance.config))
+        result = daemons.run("check", "provider", "-cfg", str(instance.config))
     finally:
         instance.close()
-    assert done.returncode == 1
-    assert f"{WWW} has a record of type LUA at PowerDNS" in " ".join(done.stdout.split())
+    assert result.returncode == 1
+    assert f"{WWW} has a record of type LUA at PowerDNS" in " ".join(result.stdout.split())
 
 
 # ---------------------------------------------------------------------------------------- BIND
@@ -351,21 +353,23 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
     pools: Pools, named: StartNamed, fra_network: str
 ) -> None:
     server = named()
-    home, head = server.directory, re.sub(r"\bns1\b", "ns", HEAD)
-    (home / f"pool.{ZONE}.db").write_text(head)
+    server_dir, head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEAD)
+    (server_dir / f"pool.{ZONE}.db").write_text(head)
     for view in ("fra", "iad"):
-        (home / f"{ZONE}.{view}.db").write_text(head + VIEW_RECORDS.replace("fra", view))
-    with (home / "named.conf").open("a") as conf:
-        conf.write(VIEWS.replace("10.1.0.0/16", fra_network).replace("/var/lib/bind", str(home)))
+        (server_dir / f"{ZONE}.{view}.db").write_text(head + VIEW_RECORDS.replace("fra", view))
+    with (server_dir / "named.conf").open("a") as conf:
+        conf.write(
+            VIEWS.replace("10.1.0.0/16", fra_network).replace("/var/lib/bind", str(server_dir))
+        )
     server.rndc("reconfig")
-    (key := home / "dnslb.key").write_text(key_statement(KEY))
+    (key := server_dir / "dnslb.key").write_text(key_statement(KEY))
     key.chmod(0o600)
     address = f"{HOST}:{server.port}"
     pools.run_with(f'provider = "bind"\nbind-server = "{address}"\nbind-key-file = "{key}"\n')
     resolvers = ("127.1.0.53", "127.2.0.53")
-    assert [resolve(server.port, source=one) for one in resolvers] == [FRA, IAD]
+    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [FRA, IAD]
     pools.fail_fra()
-    assert [resolve(server.port, source=one) for one in resolvers] == [IAD, IAD]
+    assert [resolve(server.port, source=resolver) for resolver in resolvers] == [IAD, IAD]
 
 
 # ------------------------------------------------------------------------------------ Route 53
@@ -398,16 +402,22 @@ def test_route53_pools_fail_over_and_the_steering_records_stay(
     validate_parameters({"HostedZoneId": zone_id, "ChangeBatch": batch}, operation.input_shape)
     aws.backend.change_resource_record_sets(zone_id, batch["Changes"])
 
-    def steering() -> dict[str, Any]:
+    def steering_records() -> dict[str, Any]:
         rrsets = aws.backend.zones[zone_id].rrsets
-        return {one.set_identifier: dict(vars(one)) for one in rrsets if one.name == f"{WWW}."}
+        return {
+            record.set_identifier: dict(vars(record))
+            for record in rrsets
+            if record.name == f"{WWW}."
+        }
 
     def addresses() -> dict[str, list[str]]:
-        aliases = {pool: one["alias_target"]["DNSName"] for pool, one in steering().items()}
+        aliases = {
+            pool: record["alias_target"]["DNSName"] for pool, record in steering_records().items()
+        }
         return {pool: aws.rrsets()[name, "A"][1] for pool, name in aliases.items()}
 
-    created = steering()
+    records_before = steering_records()
     assert addresses() == {"fra": [FRA], "iad": [IAD]}
     pools.fail_fra()
     assert addresses() == {"fra": [IAD], "iad": [IAD]}
-    assert steering() == created
+    assert steering_records() == records_before

@@ -20,14 +20,14 @@ import pytest
 
 from dnslbctl.client import Client, Failed
 from tests.doubles.kubernetes_api.calls_and_faults import Framing
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import Process, ctl
 from tests.system.faults.tcp_relay import TcpRelay
 from tests.system.harness import Endpoint
 from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
 from tests.system.ports import HOST, free_port
 from tests.system.upgrades.releases import Release
-from tests.system.waiting import leading, wait_for
+from tests.system.waiting import find_leader, wait_for
 
 LEASE_S, DEADLINE_S, RETRY_S = 6, 4.0, 0.5
 
@@ -55,17 +55,17 @@ class Server:
         """Return the Lease's spec, or None while there is no Lease."""
         return (self._kube.get("Lease", "dnslb") or {}).get("spec")
 
-    def stand_still(self) -> None:
+    def pause(self) -> None:
         self._relay.pause()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         self._relay.resume()
 
     def close(self) -> None:
         self._relay.close()
 
 
-class DoubleServer:
+class FakeApiServer:
     """The double as a process, for HTTP framing that the real server does not produce."""
 
     namespace = "dns"
@@ -87,7 +87,7 @@ class DoubleServer:
             headers={"Authorization": f"Bearer {(self._directory / 'dnslb.token').read_text()}"},
             verify=ssl.create_default_context(cafile=next(self._directory.rglob("ca.*"))),
             trust_env=False,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
         )
         return response.json().get("spec")
 
@@ -114,20 +114,20 @@ class Fleet:
     """Real replicas.
 
     ``publisher`` has the top-level keys for a provider, with {member} replaced by the replica's
-    name. ``more`` applies to all replicas.
+    name. ``extra_toml`` applies to all replicas.
     """
 
     def __init__(
         self,
         directory: Path,
-        server: Server | DoubleServer,
+        server: Server | FakeApiServer,
         *,
         publisher: str,
         endpoints: int = 2,
         size: int = 2,
-        more: str = "",
+        extra_toml: str = "",
     ) -> None:
-        self.directory, self.publisher, self.more = directory, publisher, more
+        self.directory, self.publisher, self.extra_toml = directory, publisher, extra_toml
         names = [f"r{i}" for i in range(1, size + 1)]
         self.server = server
         self.endpoints = [Endpoint() for _ in range(endpoints)]
@@ -137,9 +137,9 @@ class Fleet:
         return self.replicas[name]
 
     def configure(self, replica: Replica) -> Path:
-        rows = ", ".join(
-            f'{{ monitor = "http://127.0.0.1:{one.port}", address = "192.0.2.{i}" }}'
-            for i, one in enumerate(self.endpoints, 1)
+        entries = ", ".join(
+            f'{{ monitor = "http://127.0.0.1:{endpoint.port}", address = "192.0.2.{i}" }}'
+            for i, endpoint in enumerate(self.endpoints, 1)
         )
         path = self.directory / f"{replica.name}.toml"
         path.write_text(
@@ -150,8 +150,8 @@ class Fleet:
             f"k8s-renew-deadline = {DEADLINE_S}\nk8s-retry-period = {RETRY_S}\n"
             f'control-socket = "{replica.socket}"\nverify-servers = "off"\nport = {free_port()}\n'
             f"zone-sync-interval-upload = 0.05\n"
-            f"{self.publisher.replace('{member}', replica.name)}\n{self.more}\n"
-            f'[lb."www.example.org"]\nup-after = 0.2\nendpoints = [{rows}]\n'
+            f"{self.publisher.replace('{member}', replica.name)}\n{self.extra_toml}\n"
+            f'[lb."www.example.org"]\nup-after = 0.2\nendpoints = [{entries}]\n'
         )
         return path
 
@@ -162,25 +162,25 @@ class Fleet:
                 start = replica.release.start if replica.release else Process
                 replica.process = start("-cfg", str(self.configure(replica)), *flags, stderr=log)
         for name in names:
-            self.wait(partial(self._answers, name))
+            self.wait(partial(self._responds, name))
 
-    def _answers(self, name: str) -> bool:
+    def _responds(self, name: str) -> bool:
         try:
             self.status(name)
         except Failed:
             return False
         return True
 
-    def send_signal(self, name: str, number: int) -> None:
+    def send_signal(self, name: str, signum: int) -> None:
         process = self.replicas[name].process
         assert process is not None
-        process.send_signal(number)
+        process.send_signal(signum)
 
-    def stop(self, name: str, number: int = signal.SIGTERM) -> int:
+    def stop(self, name: str, signum: int = signal.SIGTERM) -> int:
         replica = self.replicas[name]
         assert replica.process is not None
-        replica.process.send_signal(number)
-        code = replica.process.wait(timeout=PATIENCE_S)
+        replica.process.send_signal(signum)
+        code = replica.process.wait(timeout=WAIT_TIMEOUT_S)
         replica.process = None
         return code
 
@@ -202,40 +202,40 @@ class Fleet:
         """Return the status without starting a process. Raises `Failed`."""
         return Client(str(self.replicas[name].socket), 10.0).get("/status").value
 
-    def row(self, name: str, kind: str) -> str:
+    def alert_text(self, name: str, kind: str) -> str:
         """Return the text of the alert of this kind, or "" if there is none."""
-        rows = self.status(name)["attention"]
-        return next((row["sentence"] for row in rows if row["kind"] == kind), "")
+        alerts = self.status(name)["attention"]
+        return next((alert["sentence"] for alert in alerts if alert["kind"] == kind), "")
 
-    def holder(self, *, but: str = "") -> str:
+    def holder(self, *, exclude: str = "") -> str:
         """Wait for a replica whose status shows that it may write, and return it."""
-        found: list[str] = []
+        holders: list[str] = []
 
-        def look() -> bool:
-            one = leading(self.replicas.values(), self.status, but)
-            found.extend([one] if one else [])
-            return bool(found)
+        def has_holder() -> bool:
+            name = find_leader(self.replicas.values(), self.status, exclude)
+            holders.extend([name] if name else [])
+            return bool(holders)
 
-        self.wait(look)
-        return found[-1]
+        self.wait(has_holder)
+        return holders[-1]
 
-    def wait(self, what: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
+    def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        wait_for(self.replicas.values, what, patience_s)
+        wait_for(self.replicas.values, condition, timeout_s)
 
 
 @pytest.fixture
 def make_fleet(kube: Namespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
     """Makes fleets, and ends them all with the test."""
-    made: list[Fleet] = []
+    fleets: list[Fleet] = []
 
-    def make(framing: Framing | None = None, **more: Any) -> Fleet:
-        directory = tmp_path / f"fleet-{len(made)}"
+    def make(framing: Framing | None = None, **options: Any) -> Fleet:
+        directory = tmp_path / f"fleet-{len(fleets)}"
         directory.mkdir()
-        server = DoubleServer(directory / "api", framing) if framing else Server(kube)
-        made.append(Fleet(directory, server, **more))
-        return made[-1]
+        server = FakeApiServer(directory / "api", framing) if framing else Server(kube)
+        fleets.append(Fleet(directory, server, **options))
+        return fleets[-1]
 
     yield make
-    for fleet in made:
+    for fleet in fleets:
         fleet.close()

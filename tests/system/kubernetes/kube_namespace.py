@@ -17,7 +17,7 @@ import httpx
 import pytest
 import yaml
 
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.tidy import ROOT
@@ -42,7 +42,7 @@ _API_VERSIONS = {
 def shipped_rules() -> list[Object]:
     """Return the rules of the Role in docs/deploy, which covers objects named "dnslb"."""
     text = (ROOT / "docs/deploy/kubernetes/lease/rbac.yaml").read_text()
-    (role,) = (found for found in yaml.safe_load_all(text) if found["kind"] == "Role")
+    (role,) = (manifest for manifest in yaml.safe_load_all(text) if manifest["kind"] == "Role")
     return role["rules"]
 
 
@@ -73,10 +73,8 @@ class Namespace:
         response = self.admin.get(self.path(kind, name))
         return None if response.status_code == 404 else _body(response)
 
-    def all(self, kind: str) -> list[Object]:
-        return [
-            {**found, "kind": kind} for found in _body(self.admin.get(self.path(kind)))["items"]
-        ]
+    def list_objects(self, kind: str) -> list[Object]:
+        return [{**item, "kind": kind} for item in _body(self.admin.get(self.path(kind)))["items"]]
 
     def create(self, kind: str, name: str, **fields: Any) -> Object:
         """Create an object from its top-level fields, such as ``spec``, ``data``, ``metadata``."""
@@ -149,7 +147,7 @@ class Namespace:
             env=environ,
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
             check=False,
         )
 

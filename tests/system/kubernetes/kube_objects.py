@@ -43,20 +43,20 @@ _BODIES: dict[str, Object] = {
 }
 
 
-def _checked(response: httpx.Response) -> Object:
+def _success_json(response: httpx.Response) -> Object:
     assert response.is_success, response.text
     return response.json()
 
 
 def _merge(admin: httpx.Client, path: str, patch: Object) -> Object:
     headers = {"Content-Type": "application/merge-patch+json"}
-    return _checked(admin.patch(path, json=patch, headers=headers))
+    return _success_json(admin.patch(path, json=patch, headers=headers))
 
 
 def node_status(addresses: list[tuple[str, str]], images: int = 0) -> Object:
     """Return a status as a kubelet reports it. By default, a kubelet lists up to 50 images."""
-    moment = "2026-01-01T00:00:00Z"
-    times = {"lastHeartbeatTime": moment, "lastTransitionTime": moment}
+    timestamp = "2026-01-01T00:00:00Z"
+    times = {"lastHeartbeatTime": timestamp, "lastTransitionTime": timestamp}
     resources = {"cpu": "16", "memory": "65011712Ki", "ephemeral-storage": "200Gi", "pods": "110"}
     repositories = (f"registry.example.org/team-{i % 7}/application-{i}" for i in range(images))
     return {
@@ -69,10 +69,13 @@ def node_status(addresses: list[tuple[str, str]], images: int = 0) -> Object:
         ],
         "images": [
             {
-                "names": [f"{one}@sha256:{hashlib.sha256(one.encode()).hexdigest()}", f"{one}:1.2"],
+                "names": [
+                    f"{repository}@sha256:{hashlib.sha256(repository.encode()).hexdigest()}",
+                    f"{repository}:1.2",
+                ],
                 "sizeBytes": 123_456_789,
             }
-            for one in repositories
+            for repository in repositories
         ],
     }
 
@@ -85,47 +88,47 @@ class Nodes:
         self.url = f"k8s://nodes?selector=test%3D{kube.name}"
         self._heartbeats = 0
 
-    def name(self, number: int) -> str:
-        return f"{self._kube.name}-{number}"
+    def name(self, index: int) -> str:
+        return f"{self._kube.name}-{index}"
 
     def add(
         self,
-        number: int,
+        index: int,
         addresses: list[tuple[str, str]] | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> None:
         """Create a node; by default with loopback as internal and 192.0.2.N as external address."""
         if addresses is None:
-            addresses = [("InternalIP", HOST), ("ExternalIP", f"192.0.2.{number}")]
+            addresses = [("InternalIP", HOST), ("ExternalIP", f"192.0.2.{index}")]
         metadata = {
-            "name": self.name(number),
+            "name": self.name(index),
             "labels": {"test": self._kube.name, **(labels or {})},
         }
         node = {"metadata": metadata, "status": node_status(addresses)}
-        _checked(self._kube.admin.post(NODES, json=node))
+        _success_json(self._kube.admin.post(NODES, json=node))
 
-    def patch(self, number: int, **fields: Any) -> None:
-        _merge(self._kube.admin, f"{NODES}/{self.name(number)}", fields)
+    def patch(self, index: int, **fields: Any) -> None:
+        _merge(self._kube.admin, f"{NODES}/{self.name(index)}", fields)
 
-    def cordon(self, number: int, *, is_cordoned: bool = True) -> None:
-        self.patch(number, spec={"unschedulable": is_cordoned})
+    def cordon(self, index: int, *, is_cordoned: bool = True) -> None:
+        self.patch(index, spec={"unschedulable": is_cordoned})
 
-    def heartbeat(self, number: int) -> None:
+    def heartbeat(self, index: int) -> None:
         self._heartbeats += 1
-        moment = f"2026-01-02T00:00:{self._heartbeats % 60:02}Z"
-        conditions = [{"type": "Ready", "status": "True", "lastHeartbeatTime": moment}]
-        path = f"{NODES}/{self.name(number)}/status"
+        timestamp = f"2026-01-02T00:00:{self._heartbeats % 60:02}Z"
+        conditions = [{"type": "Ready", "status": "True", "lastHeartbeatTime": timestamp}]
+        path = f"{NODES}/{self.name(index)}/status"
         _merge(self._kube.admin, path, {"status": {"conditions": conditions}})
 
-    def delete(self, number: int) -> None:
-        _checked(self._kube.admin.delete(f"{NODES}/{self.name(number)}"))
+    def delete(self, index: int) -> None:
+        _success_json(self._kube.admin.delete(f"{NODES}/{self.name(index)}"))
 
     def allow(self, *verbs: str, account: str = "dnslb") -> None:
         """Let an existing service account use exactly ``verbs`` on nodes."""
-        allow_everywhere(self._kube, "", ["nodes"], verbs, account)
+        grant_cluster_role(self._kube, "", ["nodes"], verbs, account)
 
 
-def allow_everywhere(
+def grant_cluster_role(
     kube: Namespace,
     group: str,
     resources: Sequence[str],
@@ -136,13 +139,13 @@ def allow_everywhere(
     name = f"{kube.name}-{account}"
     rules = [{"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}]
     role = {"metadata": {"name": name}, "rules": rules}
-    _checked(kube.admin.put(f"{RBAC}/clusterroles/{name}", json=role))
+    _success_json(kube.admin.put(f"{RBAC}/clusterroles/{name}", json=role))
     binding = {
         "metadata": {"name": name},
         "roleRef": {"kind": "ClusterRole", "name": name},
         "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": kube.name}],
     }
-    _checked(kube.admin.put(f"{RBAC}/clusterrolebindings/{name}", json=binding))
+    _success_json(kube.admin.put(f"{RBAC}/clusterrolebindings/{name}", json=binding))
     request = {"namespace": "", "group": group, "resource": resources[-1], "verb": verbs[-1]}
     kube.wait_allowed(request, account)
 
@@ -156,7 +159,7 @@ def create_object(kube: Namespace, resource: str, name: str) -> None:
     if resource == "gateways":
         define_gateways(kube)
     body = {"metadata": {"name": name}, **_BODIES[resource]}
-    _checked(kube.admin.post(object_path(kube, resource), json=body))
+    _success_json(kube.admin.post(object_path(kube, resource), json=body))
 
 
 def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> None:
@@ -169,8 +172,8 @@ def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> No
         ]
         status = {"addresses": entries}
     else:
-        points = [{"hostname" if value[-1].isalpha() else "ip": value} for value in values]
-        status = {"loadBalancer": {"ingress": points}}
+        ingress_entries = [{"hostname" if value[-1].isalpha() else "ip": value} for value in values]
+        status = {"loadBalancer": {"ingress": ingress_entries}}
     _merge(kube.admin, f"{object_path(kube, resource, name)}/status", {"status": status})
 
 
@@ -249,7 +252,7 @@ def patch_object(kube: Namespace, resource: str, name: str, **fields: Any) -> No
 
 
 def delete_object(kube: Namespace, resource: str, name: str) -> None:
-    _checked(kube.admin.delete(object_path(kube, resource, name)))
+    _success_json(kube.admin.delete(object_path(kube, resource, name)))
 
 
 def create_ingress(
@@ -257,7 +260,7 @@ def create_ingress(
 ) -> None:
     spec = {"rules": [{"host": host} for host in hosts]}
     body = {"metadata": {"name": name, **metadata}, "spec": spec}
-    _checked(kube.admin.post(object_path(kube, "ingresses"), json=body))
+    _success_json(kube.admin.post(object_path(kube, "ingresses"), json=body))
     set_addresses(kube, "ingresses", name, *addresses)
 
 
@@ -271,7 +274,7 @@ def create_route(
         "metadata": {"name": name, **metadata},
         "spec": {"hostnames": hosts, "parentRefs": parents},
     }
-    _checked(kube.admin.post(object_path(kube, "httproutes"), json=body))
+    _success_json(kube.admin.post(object_path(kube, "httproutes"), json=body))
 
 
 def accept_route(

@@ -15,7 +15,7 @@ from tests.system.providers.signed_zones import (
     TARGETS,
     ZONE,
     CnameDaemon,
-    by_updates,
+    dynamic_zone,
     host,
     records,
     resolve,
@@ -33,7 +33,7 @@ def test_host_names_in_a_kubernetes_status_are_cname_targets(
     host: NetNamespace, knot: StartKnot, tmp_path: Path
 ) -> None:
     server = knot(ZONE, records(host))
-    daemon = CnameDaemon(tmp_path, host, by_updates(server.port, tmp_path))
+    daemon = CnameDaemon(tmp_path, host, dynamic_zone(server.port, tmp_path))
     with contextlib.ExitStack() as stack:
         # The API server that other tests share cannot be reached from this network.
         api = KubeApiServer(tmp_path)

@@ -20,44 +20,44 @@ from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
 LEFT_EPOCH = 4_102_444_800
-FIRST, SECOND = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 class ReplicaDeployment:
     def __init__(self, fleet: Fleet, dns_setup: BindSetup) -> None:
         self.fleet, self.dns_setup = fleet, dns_setup
-        self.foreign = dns_setup.foreign()
+        self.foreign_records = dns_setup.foreign()
         fleet.start(*fleet.replicas)
-        self.wait_values(FIRST, SECOND)
-        self.watched: Observer | None = None
+        self.wait_values(IP_A, IP_B)
+        self._observer: Observer | None = None
 
     @property
     def observer(self) -> Observer:
         """The observer of all responses since this was first used."""
-        if self.watched is None:
-            self.watched = Observer(self.dns_setup.named, WWW, ZONE, self.fleet.endpoints)
-        return self.watched
+        if self._observer is None:
+            self._observer = Observer(self.dns_setup.named, WWW, ZONE, self.fleet.endpoints)
+        return self._observer
 
     def wait_values(self, *values: str) -> None:
         self.fleet.wait(lambda: self.dns_setup.values(WWW) == set(values))
 
-    def lose(self, address: str) -> None:
-        self.fleet.wait(lambda: self.observer.may_die(address))
+    def fail_endpoint(self, address: str) -> None:
+        self.fleet.wait(lambda: self.observer.may_fail(address))
         self.observer.kill(address)
 
-    def repair(self, address: str) -> None:
-        self.fleet.wait(lambda: not self.observer.lives[address].published)
-        self.observer.raise_up(address)
-        self.wait_values(FIRST, SECOND)
-        self.fleet.wait(lambda: self.observer.settled)
+    def recover_endpoint(self, address: str) -> None:
+        self.fleet.wait(lambda: not self.observer.states[address].published)
+        self.observer.recover(address)
+        self.wait_values(IP_A, IP_B)
+        self.fleet.wait(lambda: self.observer.is_settled)
 
     def token(self) -> FencingToken:
         (text,) = self.dns_setup.markers()
         return marker.parse_marker(text)
 
-    def other(self, name: str) -> str:
-        (other,) = self.fleet.replicas.keys() - {name}
-        return other
+    def other_replica(self, name: str) -> str:
+        (other_name,) = self.fleet.replicas.keys() - {name}
+        return other_name
 
     def serial(self) -> object:
         return self.dns_setup.version()
@@ -71,112 +71,112 @@ def test_dns_stays_correct_while_the_lease_changes_holders(
     dns_setup.set_marker(f"dnslb owner=tests epoch={LEFT_EPOCH} term=0 nonce=ab")
     deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup)
     try:
-        tell_what_is_so(deployment)
-        die_by_kill_9(deployment)
-        leave_at_sigterm(deployment)
-        stand_still(deployment)
-        be_without_an_api_server(deployment)
+        check_status_output(deployment)
+        kill_holder(deployment)
+        terminate_holder(deployment)
+        suspend_holder(deployment)
+        pause_api_server(deployment)
         deployment.observer.check()
-        assert dns_setup.foreign() == deployment.foreign
+        assert dns_setup.foreign() == deployment.foreign_records
     finally:
-        if deployment.watched is not None:
-            deployment.watched.close()
+        if deployment._observer is not None:
+            deployment._observer.close()
 
 
-def tell_what_is_so(deployment: ReplicaDeployment) -> None:
+def check_status_output(deployment: ReplicaDeployment) -> None:
     fleet = deployment.fleet
     holder = fleet.holder()
-    follower = deployment.other(holder)
+    follower = deployment.other_replica(holder)
     assert deployment.token()[1:3] == (LEFT_EPOCH + 1, 1)
-    seen = fleet.status(follower)
-    assert (seen["role"], seen["leader"], seen["term"]) == (
+    status = fleet.status(follower)
+    assert (status["role"], status["leader"], status["term"]) == (
         "follower",
         {"id": holder, "address": ""},
         deployment.token().term,
     )
-    assert "relies only on its own health checks" in fleet.row(follower, "decides-alone")
+    assert "relies only on its own health checks" in fleet.alert_text(follower, "decides-alone")
     assert fleet.server.lease()["holderIdentity"] == f"{holder}_{deployment.token().nonce}"
     port = fleet.status(holder)["port"]
     fleet.wait(lambda: 0 < (metric(port, "dnslb_lease_remaining_seconds") or 0) <= DEADLINE_S)
-    assert metric(seen["port"], "dnslb_lease_remaining_seconds") is None
-    both = {holder, follower}
-    fleet.wait(lambda: both <= set(fleet.ctl(follower, "members").stdout.split()))
-    done = fleet.ctl(follower, "drain", FIRST, "--reason", "a new disk")
-    assert done.returncode == 1
-    assert f"kubectl exec -n {fleet.server.namespace} {holder} -- dnslbctl" in done.stderr
-    for words in (["leadership_transfer"], ["add_voter", "x", "localhost:1", "0"]):
-        done = fleet.ctl(follower, "raft", *words)
-        assert (done.returncode, done.stdout) == (1, "")
-        assert "needs --election raft" in done.stderr
-    done = fleet.ctl(holder, "drain", FIRST, "--reason", "a new disk")
-    assert done.returncode == 0, done.stderr
-    assert deployment.dns_setup.values(WWW) == {SECOND}
+    assert metric(status["port"], "dnslb_lease_remaining_seconds") is None
+    replica_names = {holder, follower}
+    fleet.wait(lambda: replica_names <= set(fleet.ctl(follower, "members").stdout.split()))
+    result = fleet.ctl(follower, "drain", IP_A, "--reason", "a new disk")
+    assert result.returncode == 1
+    assert f"kubectl exec -n {fleet.server.namespace} {holder} -- dnslbctl" in result.stderr
+    for args in (["leadership_transfer"], ["add_voter", "x", "localhost:1", "0"]):
+        result = fleet.ctl(follower, "raft", *args)
+        assert (result.returncode, result.stdout) == (1, "")
+        assert "needs --election raft" in result.stderr
+    result = fleet.ctl(holder, "drain", IP_A, "--reason", "a new disk")
+    assert result.returncode == 0, result.stderr
+    assert deployment.dns_setup.values(WWW) == {IP_B}
 
 
-def die_by_kill_9(deployment: ReplicaDeployment) -> None:
+def kill_holder(deployment: ReplicaDeployment) -> None:
     """Another replica takes the marker, and the overrides set at the killed one stay in effect."""
     fleet = deployment.fleet
-    holder, before = fleet.holder(), deployment.token()
-    heir = deployment.other(holder)
+    holder, old_token = fleet.holder(), deployment.token()
+    successor = deployment.other_replica(holder)
     fleet.stop(holder, signal.SIGKILL)
-    assert fleet.holder() == heir
-    fleet.wait(lambda: deployment.token().term > before.term)
-    assert deployment.token()[:2] == before[:2]
-    assert deployment.dns_setup.values(WWW) == {SECOND}
-    done = fleet.ctl(heir, "clear", FIRST)
-    assert done.returncode == 0, done.stderr
-    deployment.wait_values(FIRST, SECOND)
+    assert fleet.holder() == successor
+    fleet.wait(lambda: deployment.token().term > old_token.term)
+    assert deployment.token()[:2] == old_token[:2]
+    assert deployment.dns_setup.values(WWW) == {IP_B}
+    result = fleet.ctl(successor, "clear", IP_A)
+    assert result.returncode == 0, result.stderr
+    deployment.wait_values(IP_A, IP_B)
     fleet.start(holder)
     fleet.wait(lambda: fleet.status(holder)["role"] == "follower")
 
 
-def leave_at_sigterm(deployment: ReplicaDeployment) -> None:
+def terminate_holder(deployment: ReplicaDeployment) -> None:
     """A released Lease is taken over without a wait."""
     fleet = deployment.fleet
     holder, term = fleet.holder(), deployment.token().term
     assert fleet.stop(holder) == 0
     assert "released the Lease" in fleet[holder].log
-    assert fleet.holder() == deployment.other(holder)
-    deployment.lose(FIRST)
-    deployment.wait_values(SECOND)
+    assert fleet.holder() == deployment.other_replica(holder)
+    deployment.fail_endpoint(IP_A)
+    deployment.wait_values(IP_B)
     assert deployment.token().term > term
     fleet.start(holder)
-    deployment.repair(FIRST)
+    deployment.recover_endpoint(IP_A)
 
 
-def stand_still(deployment: ReplicaDeployment) -> None:
+def suspend_holder(deployment: ReplicaDeployment) -> None:
     """A holder that resumes after a pause, still believing that it may write, writes nothing."""
     fleet = deployment.fleet
     holder = fleet.holder()
     fleet.send_signal(holder, signal.SIGSTOP)
-    heir = fleet.holder(but=holder)
-    deployment.lose(FIRST)
-    deployment.wait_values(SECOND)
+    successor = fleet.holder(exclude=holder)
+    deployment.fail_endpoint(IP_A)
+    deployment.wait_values(IP_B)
     token, serial = deployment.token(), deployment.serial()
     fleet.send_signal(holder, signal.SIGCONT)
-    fleet.wait(lambda: (fleet.status(holder)["leader"] or {}).get("id") == heir)
+    fleet.wait(lambda: (fleet.status(holder)["leader"] or {}).get("id") == successor)
     assert fleet.status(holder)["role"] == "follower"
     assert (deployment.token(), deployment.serial()) == (token, serial)
-    deployment.repair(FIRST)
+    deployment.recover_endpoint(IP_A)
     assert deployment.token() == token
 
 
-def be_without_an_api_server(deployment: ReplicaDeployment) -> None:
+def pause_api_server(deployment: ReplicaDeployment) -> None:
     """No replica writes and DNS stays unchanged, and everything resumes when the server is back."""
     fleet = deployment.fleet
-    fleet.server.stand_still()
+    fleet.server.pause()
     names = list(fleet.replicas)
     fleet.wait(lambda: all(fleet.status(name)["role"] != "leader" for name in names))
     serial = deployment.serial()
-    deployment.lose(FIRST)
-    fleet.wait(lambda: any(fleet.row(name, "kubernetes") for name in names))
+    deployment.fail_endpoint(IP_A)
+    fleet.wait(lambda: any(fleet.alert_text(name, "kubernetes") for name in names))
     fleet.wait(lambda: fleet.ctl(names[0], "status", "--check").returncode == 4)
     fleet.wait(lambda: "health check failed" in fleet.ctl(names[0], "events").stdout)
     assert deployment.serial() == serial
-    fleet.server.go_on()
-    deployment.wait_values(SECOND)
-    fleet.wait(lambda: not any(fleet.row(name, "kubernetes") for name in names))
-    deployment.repair(FIRST)
+    fleet.server.resume()
+    deployment.wait_values(IP_B)
+    fleet.wait(lambda: not any(fleet.alert_text(name, "kubernetes") for name in names))
+    deployment.recover_endpoint(IP_A)
 
 
 def test_dry_run_writes_neither_lease_nor_dns(

@@ -11,12 +11,12 @@ from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
     accept_route,
-    allow_everywhere,
     create_ingress,
     create_object,
     create_route,
     define_routes,
     delete_object,
+    grant_cluster_role,
     patch_object,
     set_addresses,
 )
@@ -27,7 +27,7 @@ from tests.system.servers.web_servers import WebServers
 
 DOMAIN = "apps.example.org"
 WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
-FRA, AMS, THIEF = "127.0.0.11", "127.0.0.12", "127.0.0.13"
+FRA, AMS, HIJACK_IP = "127.0.0.11", "127.0.0.12", "127.0.0.13"
 LABELS = {"dnslb": "yes"}
 
 
@@ -40,40 +40,40 @@ class TwoClusterDeployment:
             (tmp_path / site).mkdir()
             servers.append(KubeApiServer(tmp_path / site))
             stack.callback(servers[-1].stop)
-        self.web = WebServers(free_port(), (FRA, AMS, THIEF))
-        stack.callback(self.web.close, FRA, AMS, THIEF)
-        shops, urls = [], []
+        self.web = WebServers(free_port(), (FRA, AMS, HIJACK_IP))
+        stack.callback(self.web.close, FRA, AMS, HIJACK_IP)
+        namespaces, urls = [], []
         kinds = (("networking.k8s.io", "ingresses"), (GATEWAY_GROUP, "httproutes", "gateways"))
         for server, (group, *resources) in zip(servers, kinds, strict=True):
             server.wait_ready()
             admin = stack.enter_context(server.client(server.admin_token))
-            shops.append(shop := Namespace(server, admin, server.directory, "shop"))
+            namespaces.append(shop := Namespace(server, admin, server.directory, "shop"))
             urls.append(
                 f"k8s://*/{resources[0]}?selector=dnslb%3Dyes&check=http:{self.web.port}/"
                 f"&kubeconfig={shop.kubeconfig([])}&site={server.directory.name}"
             )
-            allow_everywhere(shop, group, resources)
-        self.fra, self.ams = shops
+            grant_cluster_role(shop, group, resources)
+        self.fra, self.ams = namespaces
         self.dns_setup = BindSetup(tmp_path, named)
         table = f'[discover."{DOMAIN}"]\nfrom = {urls}\nup-after = 0.2\n'
         self.cluster = make_cluster(publisher=self.dns_setup.toml, tables=table)
-        self.cluster.form()
+        self.cluster.bootstrap()
 
     def wait_dns(self, name, *addresses):
         self.cluster.wait(lambda: self.dns_setup.values(name) == set(addresses))
 
     def alerts(self, kind):
-        rows = self.cluster.status(self.cluster.leader())["attention"]
-        return "\n".join(f"{r['sentence']} | {r['next']}" for r in rows if r["kind"] == kind)
+        alerts = self.cluster.status(self.cluster.leader())["attention"]
+        return "\n".join(f"{r['sentence']} | {r['next']}" for r in alerts if r["kind"] == kind)
 
     def wait_alert(self, kind, text):
         self.cluster.wait(lambda: text in self.alerts(kind))
 
-    def fail_over(self, failing, healthy):
-        self.web.close(failing)
-        self.wait_dns(WEB, healthy)
-        self.web.open(failing)
-        self.wait_dns(WEB, failing, healthy)
+    def fail_over(self, failing_ip, healthy_ip):
+        self.web.close(failing_ip)
+        self.wait_dns(WEB, healthy_ip)
+        self.web.open(failing_ip)
+        self.wait_dns(WEB, failing_ip, healthy_ip)
 
 
 @pytest.mark.long
@@ -81,13 +81,15 @@ def test_two_clusters_declare_one_name(tmp_path, named, make_cluster):
     """The steps share their servers, because starting them is slow."""
     with ExitStack() as stack:
         deployment = TwoClusterDeployment(stack, tmp_path, named, make_cluster)
-        foreign = deployment.dns_setup.foreign()
+        foreign_records = deployment.dns_setup.foreign()
         declare_in_both_clusters(deployment)
         claim_from_another_namespace(deployment)
         break_the_annotation(deployment)
         undeclare(deployment)
         restart_without_an_api_server(deployment)
-        assert [line for line in deployment.dns_setup.foreign() if DOMAIN not in line] == foreign
+        assert [
+            line for line in deployment.dns_setup.foreign() if DOMAIN not in line
+        ] == foreign_records
 
 
 def declare_in_both_clusters(deployment):
@@ -105,26 +107,26 @@ def declare_in_both_clusters(deployment):
     assert not deployment.alerts("endpoints-from")
     assert not deployment.dns_setup.values("www.example.org")
     # Only checks that send the name as Host fail now.
-    deployment.web.unheard = f"Host: {WEB}".encode()
+    deployment.web.ignored_marker = f"Host: {WEB}".encode()
     deployment.wait_alert("all-down", WEB)
-    deployment.web.unheard = b""
+    deployment.web.ignored_marker = b""
     deployment.fail_over(FRA, AMS)
 
 
 def claim_from_another_namespace(deployment):
     """The name stays with shop, also under a new leader."""
-    other = Namespace(
+    other_namespace = Namespace(
         deployment.fra.server, deployment.fra.admin, deployment.fra.directory, "other"
     )
-    create_ingress(other, "web", [WEB, API], THIEF, labels=LABELS)
-    deployment.wait_dns(API, THIEF)
+    create_ingress(other_namespace, "web", [WEB, API], HIJACK_IP, labels=LABELS)
+    deployment.wait_dns(API, HIJACK_IP)
     deployment.wait_alert("declaration-refused", "that name belongs to the namespace shop")
     leader = deployment.cluster.leader()
     deployment.cluster.stop(leader, signal.SIGKILL)
     deployment.wait_alert("declaration-refused", "Ingress other/web")
     deployment.fail_over(AMS, FRA)
     deployment.cluster.start(leader)
-    deployment.other = other
+    deployment.other = other_namespace
 
 
 def break_the_annotation(deployment):
@@ -143,7 +145,7 @@ def undeclare(deployment):
     delete_object(deployment.other, "ingresses", "web")
     deployment.wait_alert("released", API)
     assert not deployment.alerts("declaration-refused")
-    assert deployment.dns_setup.values(API) == {THIEF}
+    assert deployment.dns_setup.values(API) == {HIJACK_IP}
 
 
 def restart_without_an_api_server(deployment):

@@ -33,16 +33,16 @@ class NodeDaemonHarness(DaemonHarness):
     def use_source(self, url: str) -> None:
         query = f"kubeconfig={self.kubeconfig}&check=http:{self.endpoints[0].port}/"
         options = {"endpoints-from": f"{url}{'&' if '?' in url else '?'}{query}", **self.options}
-        rows = "".join(f"{key} = {json.dumps(value)}\n" for key, value in options.items())
+        option_lines = "".join(f"{key} = {json.dumps(value)}\n" for key, value in options.items())
         head = self.config.read_text().partition("[lb.")[0]
-        self.config.write_text(f'{head}[lb."{WWW}"]\n{rows}')
+        self.config.write_text(f'{head}[lb."{WWW}"]\n{option_lines}')
 
 
 @pytest.fixture
 def instance(tmp_path: Path, kube: Namespace) -> Iterator[NodeDaemonHarness]:
-    made = NodeDaemonHarness(tmp_path, kube, interval=0.1, **{"up-after": 0})
-    yield made
-    made.close()
+    harness = NodeDaemonHarness(tmp_path, kube, interval=0.1, **{"up-after": 0})
+    yield harness
+    harness.close()
 
 
 def test_rolling_replacement_of_all_nodes_needs_no_approval(instance: NodeDaemonHarness) -> None:
@@ -53,13 +53,13 @@ def test_rolling_replacement_of_all_nodes_needs_no_approval(instance: NodeDaemon
     instance.wait_answer("1", "2")
     nodes.cordon(1)
     instance.wait_answer("2")
-    shown = " ".join(instance.ctl("why", WWW).stdout.split())
-    assert f"drained by Kubernetes (node {nodes.name(1)} is cordoned)" in shown
-    assert f"to undo: kubectl uncordon {nodes.name(1)}" in shown
+    output = " ".join(instance.ctl("why", WWW).stdout.split())
+    assert f"drained by Kubernetes (node {nodes.name(1)} is cordoned)" in output
+    assert f"to undo: kubectl uncordon {nodes.name(1)}" in output
     nodes.delete(1)
     nodes.cordon(2)
     instance.wait(lambda: "but not drained from DNS" in instance.json(f"why/{WWW}")["sentence"])
-    assert instance.answer() == {"2"}
+    assert instance.zone_octets() == {"2"}
     nodes.add(3)
     instance.wait_answer("3")
     nodes.delete(2)
@@ -81,9 +81,12 @@ def test_restart_without_the_api_server_keeps_the_nodes_and_their_cordons(
     instance.stop()
     instance.kubeconfig.unlink()
     instance.start()
-    assert "2 previously discovered endpoints" in instance.wait_row("endpoints-from")["sentence"]
+    assert "2 previously discovered endpoints" in instance.wait_alert("endpoints-from")["sentence"]
     instance.wait(
-        lambda: [one["state"] for one in instance.json(f"why/{WWW}")["endpoints"]] == ["up"] * 2
+        lambda: (
+            [endpoint["state"] for endpoint in instance.json(f"why/{WWW}")["endpoints"]]
+            == ["up"] * 2
+        )
     )
     assert instance.json(f"why/{WWW}")["desired"] == ["192.0.2.1"]
 
@@ -98,17 +101,17 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         stack.callback(server.stop)
         server.wait_ready()
         admin = stack.enter_context(server.client(server.admin_token))
-        remote = Namespace(server, admin, server.directory)
-        far, kubeconfig = Nodes(remote), remote.kubeconfig([])
-        far.allow("list", "watch")
-        far.add(3)
+        remote_namespace = Namespace(server, admin, server.directory)
+        remote_nodes, kubeconfig = Nodes(remote_namespace), remote_namespace.kubeconfig([])
+        remote_nodes.allow("list", "watch")
+        remote_nodes.add(3)
         instance.nodes.add(1)
         instance.nodes.add(2)
         kube.grant(shipped_rules())
         check = f"check=http:{instance.endpoints[0].port}"
         urls = [
             f"{instance.nodes.url}&{check}",
-            f"{far.url}&{check}&kubeconfig={kubeconfig}&site=ams",
+            f"{remote_nodes.url}&{check}&kubeconfig={kubeconfig}&site=ams",
         ]
         election = (
             f'election = "k8s"\nowner-id = "tests"\nfile-shared = true\n'
@@ -122,16 +125,16 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
 
         def failed_sources() -> list[str]:
             # All nodes are checked at one loopback address, which raises a warning of its own.
-            rows = (
+            alerts = (
                 r for r in instance.json("status")["attention"] if r["kind"] == "endpoints-from"
             )
-            return [r["subject"] for r in rows if "but so is another node" not in r["sentence"]]
+            return [r["subject"] for r in alerts if "but so is another node" not in r["sentence"]]
 
         assert failed_sources() == []
         server.stop()
         instance.wait(lambda: bool(failed_sources()))
-        (failed,) = failed_sources()
-        assert failed.endswith("site=ams")
+        (failed_source,) = failed_sources()
+        assert failed_source.endswith("site=ams")
         instance.nodes.cordon(1)
         instance.wait_answer("2", "3")
 
@@ -141,15 +144,15 @@ def test_check_and_plan_read_the_source(instance: NodeDaemonHarness) -> None:
     instance.nodes.add(2)
     instance.nodes.cordon(2)
     instance.nodes.add(3, [("InternalIP", "127.0.0.1")])
-    checked = run("check", "--config", str(instance.config))
-    assert checked.returncode == 0
-    assert "(2 endpoints; context " in checked.stdout
-    assert f"node {instance.nodes.name(3)} is skipped" in checked.stdout
+    check_result = run("check", "--config", str(instance.config))
+    assert check_result.returncode == 0
+    assert "(2 endpoints; context " in check_result.stdout
+    assert f"node {instance.nodes.name(3)} is skipped" in check_result.stdout
     assert "skipped" not in run("check", "--offline", "--config", str(instance.config)).stdout
-    planned = run("plan", "--config", str(instance.config))
-    assert planned.returncode == 2, planned.stderr
-    assert [line for line in planned.stdout.splitlines() if "+ " in line] == ["  + 192.0.2.1"]
-    assert f"node {instance.nodes.name(2)} is cordoned" in planned.stdout
+    plan_result = run("plan", "--config", str(instance.config))
+    assert plan_result.returncode == 2, plan_result.stderr
+    assert [line for line in plan_result.stdout.splitlines() if "+ " in line] == ["  + 192.0.2.1"]
+    assert f"node {instance.nodes.name(2)} is cordoned" in plan_result.stdout
 
 
 def test_check_reports_a_missing_library_as_one_error(

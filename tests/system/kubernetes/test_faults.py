@@ -23,12 +23,12 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
-FIRST, SECOND = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 LEASE, STATE_MAP = "Lease", "ConfigMap"
 EDITS_MAX = 400
 
 
-class Person:
+class Administrator:
     """An administrator who edits the objects."""
 
     def __init__(self, kube: Namespace) -> None:
@@ -53,9 +53,9 @@ class Person:
         stop, outcomes = threading.Event(), list[int]()
 
         def label() -> None:
-            for number in range(EDITS_MAX):
+            for i in range(EDITS_MAX):
                 document = self.get(kind)
-                document["metadata"]["labels"] = {"edit": str(number)}
+                document["metadata"]["labels"] = {"edit": str(i)}
                 outcomes.append(self.put(kind, document))
                 if stop.wait(0.01):
                     return
@@ -72,29 +72,29 @@ class Person:
 class ReplicaDeployment:
     def __init__(self, fleet: Fleet, dns_setup: BindSetup, kube: Namespace) -> None:
         self.fleet, self.dns_setup = fleet, dns_setup
-        self.person = Person(kube)
+        self.admin = Administrator(kube)
         fleet.start(*fleet.replicas)
-        self.wait_values(FIRST, SECOND)
+        self.wait_values(IP_A, IP_B)
         self.holder = fleet.holder()
 
     def wait_values(self, *values: str) -> None:
         self.fleet.wait(lambda: self.dns_setup.values(WWW) == set(values))
 
     def spec(self) -> Any:
-        return self.person.get(LEASE)["spec"]
+        return self.admin.get(LEASE)["spec"]
 
     def wait_renewed(self) -> None:
-        before = self.spec()["renewTime"]
-        self.fleet.wait(lambda: self.spec()["renewTime"] != before)
+        renew_time = self.spec()["renewTime"]
+        self.fleet.wait(lambda: self.spec()["renewTime"] != renew_time)
 
     def check_flow(self, address: str) -> None:
         """Check that a failed endpoint is withdrawn, and published again when it recovers."""
-        endpoint = self.fleet.endpoints[(FIRST, SECOND).index(address)]
-        (other,) = {FIRST, SECOND} - {address}
+        endpoint = self.fleet.endpoints[(IP_A, IP_B).index(address)]
+        (other_address,) = {IP_A, IP_B} - {address}
         endpoint.down()
-        self.wait_values(other)
+        self.wait_values(other_address)
         endpoint.up()
-        self.wait_values(FIRST, SECOND)
+        self.wait_values(IP_A, IP_B)
 
 
 @pytest.mark.long
@@ -116,47 +116,47 @@ def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
 
 def replace_the_tokens(deployment: ReplicaDeployment) -> None:
     """The Lease is kept when the old tokens are revoked."""
-    kube = deployment.person.kube
+    kube = deployment.admin.kube
     for name in deployment.fleet.replicas:
         token_file = deployment.fleet.server.kubeconfig(name).with_suffix(".token")
-        revoked = token_file.read_text()
+        revoked_token = token_file.read_text()
         kube.delete("ServiceAccount", name)
         kube.create("ServiceAccount", name)
         token_file.write_text(kube.token(name))
     # The server caches a successful authentication for 10 s.
-    with kube.server.client(revoked) as client:
+    with kube.server.client(revoked_token) as client:
         while client.get(kube.path(LEASE, "dnslb")).status_code != 401:
             deployment.wait_renewed()
-    before = time.monotonic()
-    while time.monotonic() - before < LEASE_S * 1.5:
+    started_at = time.monotonic()
+    while time.monotonic() - started_at < LEASE_S * 1.5:
         deployment.wait_renewed()
-    deployment.check_flow(FIRST)
+    deployment.check_flow(IP_A)
 
 
 def edit_the_lease_all_the_time(deployment: ReplicaDeployment) -> None:
-    with deployment.person.labelling(LEASE) as outcomes:
+    with deployment.admin.labelling(LEASE) as outcomes:
         for _ in range(5):
             deployment.wait_renewed()
     assert 409 in outcomes or len(outcomes) > 5
 
 
 def edit_the_state_all_the_time(deployment: ReplicaDeployment) -> None:
-    with deployment.person.labelling(STATE_MAP):
-        deployment.check_flow(SECOND)
-    assert deployment.person.get(STATE_MAP)["metadata"]["labels"]["edit"]
+    with deployment.admin.labelling(STATE_MAP):
+        deployment.check_flow(IP_B)
+    assert deployment.admin.get(STATE_MAP)["metadata"]["labels"]["edit"]
 
 
 def damage_the_state(deployment: ReplicaDeployment) -> None:
     """The holder rewrites the state from memory, and failover goes on."""
-    fleet, person = deployment.fleet, deployment.person
-    good = person.get(STATE_MAP)["data"][STATE]
-    person.edit_data(**{STATE: good.replace("192.0.2.1", "192.0.2.9", 1)})
+    fleet, admin = deployment.fleet, deployment.admin
+    valid_state = admin.get(STATE_MAP)["data"][STATE]
+    admin.edit_data(**{STATE: valid_state.replace("192.0.2.1", "192.0.2.9", 1)})
     fleet.wait(lambda: "was damaged; rewritten" in fleet[deployment.holder].log)
     fleet.endpoints[0].down()
-    deployment.wait_values(SECOND)
-    (other,) = fleet.replicas.keys() - {deployment.holder}
-    fleet.wait(partial(lambda: fleet.row(other, "kubernetes-state") == ""))
-    assert json.loads(person.get(STATE_MAP)["data"][STATE])["format"] == 1
+    deployment.wait_values(IP_B)
+    (follower,) = fleet.replicas.keys() - {deployment.holder}
+    fleet.wait(partial(lambda: fleet.alert_text(follower, "kubernetes-state") == ""))
+    assert json.loads(admin.get(STATE_MAP)["data"][STATE])["format"] == 1
 
 
 def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
@@ -167,7 +167,9 @@ def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
     fleet = make_fleet(publisher=publisher, size=1)
     fleet.server.close()
     fleet.start("r1")
-    fleet.wait(lambda: "cannot be read. Cannot connect" in fleet.row("r1", "kubernetes-state"))
+    fleet.wait(
+        lambda: "cannot be read. Cannot connect" in fleet.alert_text("r1", "kubernetes-state")
+    )
     assert fleet.status("r1")["role"] != "leader"
     assert fleet.stop("r1") == 0
     assert "forcing exit" not in fleet["r1"].log
@@ -185,10 +187,10 @@ def test_daemon_works_through_a_proxy_that_closes_each_connection(
     fleet = make_fleet(publisher=publisher, size=1, framing="http/1.0")
     fleet.start("r1")
     fleet.holder()
-    fleet.wait(lambda: FIRST in zone.read_text())
+    fleet.wait(lambda: IP_A in zone.read_text())
     fleet.endpoints[0].down()
-    fleet.wait(lambda: FIRST not in zone.read_text())
-    assert SECOND in zone.read_text()
+    fleet.wait(lambda: IP_A not in zone.read_text())
+    assert IP_B in zone.read_text()
     assert fleet.stop("r1") == 0
     assert "AttributeError" not in fleet["r1"].log
     assert fleet.server.lease()["holderIdentity"] == ""

@@ -31,21 +31,23 @@ def test_new_leader_keeps_a_cordon_without_the_api_server_and_then_follows_the_u
     source = f"{nodes.url}&kubeconfig={kubeconfig}&check=tcp:{cluster.endpoints[0].port}"
     cluster.tables = f'[lb."{WWW}"]\nup-after = 0\nendpoints-from = "{source}"\n'
 
-    def published() -> list[int]:
+    def published_octets() -> list[int]:
         text = zone.read_text()
-        return [number for number in (1, 2) if f"192.0.2.{number}" in text]
+        return [octet for octet in (1, 2) if f"192.0.2.{octet}" in text]
 
-    cluster.form()
-    cluster.wait(lambda: published() == [1, 2])
+    cluster.bootstrap()
+    cluster.wait(lambda: published_octets() == [1, 2])
     nodes.cordon(2)
-    cluster.wait(lambda: published() == [1])
-    hidden = kubeconfig.rename(kubeconfig.with_suffix(".hidden"))
-    cluster.stop(old := cluster.leader(), signal.SIGKILL)
-    new = cluster.leader(but=old)
-    cluster.wait(lambda: "2 previously discovered endpoints" in str(cluster.status(new)))
-    why = partial(cluster.client(new).get, f"/why/{WWW}")
-    cluster.wait(lambda: [one["state"] for one in why().value["endpoints"]] == ["up", "up"])
-    assert (why().value["desired"], published()) == (["192.0.2.1"], [1])
+    cluster.wait(lambda: published_octets() == [1])
+    hidden_path = kubeconfig.rename(kubeconfig.with_suffix(".hidden"))
+    cluster.stop(old_leader := cluster.leader(), signal.SIGKILL)
+    new_leader = cluster.leader(exclude=old_leader)
+    cluster.wait(lambda: "2 previously discovered endpoints" in str(cluster.status(new_leader)))
+    get_why = partial(cluster.client(new_leader).get, f"/why/{WWW}")
+    cluster.wait(
+        lambda: [endpoint["state"] for endpoint in get_why().value["endpoints"]] == ["up", "up"]
+    )
+    assert (get_why().value["desired"], published_octets()) == (["192.0.2.1"], [1])
     nodes.patch(2, spec={"unschedulable": False})
-    hidden.rename(kubeconfig)
-    cluster.wait(lambda: published() == [1, 2])
+    hidden_path.rename(kubeconfig)
+    cluster.wait(lambda: published_octets() == [1, 2])

@@ -7,7 +7,7 @@ from pathlib import Path
 import dns.message
 import dns.query
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.holding_proxy import HoldingProxy
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
@@ -41,20 +41,20 @@ class BindDeployment:
         self.proxy.close()
         self.instance.close()
 
-    def answer(self) -> set[str]:
+    def served_octets(self) -> set[str]:
         """Return the last octets of the addresses that named returns for www."""
         query = dns.message.make_query(WWW, "A")
-        found = dns.query.udp(
-            query, self.named.address[0], port=self.named.port, timeout=PATIENCE_S
+        response = dns.query.udp(
+            query, self.named.address[0], port=self.named.port, timeout=WAIT_TIMEOUT_S
         )
-        return {r.to_text().rpartition(".")[2] for rrset in found.answer for r in rrset}
+        return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
     def wait_answer(self, *octets: str) -> None:
-        self.instance.wait(lambda: self.answer() == set(octets))
+        self.instance.wait(lambda: self.served_octets() == set(octets))
 
     def kinds(self) -> list[str]:
-        return [row["kind"] for row in self.instance.json("status")["attention"]]
+        return [alert["kind"] for alert in self.instance.json("status")["attention"]]
 
-    def signal(self, number: int) -> None:
+    def signal(self, signum: int) -> None:
         assert self.instance.process is not None
-        self.instance.process.send_signal(number)
+        self.instance.process.send_signal(signum)

@@ -15,17 +15,20 @@ from dnslb.providers.octodns.class_loader import SecretScrubber
 from tests.system import daemons
 
 
-class Forked:
+class ForkedProcess:
     """The part of `trio.Process` that a worker needs."""
 
     def __init__(self) -> None:
         pipes = [os.pipe() for _ in range(3)]
-        theirs = [os.fdopen(pipes[0][0], "rb"), *(os.fdopen(end, "wb") for _, end in pipes[1:])]
-        stdin, stdout, stderr = theirs
+        child_files = [
+            os.fdopen(pipes[0][0], "rb"),
+            *(os.fdopen(end, "wb") for _, end in pipes[1:]),
+        ]
+        stdin, stdout, stderr = child_files
         self._process = daemons.Process(
             program="octodns-worker", stdin=stdin, stdout=stdout, stderr=stderr
         )
-        for file in theirs:
+        for file in child_files:
             file.close()
         self.pid = self._process.pid
         self.stdin = trio.lowlevel.FdStream(pipes[0][1])
@@ -46,8 +49,8 @@ class Forked:
 def loaded_workers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers of this process start at once."""
 
-    async def start(scrub: SecretScrubber) -> worker_pool.Worker:
+    async def start(scrubber: SecretScrubber) -> worker_pool.Worker:
         await trio.lowlevel.checkpoint()
-        return worker_pool.Worker(Forked(), scrub)  # type: ignore[arg-type]
+        return worker_pool.Worker(ForkedProcess(), scrubber)  # type: ignore[arg-type]
 
     monkeypatch.setattr(worker_pool.Worker, "start", start)

@@ -16,7 +16,7 @@ import dns.rdatatype
 import dns.update
 import pytest
 
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system import daemons
 from tests.system.faults.network import MakeNetwork, NetNamespace
 from tests.system.harness import CLI, DaemonHarness, Endpoint
@@ -40,16 +40,18 @@ def host(network: MakeNetwork) -> Iterator[NetNamespace]:
     # The block of ports and the fork server outlive this test, so create them outside.
     free_port()
     daemons.prepare()
-    place = network("host").places["host"]
-    with place.inside():
-        yield place
+    netns = network("host").hosts["host"]
+    with netns.inside():
+        yield netns
 
 
 def records(host: NetNamespace) -> str:
-    return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(f"{one} A {host.address}\n" for one in TARGETS)
+    return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(
+        f"{target} A {host.address}\n" for target in TARGETS
+    )
 
 
-def by_updates(port: int, directory: Path) -> SignedZone:
+def dynamic_zone(port: int, directory: Path) -> SignedZone:
     """Return the settings for dynamic updates, with a key file in ``directory``."""
     (key := directory / "tsig.key").write_text(key_statement(KEY))
     key.chmod(0o600)
@@ -60,36 +62,38 @@ def by_updates(port: int, directory: Path) -> SignedZone:
 def trust_anchors(port: int) -> list[str]:
     """Wait until the server has signed the names under test, and return the zone's keys."""
 
-    def answer(name: str, rtype: str) -> dict[int, list[str]]:
+    def lookup(name: str, rtype: str) -> dict[int, list[str]]:
         query = dns.message.make_query(name, rtype, want_dnssec=True)
-        rrsets = dns.query.tcp(query, HOST, PATIENCE_S, port).answer
-        return {one.rdtype: [record.to_text() for record in one] for one in rrsets}
+        rrsets = dns.query.tcp(query, HOST, WAIT_TIMEOUT_S, port).answer
+        return {rrset.rdtype: [record.to_text() for record in rrset] for rrset in rrsets}
 
     questions = [(ZONE, "DNSKEY"), (WWW, "CNAME"), *((target, "A") for target in TARGETS)]
     for in_time in poll_attempts():
-        if all(dns.rdatatype.RRSIG in answer(*question) for question in questions):
+        if all(dns.rdatatype.RRSIG in lookup(*question) for question in questions):
             break
         assert in_time, "the zone was not signed"
-    return answer(ZONE, "DNSKEY")[dns.rdatatype.DNSKEY]
+    return lookup(ZONE, "DNSKEY")[dns.rdatatype.DNSKEY]
 
 
 def resolve() -> str:
     """Query Unbound for www; return the CNAME's target, or else what is wrong with the response."""
-    response = dns.query.udp(dns.message.make_query(WWW, "A", want_dnssec=True), HOST, PATIENCE_S)
-    found = {rrset.rdtype: rrset for rrset in response.answer}
+    response = dns.query.udp(
+        dns.message.make_query(WWW, "A", want_dnssec=True), HOST, WAIT_TIMEOUT_S
+    )
+    rrsets = {rrset.rdtype: rrset for rrset in response.answer}
     if response.rcode() != dns.rcode.NOERROR:
         return dns.rcode.to_text(response.rcode())
-    if dns.rdatatype.CNAME not in found or dns.rdatatype.A not in found:
+    if dns.rdatatype.CNAME not in rrsets or dns.rdatatype.A not in rrsets:
         return "empty"
-    return found[dns.rdatatype.CNAME][0].to_text() if response.flags & dns.flags.AD else "insecure"
+    return rrsets[dns.rdatatype.CNAME][0].to_text() if response.flags & dns.flags.AD else "insecure"
 
 
 class CnameDaemon(DaemonHarness):
     """The daemon with www as a CNAME load balancer, and with Unbound as its system resolver."""
 
     def __init__(self, directory: Path, host: NetNamespace, zone: SignedZone) -> None:
-        more = f'verify-servers = "{HOST}:{zone.port}"\nadopt-existing = true\n'
-        super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{more}')
+        extra_toml = f'verify-servers = "{HOST}:{zone.port}"\nadopt-existing = true\n'
+        super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{extra_toml}')
         self.endpoints = [Endpoint(host) for _ in TARGETS]
         ports = zip(TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True)
         urls = ", ".join(f'"http://{target[:-1]}:{port}/"' for target, port in ports)
@@ -107,7 +111,7 @@ class CnameDaemon(DaemonHarness):
         with (self.directory / "log").open("wb") as log:
             process = subprocess.Popen(command, stderr=log)
         try:
-            self.wait(self._answers)
+            self.wait(self._responds)
             yield
         finally:
             process.kill()
@@ -116,7 +120,7 @@ class CnameDaemon(DaemonHarness):
 
     def is_settled(self) -> bool:
         """Return whether both targets are up, and every name server has the last change."""
-        why = self.json(f"why/{WWW[:-1]}")
-        is_verified = all(change["state"] == "published" for change in why["changes"][:1])
-        is_healthy = all(one["state"] == "up" for one in why["endpoints"])
-        return bool(why["published"]) and is_verified and is_healthy
+        explanation = self.json(f"why/{WWW[:-1]}")
+        is_verified = all(change["state"] == "published" for change in explanation["changes"][:1])
+        is_healthy = all(endpoint["state"] == "up" for endpoint in explanation["endpoints"])
+        return bool(explanation["published"]) and is_verified and is_healthy

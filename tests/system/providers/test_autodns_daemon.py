@@ -18,8 +18,15 @@ from typing import Any
 
 import pytest
 
-from tests.doubles.autodns.server import HTML, LIMIT, PASSWORD, SESSION, USER, Fault
-from tests.patience import PATIENCE_S
+from tests.doubles.autodns.server import (
+    BAD_GATEWAY_HTML,
+    PASSWORD,
+    REQUESTS_MAX,
+    SESSION,
+    USER,
+    Fault,
+)
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import AutoDnsSetup
 
@@ -44,50 +51,50 @@ class AutoDnsDeployment:
         self.instance.close()
         self.autodns.close()
 
-    def leave_cleanly(self) -> None:
+    def stop_cleanly(self) -> None:
         self.instance.start()
         while (
             self.instance.stop() != 0
         ):  # It was ended: this machine is too busy to end it in time.
             self.instance.start()
-        self.api.seen.clear()
+        self.api.requests.clear()
 
     def wait_values(self, *octets: str) -> None:
-        wanted = {f"192.0.2.{octet}" for octet in octets}
-        self.instance.wait(lambda: self.autodns.values(WWW) == wanted)
+        expected = {f"192.0.2.{octet}" for octet in octets}
+        self.instance.wait(lambda: self.autodns.values(WWW) == expected)
 
     def wait_applied(self) -> None:
         """Wait until no change is pending."""
         self.instance.wait(lambda: self.instance.json("status")["pending_changes"] == 0)
 
-    def methods_of(self, act: Callable[[], object]) -> list[str]:
-        """The calls that came while ``act`` happened."""
-        before = len(self.api.seen)
-        act()
-        return self.api.methods[before:]
+    def methods_of(self, action: Callable[[], object]) -> list[str]:
+        """The calls that came while ``action`` happened."""
+        call_count = len(self.api.requests)
+        action()
+        return self.api.methods[call_count:]
 
-    def rows(self) -> dict[str, dict[str, Any]]:
-        return {row["kind"]: row for row in self.instance.json("status")["attention"]}
+    def alerts(self) -> dict[str, dict[str, Any]]:
+        return {alert["kind"]: alert for alert in self.instance.json("status")["attention"]}
 
-    def check_pace(self) -> None:
+    def check_rate_limit(self) -> None:
         """Check that the calls never exceed AutoDNS's limit, nor our own rate for long."""
-        at = sorted(seen.at for seen in self.api.seen)
-        for first, last in zip(at, at[LIMIT:], strict=False):
-            assert last - first > 1.0
-        assert len(at) <= RATE * (at[-1] - at[0]) + 2
-        assert self.api.limited == 0
+        times = sorted(call.received_at for call in self.api.requests)
+        for first_at, last_at in zip(times, times[REQUESTS_MAX:], strict=False):
+            assert last_at - first_at > 1.0
+        assert len(times) <= RATE * (times[-1] - times[0]) + 2
+        assert self.api.throttled_count == 0
 
 
 @pytest.fixture
 def deployment(tmp_path: Path) -> Iterator[AutoDnsDeployment]:
-    made = AutoDnsDeployment(tmp_path)
-    yield made
-    made.close()
+    harness = AutoDnsDeployment(tmp_path)
+    yield harness
+    harness.close()
 
 
 def test_failover_takes_one_patch_and_three_calls(deployment: AutoDnsDeployment) -> None:
-    foreign = deployment.autodns.foreign()
-    deployment.leave_cleanly()
+    foreign_records = deployment.autodns.foreign()
+    deployment.stop_cleanly()
     deployment.instance.start()
     deployment.wait_values("1", "2")
     deployment.wait_applied()
@@ -95,21 +102,21 @@ def test_failover_takes_one_patch_and_three_calls(deployment: AutoDnsDeployment)
     assert (status["provider"], status["fenced"]) == ("autodns", False)
     assert "autodns without fencing" in deployment.instance.ctl("status").stdout
 
-    def die() -> None:
+    def fail_endpoint() -> None:
         deployment.instance.endpoints[0].down()
         deployment.wait_values("2")
         deployment.wait_applied()
 
-    assert deployment.methods_of(die) == ["GET", "PATCH", "GET"]
-    (patch,) = [seen for seen in deployment.api.seen if seen.method == "PATCH"][-1:]
-    (removed,) = patch.body["resourceRecordsRem"]
-    assert (removed["value"], patch.body["resourceRecordsAdd"]) == ("192.0.2.1", [])
+    assert deployment.methods_of(fail_endpoint) == ["GET", "PATCH", "GET"]
+    (patch,) = [call for call in deployment.api.requests if call.method == "PATCH"][-1:]
+    (removed_record,) = patch.body["resourceRecordsRem"]
+    assert (removed_record["value"], patch.body["resourceRecordsAdd"]) == ("192.0.2.1", [])
     changes = deployment.instance.json("changes?all=1")
     plans = [change["plan_id"] for change in changes if change["state"] == "applied"]
     assert patch.headers["x-domainrobot-ctid"] in plans
     assert deployment.instance.stop() == 0
-    assert deployment.autodns.foreign() == foreign
-    deployment.check_pace()
+    assert deployment.autodns.foreign() == foreign_records
+    deployment.check_rate_limit()
 
 
 def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(
@@ -117,119 +124,140 @@ def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(
 ) -> None:
     zones = ["example.org", "example.com", "example.net"]
     config = deployment.instance.config
-    top, lb = config.read_text().split('[lb."www.example.org"]')
+    header, lb = config.read_text().split('[lb."www.example.org"]')
     lbs = "".join(f'[lb."www.{zone}"]{lb}' for zone in zones)
-    config.write_text(f"autodns-bulk = true\n{top}{lbs}")
+    config.write_text(f"autodns-bulk = true\n{header}{lbs}")
     for zone in zones[1:]:
         deployment.api.zones.add(zone, [])
 
     def wait_everywhere(*values: str) -> None:
-        def found(zone: str) -> set[str]:
+        def zone_addresses(zone: str) -> set[str]:
             return {r["value"] for r in deployment.api.zones.records(zone) if r["type"] == "A"}
 
-        wanted = {f"192.0.2.{value}" for value in values}
-        deployment.instance.wait(lambda: all(found(z) - {"198.51.100.25"} == wanted for z in zones))
+        expected = {f"192.0.2.{value}" for value in values}
+        deployment.instance.wait(
+            lambda: all(zone_addresses(z) - {"198.51.100.25"} == expected for z in zones)
+        )
         deployment.wait_applied()
 
-    deployment.leave_cleanly()
+    deployment.stop_cleanly()
     deployment.instance.start()
     wait_everywhere("1", "2")
-    before = len(deployment.api.seen)
+    call_count = len(deployment.api.requests)
     deployment.instance.endpoints[0].down()
     wait_everywhere("2")
-    bulk = [seen for seen in deployment.api.seen[before:] if seen.method == "PATCH"]
-    assert [seen.path for seen in bulk] == ["/bulk/zone"]
-    assert {one["origin"] for one in bulk[0].body["objects"]} == set(zones)
+    patches = [call for call in deployment.api.requests[call_count:] if call.method == "PATCH"]
+    assert [call.path for call in patches] == ["/bulk/zone"]
+    assert {entry["origin"] for entry in patches[0].body["objects"]} == set(zones)
     assert deployment.instance.stop() == 0
-    deployment.check_pace()
+    deployment.check_rate_limit()
 
 
-LATE = Fault(delay_s=1.5, lands=True)
-NONSENSE = [Fault(status=200, body=HTML), Fault(status=200, body=b"{}"), Fault(status=204)]
-ENOUGH = Fault(status=429, headers={"Retry-After": "1"})
-TROUBLE = Fault(status=502, body=HTML)
-LOST = Fault(method="PATCH", reset=True, lands=True)
-SHORT = [[ENOUGH, Fault(reset=True), NONSENSE[0], Fault(hangs_up=True)], [LOST], [TROUBLE]]
-LONG = [
-    [ENOUGH] * 3,
-    [TROUBLE] * 3,
-    [Fault(reset=True), Fault(reset=True, lands=True), Fault(reset=True)],
-    [LATE, Fault(hangs_up=True), Fault(drip_s=0.002, lands=True)],
-    NONSENSE,
-    [LOST, LATE],
+LATE_RESPONSE = Fault(delay_s=1.5, takes_effect=True)
+BAD_RESPONSES = [
+    Fault(status=200, body=BAD_GATEWAY_HTML),
+    Fault(status=200, body=b"{}"),
+    Fault(status=204),
+]
+THROTTLED = Fault(status=429, headers={"Retry-After": "1"})
+BAD_GATEWAY = Fault(status=502, body=BAD_GATEWAY_HTML)
+LOST_RESPONSE = Fault(method="PATCH", reset=True, takes_effect=True)
+SHORT_STORMS = [
+    [THROTTLED, Fault(reset=True), BAD_RESPONSES[0], Fault(hangs_up=True)],
+    [LOST_RESPONSE],
+    [BAD_GATEWAY],
+]
+LONG_STORMS = [
+    [THROTTLED] * 3,
+    [BAD_GATEWAY] * 3,
+    [Fault(reset=True), Fault(reset=True, takes_effect=True), Fault(reset=True)],
+    [LATE_RESPONSE, Fault(hangs_up=True), Fault(drip_s=0.002, takes_effect=True)],
+    BAD_RESPONSES,
+    [LOST_RESPONSE, LATE_RESPONSE],
 ]
 
 
-@pytest.mark.parametrize("storms", [SHORT, pytest.param(LONG, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "storms", [SHORT_STORMS, pytest.param(LONG_STORMS, marks=pytest.mark.long)]
+)
 def test_zone_converges_despite_repeated_api_faults(
     deployment: AutoDnsDeployment, storms: list[list[Fault]]
 ) -> None:
-    foreign = deployment.autodns.foreign()
-    deployment.leave_cleanly()
+    foreign_records = deployment.autodns.foreign()
+    deployment.stop_cleanly()
     deployment.instance.start()
     deployment.wait_values("1", "2")
     endpoint = deployment.instance.endpoints[0]
-    for number, faults in enumerate(storms):
+    for i, faults in enumerate(storms):
         deployment.api.faults.extend(map(copy, faults))
-        endpoint.up() if number % 2 else endpoint.down()
+        endpoint.up() if i % 2 else endpoint.down()
         deployment.instance.wait(lambda: not deployment.api.faults)
-        if TROUBLE in faults:
-            deployment.instance.wait(lambda: "AutoDNS server error" in str(deployment.rows()))
-        deployment.wait_values(*("12" if number % 2 else "2"))
+        if BAD_GATEWAY in faults:
+            deployment.instance.wait(lambda: "AutoDNS server error" in str(deployment.alerts()))
+        deployment.wait_values(*("12" if i % 2 else "2"))
         deployment.wait_applied()
     assert deployment.instance.stop() == 0
-    assert deployment.autodns.foreign() == foreign
-    at = [seen.at for seen in deployment.api.seen]
-    assert len(at) <= RATE * (at[-1] - at[0]) + 2
-    assert deployment.api.limited == 0
+    assert deployment.autodns.foreign() == foreign_records
+    times = [call.received_at for call in deployment.api.requests]
+    assert len(times) <= RATE * (times[-1] - times[0]) + 2
+    assert deployment.api.throttled_count == 0
 
 
 def test_restarts_in_a_loop_stay_within_the_budget(deployment: AutoDnsDeployment) -> None:
-    deployment.leave_cleanly()
+    deployment.stop_cleanly()
     for _ in range(4):
-        before = len(deployment.api.seen)
+        call_count = len(deployment.api.requests)
         deployment.instance.start()
-        deployment.instance.wait(lambda before=before: len(deployment.api.seen) > before)
+        deployment.instance.wait(lambda before=call_count: len(deployment.api.requests) > before)
         deployment.instance.stop(signal.SIGKILL)
-    deployment.check_pace()
+    deployment.check_rate_limit()
 
 
 def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
     deployment: AutoDnsDeployment,
 ) -> None:
     instance, api = deployment.instance, deployment.api
-    deployment.leave_cleanly()
+    deployment.stop_cleanly()
     instance.start("-dump-http", "-debug")
     deployment.wait_values("1", "2")
     api.password = NEW_PASSWORD
     instance.endpoints[0].down()
-    instance.wait(lambda: "credentials-rejected" in deployment.rows())
-    row = deployment.rows()["credentials-rejected"]
-    assert row["severity"] == "critical"
-    assert "SIGHUP" in row["next"]
+    instance.wait(lambda: "credentials-rejected" in deployment.alerts())
+    alert = deployment.alerts()["credentials-rejected"]
+    assert alert["severity"] == "critical"
+    assert "SIGHUP" in alert["next"]
     assert instance.ctl("status", "--check").returncode == 1
-    calls = len(api.seen)
+    calls = len(api.requests)
     instance.ctl("sync")
     time.sleep(1.5)
-    assert len(api.seen) == calls
+    assert len(api.requests) == calls
     deployment.password_file.write_text(f"{NEW_PASSWORD}\n")
     assert instance.process is not None
     instance.process.send_signal(signal.SIGHUP)
     deployment.wait_values("2")
-    instance.wait(lambda: "credentials-rejected" not in deployment.rows())
+    instance.wait(lambda: "credentials-rejected" not in deployment.alerts())
     port = instance.json("status")["port"]
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
-        metrics = answer.read().decode()
-    told = [instance.ctl(*verb).stdout for verb in (["--json", "status"], ["status"], ["events"])]
+    with urllib.request.urlopen(
+        f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
+    ) as response:
+        metrics = response.read().decode()
+    outputs = [
+        instance.ctl(*args).stdout for args in (["--json", "status"], ["status"], ["events"])
+    ]
     assert instance.stop() == 0
     files = [path for path in (instance.directory / "state").rglob("*") if path.is_file()]
-    packed = [gzip.decompress(path.read_bytes()).decode() for path in files if path.suffix == ".gz"]
-    state = [*packed, *(path.read_text(errors="replace") for path in files if path.suffix != ".gz")]
-    shown = "\n".join([instance.log, metrics, *told, *state])
+    unzipped = [
+        gzip.decompress(path.read_bytes()).decode() for path in files if path.suffix == ".gz"
+    ]
+    state = [
+        *unzipped,
+        *(path.read_text(errors="replace") for path in files if path.suffix != ".gz"),
+    ]
+    all_output = "\n".join([instance.log, metrics, *outputs, *state])
     assert "PATCH http://127.0.0.1" in instance.log
     assert "authorization: ***" in instance.log
-    for word in (PASSWORD, NEW_PASSWORD):
-        basic = b64encode(f"{USER}:{word}".encode()).decode()
-        for secret in (word, basic, word.replace('"', '\\"'), SESSION):
-            assert secret not in shown
-    deployment.check_pace()
+    for password in (PASSWORD, NEW_PASSWORD):
+        basic_auth = b64encode(f"{USER}:{password}".encode()).decode()
+        for secret in (password, basic_auth, password.replace('"', '\\"'), SESSION):
+            assert secret not in all_output
+    deployment.check_rate_limit()

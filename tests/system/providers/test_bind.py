@@ -16,23 +16,23 @@ import pytest
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslbctl.client import Client
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.providers.bind_deployment import WWW, BindDeployment, bind_toml
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
-RIVAL = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
+RIVAL_MARKER = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
 
 
 @pytest.fixture
 def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
-    made = BindDeployment(tmp_path, named)
-    yield made
-    made.close()
+    harness = BindDeployment(tmp_path, named)
+    yield harness
+    harness.close()
 
 
 def test_new_instance_publishes_and_withdraws_a_failed_endpoint(deployment: BindDeployment) -> None:
-    foreign = deployment.dns_setup.foreign()
+    foreign_records = deployment.dns_setup.foreign()
     deployment.instance.start()
     deployment.wait_answer("1", "2")
     status = deployment.instance.json("status")
@@ -44,7 +44,7 @@ def test_new_instance_publishes_and_withdraws_a_failed_endpoint(deployment: Bind
     deployment.instance.endpoints[0].up()
     deployment.wait_answer("1", "2")
     assert deployment.instance.stop() == 0
-    assert deployment.dns_setup.foreign() == foreign
+    assert deployment.dns_setup.foreign() == foreign_records
 
 
 def test_failover_during_named_outage_is_applied_after_its_restart(
@@ -68,26 +68,34 @@ def test_tsig_secret_never_appears_in_any_output(deployment: BindDeployment) -> 
     deployment.named.rndc("freeze", "example.org")
     instance.endpoints[0].down()
     instance.wait(lambda: "rndc thaw" in instance.ctl("status").stdout + instance.log)
-    told = [instance.ctl("--json", verb).stdout for verb in ("status", "changes", "endpoints")]
-    told += [instance.ctl(*verb).stdout for verb in (("events",), ("why", WWW))]
+    outputs = [
+        instance.ctl("--json", command).stdout for command in ("status", "changes", "endpoints")
+    ]
+    outputs += [instance.ctl(*args).stdout for args in (("events",), ("why", WWW))]
     port = instance.json("status")["port"]
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=PATIENCE_S) as answer:
-        told.append(answer.read().decode())
+    with urllib.request.urlopen(
+        f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
+    ) as response:
+        outputs.append(response.read().decode())
     assert instance.stop() == 0
-    everything = "\n".join([*told, instance.log])
-    assert "example.org" in everything
-    for form in (KEY.secret.decode(), base64.b64encode(KEY.secret).decode(), KEY.secret.hex()):
-        assert form not in everything
-        assert form[:12] not in everything
+    all_output = "\n".join([*outputs, instance.log])
+    assert "example.org" in all_output
+    for encoded_secret in (
+        KEY.secret.decode(),
+        base64.b64encode(KEY.secret).decode(),
+        KEY.secret.hex(),
+    ):
+        assert encoded_secret not in all_output
+        assert encoded_secret[:12] not in all_output
 
 
 # -------------------------------------------------------------------------------- the fence
 
 
-def assert_stays(deployment: BindDeployment, version: object) -> None:
+def assert_unchanged(deployment: BindDeployment, version: object) -> None:
     """Assert that DNS stays unchanged for longer than a deposed writer would need to change it."""
-    end = time.monotonic() + 1.0
-    while time.monotonic() < end:
+    deadline = time.monotonic() + 1.0
+    while time.monotonic() < deadline:
         assert deployment.dns_setup.version() == version
         time.sleep(0.05)
 
@@ -99,18 +107,18 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(
     deployment.wait_answer("1", "2")
     deployment.signal(signal.SIGSTOP)
     deployment.instance.endpoints[0].down()
-    deployment.dns_setup.set_marker(RIVAL)
+    deployment.dns_setup.set_marker(RIVAL_MARKER)
     version = deployment.dns_setup.version()
     deployment.signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
-    assert_stays(deployment, version)
-    assert deployment.answer() == {"1", "2"}
+    assert_unchanged(deployment, version)
+    assert deployment.served_octets() == {"1", "2"}
     assert deployment.kinds()
 
 
-@pytest.mark.parametrize("stopped", [False, True])
+@pytest.mark.parametrize("is_stopped", [False, True])
 def test_an_update_that_arrives_after_another_took_over_changes_nothing(
-    deployment: BindDeployment, stopped: bool
+    deployment: BindDeployment, is_stopped: bool
 ) -> None:
     """The update has passed the last gate and is in the network, so only the server can
     refuse it.
@@ -119,26 +127,26 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     deployment.wait_answer("1", "2")
     deployment.proxy.hold_next()
     deployment.instance.endpoints[0].down()
-    assert deployment.proxy.held.wait(timeout=PATIENCE_S)
-    if stopped:
+    assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
+    if is_stopped:
         deployment.signal(signal.SIGSTOP)
-    deployment.dns_setup.set_marker(RIVAL)
+    deployment.dns_setup.set_marker(RIVAL_MARKER)
     version = deployment.dns_setup.version()
     deployment.proxy.release()
-    if stopped:
+    if is_stopped:
         time.sleep(0.2)
         deployment.signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
-    assert_stays(deployment, version)
-    assert deployment.answer() == {"1", "2"}
-    assert deployment.dns_setup.markers() == [RIVAL]
+    assert_unchanged(deployment, version)
+    assert deployment.served_octets() == {"1", "2"}
+    assert deployment.dns_setup.markers() == [RIVAL_MARKER]
 
 
 # ------------------------------------------------------------------------- a thousand flips
 
 NAMES = tuple(f"lb{i}.example.org" for i in range(20))
-STEERSMEN = 16
-FOREIGN = "".join(
+CLIENT_COUNT = 16
+FOREIGN_RECORDS = "".join(
     f"host{i} {300 + i} A 198.51.100.{i % 250}\nhost{i} AAAA 2001:db8:1::{i:x}\n"
     f'host{i} TXT "record {i}" "; ( not ours"\nhost{i} MX {i} host{i + 1}\n'
     f"alias{i} CNAME host{i}\n"
@@ -149,11 +157,11 @@ FOREIGN = "".join(
 def flip_configuration(instance: DaemonHarness) -> str:
     """Return a configuration whose endpoints are unchecked, so that only overrides decide."""
     head = instance.config.read_text().partition("[lb.")[0]
-    rows = "\n".join(
+    lb_lines = "\n".join(
         f'"{name}" = [' + ", ".join(f'"none://10.0.{i}.{j}:80"' for j in range(1, 5)) + "]"
         for i, name in enumerate(NAMES)
     )
-    return f"{head}[lb]\n{rows}\n".replace("= 0.05", "= 0.001")
+    return f"{head}[lb]\n{lb_lines}\n".replace("= 0.05", "= 0.001")
 
 
 @pytest.mark.parametrize(
@@ -164,54 +172,56 @@ def test_foreign_records_are_equal_after_many_random_flips(
     tmp_path: Path, named: StartNamed, flips: int
 ) -> None:
     """Sixteen clients send overrides at once, so that changes to many names share one update."""
-    server = named(NamedZone("example.org", FOREIGN))
+    server = named(NamedZone("example.org", FOREIGN_RECORDS))
     instance = DaemonHarness(tmp_path, publisher=bind_toml(server, tmp_path))
     instance.config.write_text(flip_configuration(instance))
 
-    def lines(ours: bool) -> list[str]:
-        starts = tuple(f"{name}. " for name in NAMES)
+    def lines(managed: bool) -> list[str]:
+        prefixes = tuple(f"{name}. " for name in NAMES)
         return [
             line
             for line in server.records("example.org")
-            if line.startswith(starts) == ours and not line.startswith("_dnslb.")
+            if line.startswith(prefixes) == managed and not line.startswith("_dnslb.")
         ]
 
-    foreign = lines(ours=False)
-    assert len(foreign) >= 500
+    foreign_records = lines(managed=False)
+    assert len(foreign_records) >= 500
     serial = server.serial("example.org")
     instance.start()
     instance.wait(lambda: instance.json("status")["role"] == "leader")
     try:
-        living = flip(instance, random.Random(7), flips)
-        wanted = {f"{name}. 60 IN A {address}" for name, all_ in living.items() for address in all_}
-        instance.wait(lambda: {" ".join(line.split()) for line in lines(ours=True)} == wanted)
+        up_ips = flip(instance, random.Random(7), flips)
+        expected = {f"{name}. 60 IN A {address}" for name, ips in up_ips.items() for address in ips}
+        instance.wait(lambda: {" ".join(line.split()) for line in lines(managed=True)} == expected)
         assert instance.stop() == 0
     finally:
         instance.close()
-    assert lines(ours=False) == foreign
+    assert lines(managed=False) == foreign_records
     # How many flips meet in one update is a matter of the machine; they were many updates.
     assert server.serial("example.org") - serial > 10
 
 
 def flip(instance: DaemonHarness, rng: random.Random, count: int) -> dict[str, set[str]]:
     """Force endpoints up and down, and return those that are up in the end, by name."""
-    living: dict[str, set[str]] = {name: set() for name in NAMES}
+    up_ips: dict[str, set[str]] = {name: set() for name in NAMES}
     flips = [(name, j) for name in NAMES for j in range(1, 5)]
     flips += [(rng.choice(NAMES), rng.randint(1, 4)) for _ in range(count)]
 
-    def steer(own: list[tuple[str, int]]) -> None:
+    def apply_flips(batch: list[tuple[str, int]]) -> None:
         client = Client(str(instance.socket), 30.0)
-        for name, j in own:
+        for name, j in batch:
             address = f"10.0.{NAMES.index(name)}.{j}"
             # The last one stays: what happens without it is not what is tried here.
-            kind = "force-down" if living[name] > {address} else "force-up"
-            living[name] = (
-                living[name] - {address} if kind == "force-down" else living[name] | {address}
+            kind = "force-down" if up_ips[name] > {address} else "force-up"
+            up_ips[name] = (
+                up_ips[name] - {address} if kind == "force-down" else up_ips[name] | {address}
             )
             body = {"kind": kind, "subjects": [address], "lb": name, "reason": "a test"}
             client.post("/commands", body, 30.0)
 
-    with ThreadPoolExecutor(STEERSMEN) as pool:
-        parts = [[f for f in flips if NAMES.index(f[0]) % STEERSMEN == n] for n in range(STEERSMEN)]
-        list(pool.map(steer, parts))
-    return living
+    with ThreadPoolExecutor(CLIENT_COUNT) as pool:
+        parts = [
+            [f for f in flips if NAMES.index(f[0]) % CLIENT_COUNT == n] for n in range(CLIENT_COUNT)
+        ]
+        list(pool.map(apply_flips, parts))
+    return up_ips

@@ -11,29 +11,29 @@ from pathlib import Path
 import pytest
 
 from tests.system.providers.bind_deployment import BindDeployment
-from tests.system.servers.named import ADMIN, KEY, Named, NamedZone, StartNamed, key_statement
+from tests.system.servers.named import ADMIN_KEY, KEY, Named, NamedZone, StartNamed, key_statement
 
-ROTATED = replace(KEY, secret=b"the secret that comes after it, as long")
+ROTATED_KEY = replace(KEY, secret=b"the secret that comes after it, as long")
 
 
 @pytest.fixture
 def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
-    made = BindDeployment(tmp_path, named)
-    made.instance.start()
-    made.wait_answer("1", "2")
-    yield made
-    made.close()
+    harness = BindDeployment(tmp_path, named)
+    harness.instance.start()
+    harness.wait_answer("1", "2")
+    yield harness
+    harness.close()
 
 
 def reload(deployment: BindDeployment, directory: Path, server: Named, port: int) -> None:
     """The configuration names ``server`` by its port from now on."""
-    (directory / "tsig.key").write_text(key_statement(ROTATED))
+    (directory / "tsig.key").write_text(key_statement(ROTATED_KEY))
     config = deployment.instance.config
     config.write_text(config.read_text().replace(f':{port}"', f':{server.port}"'))
     deployment.signal(signal.SIGHUP)
 
 
-def assert_all_is_well(deployment: BindDeployment) -> None:
+def assert_healthy(deployment: BindDeployment) -> None:
     """Assert that nothing waits for a restart, and that no instance was fenced out."""
     deployment.instance.wait(lambda: not {"config-restart", "zone-error"} & set(deployment.kinds()))
     assert "resigned" not in deployment.kinds()
@@ -41,25 +41,25 @@ def assert_all_is_well(deployment: BindDeployment) -> None:
 
 def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Path) -> None:
     conf = deployment.named.directory / "named.conf"
-    old, new = (base64.b64encode(key.secret).decode() for key in (KEY, ROTATED))
-    conf.write_text(conf.read_text().replace(old, new))
+    old_secret, new_secret = (base64.b64encode(key.secret).decode() for key in (KEY, ROTATED_KEY))
+    conf.write_text(conf.read_text().replace(old_secret, new_secret))
     deployment.named.rndc("reconfig")
     reload(deployment, tmp_path, deployment.named, deployment.named.port)
     deployment.instance.endpoints[0].down()
     deployment.wait_answer("2")
-    assert_all_is_well(deployment)
+    assert_healthy(deployment)
 
 
 def test_a_moved_server_needs_no_restart(
     deployment: BindDeployment, tmp_path: Path, named: StartNamed
 ) -> None:
     """The new server has the initial zone, in which nothing is known to be ours."""
-    old = deployment.named
-    deployment.named = named(NamedZone("example.org"), keys=(ROTATED, ADMIN))
+    old_server = deployment.named
+    deployment.named = named(NamedZone("example.org"), keys=(ROTATED_KEY, ADMIN_KEY))
     reload(deployment, tmp_path, deployment.named, deployment.proxy.port)
     deployment.wait_answer("1", "2")
-    assert_all_is_well(deployment)
-    before = old.records("example.org")
+    assert_healthy(deployment)
+    old_records = old_server.records("example.org")
     deployment.instance.endpoints[0].down()
     deployment.wait_answer("2")
-    assert old.records("example.org") == before
+    assert old_server.records("example.org") == old_records

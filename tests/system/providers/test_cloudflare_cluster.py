@@ -12,7 +12,7 @@ from tests.doubles.hosted.api import SECRET, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.system.raft.harness import Cluster
 
-WWW, ONE, TWO = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
+WWW, IP_A, IP_B = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
 FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 
 
@@ -21,9 +21,9 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
     tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     api = Cloudflare()
-    api.add(WWW, ONE, proxied=True, comment="first", settings={"ipv4_only": True})
-    api.add(WWW, TWO, proxied=True, comment="second", tags=["site:b"])
-    before = api.at(WWW, *FIELDS)
+    api.add(WWW, IP_A, proxied=True, comment="first", settings={"ipv4_only": True})
+    api.add(WWW, IP_B, proxied=True, comment="second", tags=["site:b"])
+    old_records = api.fields_at(WWW, *FIELDS)
     (tmp_path / "token").write_text(SECRET)
     with api.serving():
         publisher = (
@@ -31,17 +31,17 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
             f'cloudflare-token = "file:{tmp_path}/token"\n'
         )
         cluster = make_cluster(publisher=publisher, endpoints=2)
-        cluster.form()
-        first = cluster.leader()
-        cluster.wait(lambda: cluster.json(first, "why", WWW)["published"] is not None)
+        cluster.bootstrap()
+        leader = cluster.leader()
+        cluster.wait(lambda: cluster.json(leader, "why", WWW)["published"] is not None)
         cluster.endpoints[1].down()
-        cluster.wait(lambda: "verified through the provider's API" in cluster[first].log)
-        cluster.stop(first, signal.SIGKILL)
+        cluster.wait(lambda: "verified through the provider's API" in cluster[leader].log)
+        cluster.stop(leader, signal.SIGKILL)
         api.put(WWW, "A", 0, ())
         cluster.endpoints[1].up()
-        cluster.wait(lambda: len(api.at(WWW)) == 2)
+        cluster.wait(lambda: len(api.fields_at(WWW)) == 2)
         cluster.close()
-    assert api.at(WWW, *FIELDS) == before
+    assert api.fields_at(WWW, *FIELDS) == old_records
     assert "origin" not in api.responses(WWW)
-    stored = (path for path in cluster.directory.rglob("*") if path.is_file())
-    assert [path for path in stored if SECRET.encode() in path.read_bytes()] == []
+    state_files = (path for path in cluster.directory.rglob("*") if path.is_file())
+    assert [path for path in state_files if SECRET.encode() in path.read_bytes()] == []

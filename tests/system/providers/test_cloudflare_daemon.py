@@ -12,15 +12,15 @@ from tests.doubles.hosted.cloudflare import ZONE_ID, Cloudflare
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
 
-WWW, ONE, TWO = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
+WWW, IP_A, IP_B = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
 FIELDS = ("ttl", "proxied", "comment", "tags")
 
 
 @pytest.fixture
 def api() -> Iterator[Cloudflare]:
     api = Cloudflare()
-    api.add(WWW, ONE, proxied=True, comment="first")
-    api.add(WWW, TWO, proxied=True, comment="second", tags=["site:b"])
+    api.add(WWW, IP_A, proxied=True, comment="first")
+    api.add(WWW, IP_B, proxied=True, comment="second", tags=["site:b"])
     with api.serving():
         yield api
 
@@ -32,9 +32,9 @@ def instance(tmp_path: Path, api: Cloudflare) -> Iterator[DaemonHarness]:
         f'provider = "cloudflare"\nowner-id = "tests"\ncloudflare-url = "{api.url}/client/v4"\n'
         f'cloudflare-token = "file:{tmp_path}/token"\n'
     )
-    made = DaemonHarness(tmp_path, publisher=publisher)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, publisher=publisher)
+    yield harness
+    harness.close()
 
 
 def start_and_adopt(instance: DaemonHarness, *flags: str) -> None:
@@ -44,12 +44,12 @@ def start_and_adopt(instance: DaemonHarness, *flags: str) -> None:
     assert instance.stop() == 0
     instance.start(*flags)
     state = instance.directory / "state" / "state.json"
-    instance.wait(lambda: TWO in state.read_text())
+    instance.wait(lambda: IP_B in state.read_text())
 
 
 def check_provider(instance: DaemonHarness, *flags: str) -> tuple[int, str]:
-    done = daemons.run("check", "provider", "-cfg", str(instance.config), *flags)
-    return done.returncode, " ".join((done.stdout + done.stderr).split())
+    result = daemons.run("check", "provider", "-cfg", str(instance.config), *flags)
+    return result.returncode, " ".join((result.stdout + result.stderr).split())
 
 
 @pytest.mark.long
@@ -69,18 +69,18 @@ def test_check_provider_names_the_missing_write_permission(
 def test_canary_reports_whether_a_stale_batch_is_rejected(
     instance: DaemonHarness, api: Cloudflare, checks_batch_ids: bool
 ) -> None:
-    api.checks_batch_ids, before = checks_batch_ids, dict(api.records)
+    api.checks_batch_ids, old_records = checks_batch_ids, dict(api.records)
     code, output = check_provider(instance, "--canary", f"canary.{ZONE}")
     assert code == 0
     assert ("Cloudflare itself also refused a stale write" in output) == checks_batch_ids
     assert "instead of" not in output
-    assert api.records == before
+    assert api.records == old_records
 
 
 def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     instance: DaemonHarness, api: Cloudflare
 ) -> None:
-    api.may_list_zones, before = False, api.at(WWW, *FIELDS)
+    api.may_list_zones, old_records = False, api.fields_at(WWW, *FIELDS)
     instance.publisher = 'owner-id = "tests"\n'
     instance.more = (
         f'[provider.edge]\ntype = "cloudflare"\ncloudflare-url = "{api.url}"\n'
@@ -93,12 +93,12 @@ def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     (instance.directory / "token").write_text(api.token)
     instance.endpoints[1].down()
     instance.wait(lambda: "verified through the provider's API" in instance.log)
-    assert list(api.at(WWW)) == [ONE]
+    assert list(api.fields_at(WWW)) == [IP_A]
     assert instance.stop() == 0
     instance.endpoints[1].up()
     instance.start()
-    instance.wait(lambda: TWO in api.at(WWW))
-    assert api.at(WWW, *FIELDS) == before
+    instance.wait(lambda: IP_B in api.fields_at(WWW))
+    assert api.fields_at(WWW, *FIELDS) == old_records
     assert api.responses(WWW) == {"proxy"}
     assert SECRET not in instance.log
     assert api.token not in instance.log
@@ -109,9 +109,9 @@ def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
 def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance: DaemonHarness, api: Cloudflare, proxied: bool
 ) -> None:
-    for address in (ONE, TWO):
+    for address in (IP_A, IP_B):
         api.edit(WWW, address, proxied=proxied)
-    native, instance.publisher = (
+    native_toml, instance.publisher = (
         instance.publisher,
         (
             'provider = "octodns"\nowner-id = "tests"\n'
@@ -125,17 +125,17 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance.endpoints[1].down()
     instance.wait(lambda: "event=applied" in instance.log)
     assert instance.stop() == 0
-    before, api.served = api.at(WWW, "id", *FIELDS), []
+    old_records, api.snapshots = api.fields_at(WWW, "id", *FIELDS), []
 
-    instance.publisher, instance.more = native, ""
+    instance.publisher, instance.more = native_toml, ""
     instance.configure()
     instance.start()
-    instance.wait(lambda: len(api.served) >= 3)  # The marker is deleted, posted and patched.
+    instance.wait(lambda: len(api.snapshots) >= 3)  # The marker is deleted, posted and patched.
     instance.endpoints[1].up()
-    instance.wait(lambda: TWO in api.at(WWW))
-    assert api.at(WWW, "id", *FIELDS)[ONE] == before[ONE]
-    assert api.at(WWW, "ttl", "proxied") == {ONE: (1, proxied), TWO: (1, proxied)}
-    assert all(ONE in {one["content"] for one in step.values()} for step in api.served)
-    assert len(api.served) == 5  # The recovery adds one record, and patches the marker.
+    instance.wait(lambda: IP_B in api.fields_at(WWW))
+    assert api.fields_at(WWW, "id", *FIELDS)[IP_A] == old_records[IP_A]
+    assert api.fields_at(WWW, "ttl", "proxied") == {IP_A: (1, proxied), IP_B: (1, proxied)}
+    assert all(IP_A in {record["content"] for record in step.values()} for step in api.snapshots)
+    assert len(api.snapshots) == 5  # The recovery adds one record, and patches the marker.
     assert "event=held" not in instance.log
     assert "unmanaged" not in instance.log

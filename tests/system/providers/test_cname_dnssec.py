@@ -33,7 +33,7 @@ from tests.system.providers.signed_zones import (
     ZONE,
     CnameDaemon,
     SignedZone,
-    by_updates,
+    dynamic_zone,
     host,
     records,
     resolve,
@@ -69,11 +69,11 @@ def signed_zone(
     tmp_path: Path,
 ) -> Iterator[SignedZone]:
     if request.param == "knot":
-        yield by_updates(knot(ZONE, records(host)).port, tmp_path)
+        yield dynamic_zone(knot(ZONE, records(host)).port, tmp_path)
     elif request.param.startswith("bind"):
-        inline = "inline-signing yes;" if request.param == "bind-inline-signing" else ""
-        options = f"{CNAME_POLICY} dnssec-policy default; {inline}"
-        yield by_updates(named(NamedZone(ZONE, records(host), options)).port, tmp_path)
+        inline_option = "inline-signing yes;" if request.param == "bind-inline-signing" else ""
+        options = f"{CNAME_POLICY} dnssec-policy default; {inline_option}"
+        yield dynamic_zone(named(NamedZone(ZONE, records(host), options)).port, tmp_path)
     else:
         server = start_pdns(tmp_path / "pdns", "dnsupdate=yes")
         try:
@@ -84,7 +84,7 @@ def signed_zone(
             api += f'powerdns-key = "{API_KEY}"\n'
             allow_updates(tmp_path / "pdns")
             is_api = request.param == "powerdns"
-            yield SignedZone(server.port, api) if is_api else by_updates(server.port, tmp_path)
+            yield SignedZone(server.port, api) if is_api else dynamic_zone(server.port, tmp_path)
         finally:
             server.stop()
 
@@ -92,19 +92,19 @@ def signed_zone(
 @contextlib.contextmanager
 def continuous_queries() -> Iterator[list[str]]:
     """Call `resolve` in a thread without a pause, and collect its results."""
-    results, done = [resolve()], threading.Event()
+    results, stop_event = [resolve()], threading.Event()
 
     def run() -> None:
-        while not done.is_set():
+        while not stop_event.is_set():
             results.append(resolve())
 
     with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(run)
+        future = pool.submit(run)
         try:
             yield results
         finally:
-            done.set()
-        running.result()
+            stop_event.set()
+        future.result()
 
 
 def test_no_empty_or_bogus_response_during_100_failovers(
@@ -118,10 +118,10 @@ def test_no_empty_or_bogus_response_during_100_failovers(
     ):
         for switch in range(SWITCHES):
             daemon.wait(daemon.is_settled)
-            failing = daemon.endpoints[switch % 2]
-            failing.down()
-            daemon.wait(lambda old=TARGETS[switch % 2]: results[-1] != old)
-            failing.up()
+            endpoint = daemon.endpoints[switch % 2]
+            endpoint.down()
+            daemon.wait(lambda old_target=TARGETS[switch % 2]: results[-1] != old_target)
+            endpoint.up()
             assert set(results) == set(TARGETS), Counter(results)
         daemon.wait(daemon.is_settled)
     changes = sum(old != new for old, new in pairwise(results))
@@ -134,7 +134,7 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
     host: NetNamespace, knot: StartKnot, tmp_path: Path
 ) -> None:
     server = knot(ZONE, records(host))
-    daemon = CnameDaemon(tmp_path, host, by_updates(server.port, tmp_path))
+    daemon = CnameDaemon(tmp_path, host, dynamic_zone(server.port, tmp_path))
     urls = [f"http://{host.address}:{endpoint.port}/" for endpoint in daemon.endpoints]
     apis = ", ".join(
         f'{{ monitor = "{url}", address = "192.0.2.{i}" }}' for i, url in enumerate(urls)
@@ -144,11 +144,15 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
 
     def values(name: str) -> list[str]:
         lines = (line.split() for line in server.records(ZONE))
-        return [one[4] for one in lines if one[0] == name and one[3] not in ("RRSIG", "NSEC")]
+        return [
+            fields[4]
+            for fields in lines
+            if fields[0] == name and fields[3] not in ("RRSIG", "NSEC")
+        ]
 
     def check_provider() -> tuple[int, str]:
-        done = daemons.run("check", "provider", "-cfg", str(daemon.config), place=host)
-        return done.returncode, " ".join(done.stdout.split())
+        result = daemons.run("check", "provider", "-cfg", str(daemon.config), place=host)
+        return result.returncode, " ".join(result.stdout.split())
 
     with (
         validating_unbound(tmp_path, ZONE, server.port, trust_anchors(server.port)),
@@ -159,7 +163,7 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
         assert (code, f"CNAME {TARGETS[0]}" in output) == (0, True), output
         server.change(ZONE, delete_then_add_text)
         cause = f"{WWW[:-1]} has TXT records, and a CNAME cannot coexist with other records"
-        assert cause in daemon.wait_row("not-ready")["sentence"]
+        assert cause in daemon.wait_alert("not-ready")["sentence"]
         code, output = check_provider()
         assert (code, cause in output) == (1, True), output
         daemon.endpoints[0].down()
@@ -211,6 +215,6 @@ def test_knot_loses_a_signed_cname_that_one_update_deletes_and_adds(
 def test_resolver_rejects_signatures_of_an_untrusted_key(
     host: NetNamespace, knot: StartKnot, tmp_path: Path
 ) -> None:
-    server, other = knot(ZONE, records(host)), knot(ZONE, records(host))
-    with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(other.port)):
+    server, other_server = knot(ZONE, records(host)), knot(ZONE, records(host))
+    with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(other_server.port)):
         assert resolve() == "SERVFAIL"

@@ -44,18 +44,18 @@ def instance(tmp_path: Path, dnsmasq: int) -> Iterator[DaemonHarness]:
         f'exec-zones = ["example.org"]\nexec-ownership = "off"\n'
         f'verify-servers = "{HOST}:{dnsmasq}"\n'
     )
-    made = DaemonHarness(tmp_path, publisher=publisher)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, publisher=publisher)
+    yield harness
+    harness.close()
 
 
-def served(port: int) -> set[str]:
+def served_addresses(port: int) -> set[str]:
     query = dns.message.make_query("www.example.org", "A")
     try:
         response = dns.query.udp(query, HOST, timeout=1, port=port)
     except dns.exception.Timeout:
         return set()
-    return {str(rdata) for found in response.answer for rdata in found}
+    return {str(rdata) for rrset in response.answer for rdata in rrset}
 
 
 def test_failover_and_recovery_reach_dnsmasq(instance: DaemonHarness, dnsmasq: int) -> None:
@@ -63,22 +63,22 @@ def test_failover_and_recovery_reach_dnsmasq(instance: DaemonHarness, dnsmasq: i
     instance.start()
     assert instance.stop() == 0
     instance.start()
-    instance.wait(lambda: served(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
+    instance.wait(lambda: served_addresses(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
     instance.wait(lambda: "event=published" in instance.log)
     instance.endpoints[1].down()
-    instance.wait(lambda: served(dnsmasq) == {"192.0.2.1"})
+    instance.wait(lambda: served_addresses(dnsmasq) == {"192.0.2.1"})
     instance.endpoints[1].up()
-    instance.wait(lambda: served(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
+    instance.wait(lambda: served_addresses(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
 
 
 def test_canary_passes_with_dnsmasq(instance: DaemonHarness) -> None:
-    done = daemons.run(
+    result = daemons.run(
         "check", "provider", "-cfg", str(instance.config), "--canary", "canary.example.org"
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "dropped the withdrawn address 192.0.2.3" in done.stdout
-    assert "dropped the deleted test record after" in done.stdout
-    assert done.stdout.count("serves the test record with a TTL of 60 s") == 1
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "dropped the withdrawn address 192.0.2.3" in result.stdout
+    assert "dropped the deleted test record after" in result.stdout
+    assert result.stdout.count("serves the test record with a TTL of 60 s") == 1
     assert (instance.directory / "hosts.d/x").read_text() == ""
 
 

@@ -14,7 +14,7 @@ import yaml
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import KEY, NamedZone, StartNamed
 
-FOREIGN = {
+FOREIGN_RECORDS = {
     "": [{"type": "NS", "values": ["ns1.example.net.", "ns2.example.net."]}],
     "mail": {"type": "A", "value": "198.51.100.25"},
 }
@@ -25,7 +25,7 @@ class OctodnsDeployment:
         zones = directory / "yaml"
         zones.mkdir()
         self.file = zones / "example.org.yaml"
-        self.file.write_text(yaml.safe_dump(FOREIGN))
+        self.file.write_text(yaml.safe_dump(FOREIGN_RECORDS))
         publisher = (
             'provider = "octodns"\nowner-id = "tests"\nverify-servers = "off"\n'
             'octodns-class = "octodns.provider.yaml.YamlProvider"\n'
@@ -43,20 +43,20 @@ class OctodnsDeployment:
         return zone
 
     def wait_values(self, *octets: str) -> None:
-        wanted = {f"192.0.2.{octet}" for octet in octets}
+        expected = {f"192.0.2.{octet}" for octet in octets}
 
-        def stands() -> bool:
+        def is_published() -> bool:
             www = (self.zone or {}).get("www", {})
-            return {*www.get("values", []), www.get("value")} - {None} == wanted
+            return {*www.get("values", []), www.get("value")} - {None} == expected
 
-        self.instance.wait(stands)
+        self.instance.wait(is_published)
 
 
 @pytest.fixture
 def deployment(tmp_path: Path) -> Iterator[OctodnsDeployment]:
-    made = OctodnsDeployment(tmp_path)
-    yield made
-    made.instance.close()
+    harness = OctodnsDeployment(tmp_path)
+    yield harness
+    harness.instance.close()
 
 
 def test_failover_and_recovery_leave_foreign_records_unchanged(
@@ -75,7 +75,7 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
     deployment.wait_values("1", "2")
     status = instance.json("status")
     assert (status["provider"], status["fenced"]) == ("octodns", False)
-    assert {name: deployment.zone[name] for name in FOREIGN} == {
+    assert {name: deployment.zone[name] for name in FOREIGN_RECORDS} == {
         "": {"type": "NS", "values": ["ns1.example.net.", "ns2.example.net."]},
         "mail": {"type": "A", "value": "198.51.100.25"},
     }
@@ -127,4 +127,4 @@ def test_missing_provider_class_raises_an_alert_with_install_advice(
             in deployment.instance.ctl("status").stdout
         )
     )
-    assert yaml.safe_load(deployment.file.read_text()) == FOREIGN
+    assert yaml.safe_load(deployment.file.read_text()) == FOREIGN_RECORDS

@@ -23,19 +23,19 @@ def instance(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
         f'provider = "powerdns"\nowner-id = "tests"\npowerdns-url = "{pdns.url}"\n'
         f'powerdns-key = "file:{tmp_path}/key"\nverify-servers = "127.0.0.1:{pdns.port}"\n'
     )
-    made = DaemonHarness(tmp_path, publisher=publisher)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, publisher=publisher)
+    yield harness
+    harness.close()
 
 
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     instance: DaemonHarness, pdns: Pdns
 ) -> None:
     def wait_values(*octets: int) -> None:
-        wanted = [f"192.0.2.{octet}" for octet in octets]
-        instance.wait(lambda: pdns.records(ZONE).get(WWW, (0, []))[1] == wanted)
+        expected = [f"192.0.2.{octet}" for octet in octets]
+        instance.wait(lambda: pdns.records(ZONE).get(WWW, (0, []))[1] == expected)
 
-    foreign = pdns.records(ZONE)
+    foreign_records = pdns.records(ZONE)
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
     instance.start()
     assert instance.stop() == 0
@@ -49,12 +49,12 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
     wait_values(1, 2)
     status = instance.json("status")
     assert (status["provider"], status["fenced"]) == ("powerdns", False)
-    assert foreign.items() <= pdns.records(ZONE).items()
+    assert foreign_records.items() <= pdns.records(ZONE).items()
     assert KEY not in instance.log
 
 
 def test_check_provider_reports_write_permission_as_untested(instance: DaemonHarness) -> None:
-    done = daemons.run("check", "provider", "-cfg", str(instance.config))
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "write permission was not tested" in done.stdout
-    assert KEY not in done.stdout + done.stderr
+    result = daemons.run("check", "provider", "-cfg", str(instance.config))
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "write permission was not tested" in result.stdout
+    assert KEY not in result.stdout + result.stderr

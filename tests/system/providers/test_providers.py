@@ -41,8 +41,8 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
         instance.wait_answer("1", "2")
         instance.endpoints[1].down()
         instance.wait_answer("1")
-        row = instance.wait_row("zone-unknown")
-        assert DB in row["sentence"]
+        alert = instance.wait_alert("zone-unknown")
+        assert DB in alert["sentence"]
         server.start()
         instance.wait(
             lambda: any(
@@ -55,8 +55,8 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
         assert "corp.example at internal" in instance.ctl("why", DB).stdout
         plan = run("plan", "-cfg", str(instance.config))
         assert (plan.returncode, plan.stdout.splitlines()[-1]) == (0, "nothing would change"), plan
-        found = run("check", "provider", "-cfg", str(instance.config))
-        assert found.returncode == 0, found
-        assert "internal (bind)" in found.stdout
+        result = run("check", "provider", "-cfg", str(instance.config))
+        assert result.returncode == 0, result
+        assert "internal (bind)" in result.stdout
     finally:
         instance.close()

@@ -21,7 +21,7 @@ from tests.system.daemon.names_file import DOMAIN, WEB, declare
 from tests.system.harness import DaemonHarness, Endpoint
 
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
-TOP = 'election = "singleton"\nowner-id = "tests"\n'
+TOP_TOML = 'election = "singleton"\nowner-id = "tests"\n'
 LB = f'[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n'
 
 
@@ -30,11 +30,11 @@ def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     use_fake_aws_credentials(monkeypatch)
     # The client's rate limit would make each command take seconds.
     monkeypatch.setattr("dnslb.providers.common.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
-    made = MotoRoute53()
-    with made.serving():
-        made.add_zone(ZONE)
-        made.put(WWW, "A", 60, ["192.0.2.1", "192.0.2.2"])
-        yield made
+    account = MotoRoute53()
+    with account.serving():
+        account.add_zone(ZONE)
+        account.put(WWW, "A", 60, ["192.0.2.1", "192.0.2.2"])
+        yield account
 
 
 def provider_keys(aws: MotoRoute53) -> str:
@@ -45,7 +45,7 @@ def check_provider(
     aws: MotoRoute53, directory: Path, capsys: pytest.CaptureFixture[str], *flags: str
 ) -> tuple[int, Any]:
     path = directory / "dnslb.toml"
-    path.write_text(f'{TOP}[provider.aws]\ntype = "route53"\n{provider_keys(aws)}{LB}')
+    path.write_text(f'{TOP_TOML}[provider.aws]\ntype = "route53"\n{provider_keys(aws)}{LB}')
     code = run(["check", "provider", "--config", str(path), "--json", *flags])
     return code, json.loads(capsys.readouterr().out)
 
@@ -53,47 +53,47 @@ def check_provider(
 def test_canary_tests_the_condition_and_leaves_nothing_behind(
     aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    before = aws.rrsets()
-    code, shown = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
-    assert (code, shown["canary"]["condition"], shown["canary"]["left"]) == (0, "holds", None)
-    sentences = [one["sentence"] for one in shown["findings"]]
-    assert sum("also refused a stale write" in one for one in sentences) == 1
-    assert not any(one.startswith("unfenced") for one in sentences)
-    assert aws.rrsets() == before
+    old_records = aws.rrsets()
+    code, report = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
+    assert (code, report["canary"]["condition"], report["canary"]["left"]) == (0, "holds", None)
+    sentences = [finding["sentence"] for finding in report["findings"]]
+    assert sum("also refused a stale write" in sentence for sentence in sentences) == 1
+    assert not any(sentence.startswith("unfenced") for sentence in sentences)
+    assert aws.rrsets() == old_records
 
 
 def test_check_provider_names_the_missing_write_permission(
     aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    aws.writable = {MARKER}
-    code, shown = check_provider(aws, tmp_path, capsys)
-    (failed,) = (one for one in shown["findings"] if one["level"] == "error")
+    aws.writable_names = {MARKER}
+    code, report = check_provider(aws, tmp_path, capsys)
+    (error,) = (finding for finding in report["findings"] if finding["level"] == "error")
     assert code == 1
-    assert "must allow route53:ChangeResourceRecordSets" in failed["sentence"]
+    assert "must allow route53:ChangeResourceRecordSets" in error["sentence"]
 
 
 async def test_tables_select_the_public_and_the_private_zone_of_one_name(
     aws: MotoRoute53, tmp_path: Path
 ) -> None:
-    (public,) = aws.backend.zones
-    ids = {"public": public, "private": aws.add_zone(ZONE, private=True)}
+    (public_id,) = aws.backend.zones
+    ids = {"public": public_id, "private": aws.add_zone(ZONE, private=True)}
     tables = (
         f'[provider.{name}]\ntype = "route53"\nzones = ["{ZONE}"]\nroute53-url = "{aws.url}"\n'
         f'route53-zones = {{ "{ZONE}" = "/hostedzone/{zone_id}" }}\n'
         for name, zone_id in ids.items()
     )
-    (path := tmp_path / "dnslb.toml").write_text(TOP + "".join(tables) + LB)
-    found = {}
+    (path := tmp_path / "dnslb.toml").write_text(TOP_TOML + "".join(tables) + LB)
+    rrset_counts = {}
     for config in load_config(["--config", str(path)], {"HOME": str(tmp_path)}).providers:
         bundle = make_provider_bundle(config, Clock())
-        found[config.provider_name] = len(
+        rrset_counts[config.provider_name] = len(
             (await bundle.provider.read(ZONE, frozenset({WWW}))).rrsets
         )
         if config.provider_name == "private":
             with pytest.raises(NameServersUnknown, match="is a private hosted zone"):
                 await make_dns_clients(config, bundle)[1].find(ZONE)
         await bundle.aclose()
-    assert found == {"public": 1, "private": 0}
+    assert rrset_counts == {"public": 1, "private": 0}
 
 
 @pytest.mark.parametrize(
@@ -114,11 +114,13 @@ def test_invalid_setting_is_rejected(tmp_path: Path, flag: str, value: str, erro
 def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     aws: MotoRoute53, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def served() -> list[str]:
+    def served_addresses() -> list[str]:
         return aws.rrsets().get((WWW, "A"), (0, []))[1]
 
     def records() -> list[object]:
-        return [{key: one for key, one in zone.items() if key[0] != MARKER} for zone in aws.history]
+        return [
+            {key: rrset for key, rrset in zone.items() if key[0] != MARKER} for zone in aws.history
+        ]
 
     monkeypatch.setenv("AWS_ENDPOINT_URL", aws.url)
     monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
@@ -127,11 +129,11 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     instance = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns}')
     try:
         instance.start()
-        instance.wait(lambda: len(served()) == 3)
+        instance.wait(lambda: len(served_addresses()) == 3)
         instance.endpoints[2].down()
         instance.wait(lambda: len(instance.json(f"why/{WWW}")["published"] or ()) == 2)
         assert instance.stop() == 0
-        before = records()[-1]
+        old_records = records()[-1]
         aws.history.clear()
         instance.publisher = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
         instance.configure()
@@ -139,12 +141,12 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         instance.wait(
             lambda: aws.history != [] and instance.json(f"why/{WWW}")["published"] is not None
         )
-        assert all(zone == before for zone in records())
+        assert all(zone == old_records for zone in records())
         assert instance.json("status")["held_changes"] == 0
         instance.endpoints[2].up()
-        instance.wait(lambda: len(served()) == 3)
+        instance.wait(lambda: len(served_addresses()) == 3)
         instance.endpoints[0].down()
-        instance.wait(lambda: served() == ["192.0.2.2", "192.0.2.3"])
+        instance.wait(lambda: served_addresses() == ["192.0.2.2", "192.0.2.3"])
         assert "as unmanaged" not in instance.log
     finally:
         instance.close()
@@ -154,13 +156,15 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
 def test_addresses_of_a_discovered_name_choose_among_its_zones(
     aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    private = aws.backend.zones[aws.add_zone(DOMAIN, private=True)]
-    private.add_rrset({"Name": f"{WEB}.", "Type": "A", "TTL": 60, "ResourceRecords": ["10.0.0.1"]})
+    private_zone = aws.backend.zones[aws.add_zone(DOMAIN, private=True)]
+    private_zone.add_rrset(
+        {"Name": f"{WEB}.", "Type": "A", "TTL": 60, "ResourceRecords": ["10.0.0.1"]}
+    )
     aws.put(WEB, "A", 60, ["192.0.2.1", "192.0.2.9"])
     (path := tmp_path / "dnslb.toml").write_text(
-        f'{TOP}provider = "route53"\nstate-dir = "{tmp_path}"\n{provider_keys(aws)}'
+        f'{TOP_TOML}provider = "route53"\nstate-dir = "{tmp_path}"\n{provider_keys(aws)}'
         + declare(tmp_path, [endpoint := Endpoint()], WEB)
     )
     run(["plan", "--config", str(path), "--json"])
     endpoint.down()
-    assert [one["zone"] for one in json.loads(capsys.readouterr().out)["changes"]] == [ZONE]
+    assert [change["zone"] for change in json.loads(capsys.readouterr().out)["changes"]] == [ZONE]

@@ -8,13 +8,13 @@ from pathlib import Path
 import dns.message
 import dns.query
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import run
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import (
-    ADMIN,
-    HEAD,
+    ADMIN_KEY,
     KEY,
+    ZONE_HEAD,
     Named,
     NamedZone,
     StartNamed,
@@ -33,9 +33,9 @@ def instance_of(tmp_path: Path, server: Named) -> DaemonHarness:
     key.chmod(0o600)
     instance = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
     servers = ", ".join(
-        f'{{ monitor = "http://127.0.0.1:{one.port}", '
+        f'{{ monitor = "http://127.0.0.1:{endpoint.port}", '
         f'address = {{ outside = "192.0.2.{i}", inside = "10.0.0.{i}" }} }}'
-        for i, one in enumerate(instance.endpoints, 1)
+        for i, endpoint in enumerate(instance.endpoints, 1)
     )
     instance.more = f"""
         [provider.outside]
@@ -59,78 +59,82 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
 ) -> None:
     server = named(NamedZone("example.org"))
     instance = instance_of(tmp_path, server)
-    whole = instance.config.read_text()
-    config_prefix, rest = whole.split("[provider.inside]")
-    alone = re.sub(', inside = "[^"]*"', "", config_prefix + rest[rest.index("[lb]") :])
+    full_config = instance.config.read_text()
+    config_prefix, rest = full_config.split("[provider.inside]")
+    outside_config = re.sub(', inside = "[^"]*"', "", config_prefix + rest[rest.index("[lb]") :])
 
-    def inside() -> set[str]:
-        records = (one.split() for one in server.records("example.org"))
-        return {one[-1] for one in records if one[0] == f"{LAN}." and one[3] == "A"}
+    def inside_ips() -> set[str]:
+        records = (line.split() for line in server.records("example.org"))
+        return {fields[-1] for fields in records if fields[0] == f"{LAN}." and fields[3] == "A"}
 
-    def outside() -> set[str]:
-        words = (line.split() for line in instance.zone.read_text().splitlines())
-        return {one[-1] for one in words if one and one[0] in (LAN.partition(".")[0], f"{LAN}.")}
+    def outside_ips() -> set[str]:
+        records = (line.split() for line in instance.zone.read_text().splitlines())
+        return {
+            fields[-1]
+            for fields in records
+            if fields and fields[0] in (LAN.partition(".")[0], f"{LAN}.")
+        }
 
     try:
-        instance.config.write_text(alone)
+        instance.config.write_text(outside_config)
         instance.start()
-        instance.wait(lambda: outside() == {"192.0.2.1", "192.0.2.2"})
-        assert inside() == set()
-        instance.config.write_text(whole)
+        instance.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
+        assert inside_ips() == set()
+        instance.config.write_text(full_config)
         assert instance.ctl("reload").returncode == 0
-        instance.wait(lambda: inside() == {"10.0.0.1", "10.0.0.2"})
+        instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
         instance.endpoints[0].down()
-        instance.wait(lambda: (inside(), outside()) == ({"10.0.0.2"}, {"192.0.2.2"}))
+        instance.wait(lambda: (inside_ips(), outside_ips()) == ({"10.0.0.2"}, {"192.0.2.2"}))
         server.stop()
         instance.endpoints[0].up()
-        instance.wait(lambda: outside() == {"192.0.2.1", "192.0.2.2"})
+        instance.wait(lambda: outside_ips() == {"192.0.2.1", "192.0.2.2"})
         server.start()
-        instance.wait(lambda: inside() == {"10.0.0.1", "10.0.0.2"})
-        known = f"why/{LAN}@inside"
-        instance.wait(lambda: instance.json(known)["changes"][0]["state"] == "published")
+        instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
+        why_path = f"why/{LAN}@inside"
+        instance.wait(lambda: instance.json(why_path)["changes"][0]["state"] == "published")
         assert "example.org@inside at inside" in instance.ctl("why", f"{LAN}@inside").stdout
         assert instance.ctl("drain", "10.0.0.1", "--reason", "x").returncode == 0
-        assert inside() == {"10.0.0.2"}
-        assert outside() == {"192.0.2.1", "192.0.2.2"}
+        assert inside_ips() == {"10.0.0.2"}
+        assert outside_ips() == {"192.0.2.1", "192.0.2.2"}
         assert instance.ctl("undrain", "10.0.0.1").returncode == 0
-        instance.wait(lambda: inside() == {"10.0.0.1", "10.0.0.2"})
-        instance.config.write_text(alone)
+        instance.wait(lambda: inside_ips() == {"10.0.0.1", "10.0.0.2"})
+        instance.config.write_text(outside_config)
         reply = instance.ctl("reload")
         assert reply.returncode == 0, reply
         instance.endpoints[0].down()
-        instance.wait(lambda: outside() == {"192.0.2.2"})
-        assert inside() == {"10.0.0.1", "10.0.0.2"}
-        instance.config.write_text(whole)
-        found = run("check", "provider", "-cfg", str(instance.config))
-        assert found.returncode == 0, found
+        instance.wait(lambda: outside_ips() == {"192.0.2.2"})
+        assert inside_ips() == {"10.0.0.1", "10.0.0.2"}
+        instance.config.write_text(full_config)
+        result = run("check", "provider", "-cfg", str(instance.config))
+        assert result.returncode == 0, result
     finally:
         instance.close()
 
 
-VIEWS = {"outside": KEY, "inside": ADMIN}
+VIEWS = {"outside": KEY, "inside": ADMIN_KEY}
 
 
 def serve_views(server: Named) -> None:
     """The key chooses the view."""
     conf = server.directory / "named.conf"
     for view, key in VIEWS.items():
-        (file := server.directory / f"{view}.db").write_text(HEAD)
+        (file := server.directory / f"{view}.db").write_text(ZONE_HEAD)
         (secret := server.directory / f"{view}.key").write_text(key_statement(key))
         secret.chmod(0o600)
-        allowed = f'{{ key "{key.name}."; }};'
-        zone = f'type primary; file "{file}"; allow-update {allowed} allow-transfer {allowed}'
+        acl = f'{{ key "{key.name}."; }};'
+        zone = f'type primary; file "{file}"; allow-update {acl} allow-transfer {acl}'
         with conf.open("a") as out:
-            print(f'view "{view}" {{ match-clients {allowed}', file=out)
+            print(f'view "{view}" {{ match-clients {acl}', file=out)
             print(f'zone "example.org" {{ {zone} }}; }};', file=out)
     server.rndc("reconfig")
 
 
-def answered(server: Named, view: str) -> set[str]:
+def served_octets(server: Named, view: str) -> set[str]:
     """Return the last octets of www's addresses."""
     query = dns.message.make_query("www.example.org", "A")
     query.use_tsig(dns_key(VIEWS[view]))
-    answer = dns.query.tcp(query, server.address[0], port=server.port, timeout=PATIENCE_S)
-    return {one.to_text().rpartition(".")[2] for rrset in answer.answer for one in rrset}
+    response = dns.query.tcp(query, server.address[0], port=server.port, timeout=WAIT_TIMEOUT_S)
+    return {rdata.to_text().rpartition(".")[2] for rrset in response.answer for rdata in rrset}
 
 
 def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
@@ -153,7 +157,9 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         assert reply.returncode == 0, reply
 
     def wait(outside: str, inside: str) -> None:
-        instance.wait(lambda: [answered(server, view) for view in VIEWS] == [{*outside}, {*inside}])
+        instance.wait(
+            lambda: [served_octets(server, view) for view in VIEWS] == [{*outside}, {*inside}]
+        )
 
     try:
         configure("outside")
@@ -185,7 +191,7 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         wait("24", "1234")
         assert instance.json("why/www.example.org")["name"] == "www.example.org@inside"
         configure("outside", "inside")
-        refused = run("fence", "reset", "example.org", "--yes", "-cfg", str(instance.config))
-        assert "example.org@outside, example.org@inside" in refused.stderr
+        refusal = run("fence", "reset", "example.org", "--yes", "-cfg", str(instance.config))
+        assert "example.org@outside, example.org@inside" in refusal.stderr
     finally:
         instance.close()

@@ -12,16 +12,16 @@ import dns.query
 import dns.rcode
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import Named, NamedZone, StartNamed
 
 
 @pytest.fixture
 def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path)
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path)
+    yield harness
+    harness.close()
 
 
 def serve(instance: DaemonHarness, start: StartNamed, options: str = "") -> Named:
@@ -39,11 +39,11 @@ def serve(instance: DaemonHarness, start: StartNamed, options: str = "") -> Name
     return server
 
 
-def served(server: Named, name: str = "www.example.org") -> set[str]:
+def served_octets(server: Named, name: str = "www.example.org") -> set[str]:
     """Return the last octets of the addresses that the server returns."""
     query = dns.message.make_query(name, "A")
-    answer = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=PATIENCE_S)
-    return {r.to_text().rpartition(".")[2] for rrset in answer.answer for r in rrset}
+    response = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
+    return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
 
 @pytest.mark.parametrize(
@@ -54,12 +54,12 @@ def test_failover_works_in_a_static_zone_with_a_journal(
 ) -> None:
     server = serve(instance, named, options)
     instance.start()
-    instance.wait(lambda: served(server) == {"1", "2"})
+    instance.wait(lambda: served_octets(server) == {"1", "2"})
     instance.endpoints[1].down()
-    instance.wait(lambda: served(server) == {"1"})
+    instance.wait(lambda: served_octets(server) == {"1"})
     assert Path(f"{instance.zone.resolve()}.jnl").exists()
     instance.endpoints[1].up()
-    instance.wait(lambda: served(server) == {"1", "2"})
+    instance.wait(lambda: served_octets(server) == {"1", "2"})
 
 
 def test_records_are_restored_after_the_zone_template_is_redeployed(
@@ -68,10 +68,13 @@ def test_records_are_restored_after_the_zone_template_is_redeployed(
     server = serve(instance, named)
     template = instance.zone.read_text()
     instance.start()
-    instance.wait(lambda: served(server) == {"1", "2"})
+    instance.wait(lambda: served_octets(server) == {"1", "2"})
     instance.zone.write_text(template.replace("192.0.2.77", "192.0.2.78"))
     instance.wait(
-        lambda: served(server) == {"1", "2"} and served(server, "mail.example.org") == {"78"}
+        lambda: (
+            served_octets(server) == {"1", "2"}
+            and served_octets(server, "mail.example.org") == {"78"}
+        )
     )
 
 
@@ -82,11 +85,11 @@ def test_reload_command_that_fails_is_critical_until_it_works(
     server.stop()
     instance.start()
     instance.wait_answer("1", "2")
-    instance.wait(lambda: rows(instance, "reload-failed") == ["critical"])
+    instance.wait(lambda: severities(instance, "reload-failed") == ["critical"])
     assert instance.ctl("status", "--check").returncode != 0
     server.start()
-    instance.wait(lambda: rows(instance, "reload-failed") == [])
-    assert served(server) == {"1", "2"}
+    instance.wait(lambda: severities(instance, "reload-failed") == [])
+    assert served_octets(server) == {"1", "2"}
 
 
 def test_reload_command_that_is_added_loads_what_was_written_before(
@@ -97,11 +100,11 @@ def test_reload_command_that_is_added_loads_what_was_written_before(
     instance.configure()
     instance.start()
     instance.wait(lambda: "192.0.2.2\n" in instance.zone.read_text())
-    assert served(server) == set()
+    assert served_octets(server) == set()
     instance.more = settings
     instance.configure()
     assert instance.ctl("reload").returncode == 0
-    instance.wait(lambda: served(server) == {"1", "2"})
+    instance.wait(lambda: served_octets(server) == {"1", "2"})
 
 
 def test_change_that_named_refuses_is_rolled_back(
@@ -109,30 +112,30 @@ def test_change_that_named_refuses_is_rolled_back(
 ) -> None:
     """The file has a TTL that this zone may not have, which only this server knows."""
     server = serve(instance, named, "max-zone-ttl 300;")
-    before = instance.zone.read_text()
+    zone_before = instance.zone.read_text()
     instance.options["ttl"] = 600
     instance.configure()
     instance.start()
-    instance.wait(lambda: rows(instance, "not-loaded") == ["critical"])
-    row = instance.wait_row("not-loaded")
-    assert "the change to www.example.org" in row["sentence"]
-    assert "returns serial 7 instead of 8" in row["sentence"]
-    instance.wait(lambda: instance.zone.read_text() == before.replace(" 7 ", " 9 "))
+    instance.wait(lambda: severities(instance, "not-loaded") == ["critical"])
+    alert = instance.wait_alert("not-loaded")
+    assert "the change to www.example.org" in alert["sentence"]
+    assert "returns serial 7 instead of 8" in alert["sentence"]
+    instance.wait(lambda: instance.zone.read_text() == zone_before.replace(" 7 ", " 9 "))
     assert instance.stop() == 0
     server.stop()
     server.start()
-    assert served(server, "mail.example.org") == {"77"}
+    assert served_octets(server, "mail.example.org") == {"77"}
     instance.options["ttl"] = 60
     instance.configure()
     instance.start()
-    instance.wait(lambda: served(server) == {"1", "2"})
+    instance.wait(lambda: served_octets(server) == {"1", "2"})
 
 
 def test_hanging_reload_command_does_not_block_shutdown(instance: DaemonHarness) -> None:
     instance.more = 'file-reload-command = "sleep 60"\n'
     instance.configure()
     instance.start()
-    instance.wait(lambda: bool(instance.answer()))
+    instance.wait(lambda: bool(instance.zone_octets()))
     assert instance.stop() == 0
 
 
@@ -143,25 +146,25 @@ def test_broken_zone_file_raises_an_alert_without_verification_servers(
     server = named(NamedZone("example.org"))
     instance.zone.write_text(f"{instance.zone.read_text()}shop IN A 192.0.2.300\n")
     instance.start()
-    instance.wait(lambda: rows(instance, "broken-zone-file") == ["critical"])
+    instance.wait(lambda: severities(instance, "broken-zone-file") == ["critical"])
     assert instance.ctl("status", "--check").returncode != 0
     instance.wait(lambda: "192.0.2.2\n" in instance.zone.read_text())
     instance.endpoints[1].down()
     instance.wait(lambda: "192.0.2.2\n" not in instance.zone.read_text())
-    row = instance.wait_row("broken-zone-file")
-    assert f"{instance.zone}: line 7: near '192.0.2.300'" in row["sentence"]
+    alert = instance.wait_alert("broken-zone-file")
+    assert f"{instance.zone}: line 7: near '192.0.2.300'" in alert["sentence"]
     # This is what it is about.
     (server.directory / "example.org.db").write_text(instance.zone.read_text())
     server.stop()
     server.start()
     query = dns.message.make_query("mail.example.org", "A")
-    answer = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=PATIENCE_S)
-    assert answer.rcode() == dns.rcode.SERVFAIL
+    response = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
+    assert response.rcode() == dns.rcode.SERVFAIL
     instance.zone.write_text(instance.zone.read_text().replace("192.0.2.300", "192.0.2.30"))
-    instance.wait(lambda: rows(instance, "broken-zone-file") == [])
+    instance.wait(lambda: severities(instance, "broken-zone-file") == [])
 
 
-def rows(instance: DaemonHarness, kind: str) -> list[str]:
+def severities(instance: DaemonHarness, kind: str) -> list[str]:
     """Return the severities of the alerts of this kind."""
     return [r["severity"] for r in instance.json("status")["attention"] if r["kind"] == kind]
 
@@ -169,19 +172,19 @@ def rows(instance: DaemonHarness, kind: str) -> list[str]:
 def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_reload(
     instance: DaemonHarness,
 ) -> None:
-    works = instance.directory / "works"
-    works.touch()
-    instance.more = f'file-reload-command = "test -e {works}"\n'
+    success_flag = instance.directory / "works"
+    success_flag.touch()
+    instance.more = f'file-reload-command = "test -e {success_flag}"\n'
     instance.configure()
     template = instance.zone.read_text()
     instance.start()
     instance.wait_answer("1", "2")
     instance.zone.write_text(template)
-    done = instance.ctl("sync", "example.org", "--check")
-    assert (done.returncode, instance.answer()) == (0, {"1", "2"}), done.stdout
-    works.unlink()
+    result = instance.ctl("sync", "example.org", "--check")
+    assert (result.returncode, instance.zone_octets()) == (0, {"1", "2"}), result.stdout
+    success_flag.unlink()
     instance.zone.write_text(template)
-    done = instance.ctl("sync", "example.org", "--check")
-    assert done.returncode == 1
-    assert "critical: " in done.stdout
+    result = instance.ctl("sync", "example.org", "--check")
+    assert result.returncode == 1
+    assert "critical: " in result.stdout
     assert instance.ctl("sync").returncode == 0

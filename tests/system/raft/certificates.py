@@ -7,9 +7,9 @@ from pathlib import Path
 from tests.system import daemons
 
 
-def pki(*words: str) -> None:
-    done = daemons.run("pki", *words)
-    assert done.returncode == 0, done.stderr
+def pki(*args: str) -> None:
+    result = daemons.run("pki", *args)
+    assert result.returncode == 0, result.stderr
 
 
 def make_pki(directory: Path, *members: str, **hosts: str) -> dict[str, Path]:

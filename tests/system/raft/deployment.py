@@ -15,10 +15,10 @@ class RaftDeployment:
 
     def __init__(self, cluster: Cluster, dns_setup: BindSetup) -> None:
         self.cluster, self.dns_setup = cluster, dns_setup
-        self.foreign = dns_setup.foreign()
-        cluster.form()
-        living = range(1, len(cluster.endpoints) + 1)
-        self.wait_values(*(f"192.0.2.{i}" for i in living))
+        self.foreign_records = dns_setup.foreign()
+        cluster.bootstrap()
+        octets = range(1, len(cluster.endpoints) + 1)
+        self.wait_values(*(f"192.0.2.{i}" for i in octets))
 
     def wait_values(self, *values: str) -> None:
         self.cluster.wait(lambda: self.dns_setup.values(WWW) == set(values))

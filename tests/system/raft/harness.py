@@ -19,17 +19,17 @@ from typing import Any
 import pytest
 
 from dnslbctl.client import Client, Failed
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system import daemons
 from tests.system.daemons import Process
-from tests.system.faults.network import HERE, NetNamespace
+from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.harness import Endpoint
 from tests.system.ports import free_port
 from tests.system.upgrades.releases import Release
-from tests.system.waiting import leading, wait_for
+from tests.system.waiting import find_leader, wait_for
 
 PAGES = {("status",), ("members",), ("changes",), ("overrides",)}
-MOVING = re.compile(
+RETRYABLE_ERROR = re.compile(
     "no new leader is elected yet|did not catch up|cannot change the membership yet"
     "|before it could transfer|knows of no leader|cannot find a leader|no leader is known"
     "|is no longer the leader; nothing was changed"
@@ -41,11 +41,11 @@ MOVING = re.compile(
 class MemberHost:
     """One member, with the state that survives its process."""
 
-    def __init__(self, directory: Path, name: str, place: NetNamespace) -> None:
+    def __init__(self, directory: Path, name: str, netns: NetNamespace) -> None:
         self.name = name
-        self.place = place
+        self.place = netns
         self.home = directory
-        self.address = f"{place.host}:{free_port()}"
+        self.address = f"{netns.host}:{free_port()}"
         # Chosen once: `free_port` cycles, and would in time return a stopped member's Raft port.
         self.metrics_port = free_port()
         self.socket = directory / f"{name}.sock"
@@ -60,13 +60,13 @@ class MemberHost:
 
 
 class Cluster:
-    """A real cluster, whose members all run once `form` was called.
+    """A real cluster, whose members all run once `bootstrap` was called.
 
     - ``lb``: further keys of the load balancer.
     - ``certificates``: each member's key pair, as a path without extension, with ca.crt beside it.
-    - ``places``, ``web``: the namespaces of the members, by name, and of the endpoints.
-    - ``profile``: one of dnslb's, which lose leaders on a busy machine, or `daemons.steady`.
-    - ``lacking``: for each member, the endpoints (from 1) that its configuration omits.
+    - ``namespaces``, ``web``: the namespaces of the members, by name, and of the endpoints.
+    - ``profile``: one of dnslb's, which lose leaders on a busy machine, or `daemons.relax_leader_timeout`.
+    - ``omitted_endpoints``: for each member, the endpoints (from 1) that its configuration omits.
     - ``tables``: TOML that replaces the load balancer with ``endpoints``. Each member has its name
       in the environment variable ``MEMBER``.
     """
@@ -80,21 +80,21 @@ class Cluster:
         size: int = 3,
         lb: str = "up-after = 0.2",
         profile: str = "steady",
-        places: Mapping[str, NetNamespace] = {},
-        web: NetNamespace = HERE,
+        namespaces: Mapping[str, NetNamespace] = {},
+        web: NetNamespace = HOST_NETNS,
         tables: str = "",
     ) -> None:
         self.directory = directory
         self.publisher = publisher
         self.certificates: dict[str, Path] = {}
-        self.lacking: dict[str, set[int]] = {}
+        self.omitted_endpoints: dict[str, set[int]] = {}
         self.lb = lb
         self.tables = tables
         self.profile = profile
         self.endpoints = [Endpoint(web) for _ in range(endpoints)]
         names = [f"m{i}" for i in range(1, size + 1)]
         self.member_hosts = {
-            name: MemberHost(directory, name, places.get(name, HERE)) for name in names
+            name: MemberHost(directory, name, namespaces.get(name, HOST_NETNS)) for name in names
         }
 
     def __getitem__(self, name: str) -> MemberHost:
@@ -103,16 +103,16 @@ class Cluster:
     # ------------------------------------------------------------------------------- processes
 
     def configure(self, member_host: MemberHost) -> Path:
-        rows = ", ".join(
-            f'{{ monitor = "http://{one.place.address}:{one.port}", address = "192.0.2.{i}" }}'
-            for i, one in enumerate(self.endpoints, 1)
-            if i not in self.lacking.get(member_host.name, ())
+        entries = ", ".join(
+            f'{{ monitor = "http://{e.netns.address}:{e.port}", address = "192.0.2.{i}" }}'
+            for i, e in enumerate(self.endpoints, 1)
+            if i not in self.omitted_endpoints.get(member_host.name, ())
         )
-        lb = f'[lb."www.example.org"]\n{self.lb}\nendpoints = [{rows}]\n'
+        lb = f'[lb."www.example.org"]\n{self.lb}\nendpoints = [{entries}]\n'
         tls = ""
-        if (pair := self.certificates.get(member_host.name)) is not None:
-            tls = f'raft-ca = "{pair.parent / "ca.crt"}"\nraft-crt = "{pair}.crt"\n'
-            tls += f'raft-key = "{pair}.key"\n'
+        if (cert_path := self.certificates.get(member_host.name)) is not None:
+            tls = f'raft-ca = "{cert_path.parent / "ca.crt"}"\nraft-crt = "{cert_path}.crt"\n'
+            tls += f'raft-key = "{cert_path}.key"\n'
         path = self.directory / f"{member_host.name}.toml"
         profile = "wan" if self.profile == "steady" else self.profile
         path.write_text(
@@ -131,49 +131,49 @@ class Cluster:
         member_host = self.member_hosts[name]
         preset = "steady" if self.profile == "steady" else ""
         with member_host.log_file.open("ab") as log:
-            words = ["-cfg", str(self.configure(member_host)), *flags]
+            args = ["-cfg", str(self.configure(member_host)), *flags]
             environ = {**os.environ, "MEMBER": name}
             if member_host.release is not None:
-                member_host.process = member_host.release.start(*words, stderr=log, environ=environ)
+                member_host.process = member_host.release.start(*args, stderr=log, environ=environ)
                 return member_host
             member_host.process = Process(
-                *words, stderr=log, preset=preset, place=member_host.place, environ=environ
+                *args, stderr=log, preset=preset, place=member_host.place, environ=environ
             )
         return member_host
 
     def wait_ready(self, *names: str) -> None:
         for name in names:
-            self.wait(partial(self._answers, name))
+            self.wait(partial(self._responds, name))
 
-    def _answers(self, name: str) -> bool:
+    def _responds(self, name: str) -> bool:
         try:
             self.status(name)
         except Failed:
             return False
         return True
 
-    def send_signal(self, name: str, number: int) -> None:
+    def send_signal(self, name: str, signum: int) -> None:
         process = self.member_hosts[name].process
         assert process is not None
-        process.send_signal(number)
+        process.send_signal(signum)
 
-    def stop(self, name: str, number: int = signal.SIGTERM) -> int:
+    def stop(self, name: str, signum: int = signal.SIGTERM) -> int:
         member_host = self.member_hosts[name]
         assert member_host.process is not None
-        member_host.process.send_signal(number)
-        code = member_host.process.wait(timeout=PATIENCE_S)
+        member_host.process.send_signal(signum)
+        code = member_host.process.wait(timeout=WAIT_TIMEOUT_S)
         member_host.process = None
         return code
 
-    def form(self) -> None:
+    def bootstrap(self) -> None:
         """Bootstrap the cluster on the first member, and add all others as voters."""
-        first, *others = self.member_hosts
-        self.start(first, "-raft-bootstrap")
-        for name in others:
+        first_member, *other_members = self.member_hosts
+        self.start(first_member, "-raft-bootstrap")
+        for name in other_members:
             self.start(name)
         self.wait_ready(*self.member_hosts)
-        for name in others:
-            self.raft(first, "add_voter", name, self.member_hosts[name].address, "0")
+        for name in other_members:
+            self.raft(first_member, "add_voter", name, self.member_hosts[name].address, "0")
 
     def close(self) -> None:
         for member_host in self.member_hosts.values():
@@ -198,57 +198,57 @@ class Cluster:
     def raft(self, name: str, *arguments: str) -> str:
         """Run a Raft command, and retry it if the refusal advises that."""
         for in_time in poll_attempts():
-            done = self.ctl(name, "raft", *arguments)
-            if done.returncode == 0:
-                return done.stdout
-            assert in_time, done.stderr
-            assert MOVING.search(done.stderr), done.stderr
+            result = self.ctl(name, "raft", *arguments)
+            if result.returncode == 0:
+                return result.stdout
+            assert in_time, result.stderr
+            assert RETRYABLE_ERROR.search(result.stderr), result.stderr
         raise AssertionError
 
     def json(self, name: str, *arguments: str) -> Any:
         """Return the output of ``dnslbctl --json``; a simple page is fetched without a process."""
         if arguments in PAGES:
             return self.client(name, 30.0).get(f"/{arguments[0]}").value
-        done = self.ctl(name, "--json", *arguments)
-        assert done.returncode == 0, done.stderr
-        return json.loads(done.stdout)
+        result = self.ctl(name, "--json", *arguments)
+        assert result.returncode == 0, result.stderr
+        return json.loads(result.stdout)
 
     def raftadmin(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return daemons.run(*arguments, program="raftadmin")
 
-    def multi(self, *names: str) -> str:
+    def multi_address(self, *names: str) -> str:
         return "multi:///" + ",".join(
-            self.member_hosts[one].address for one in names or self.member_hosts
+            self.member_hosts[name].address for name in names or self.member_hosts
         )
 
-    def leader(self, *, but: str = "") -> str:
+    def leader(self, *, exclude: str = "") -> str:
         """Wait for a member whose status shows that it leads, and return it."""
-        found: list[str] = []
+        leaders: list[str] = []
 
-        def look() -> bool:
-            one = leading(self.member_hosts.values(), self.status, but)
-            found.extend([one] if one else [])
-            return bool(found)
+        def has_leader() -> bool:
+            name = find_leader(self.member_hosts.values(), self.status, exclude)
+            leaders.extend([name] if name else [])
+            return bool(leaders)
 
-        self.wait(look)
-        return found[-1]
+        self.wait(has_leader)
+        return leaders[-1]
 
-    def wait(self, what: Callable[[], bool], patience_s: float = PATIENCE_S) -> None:
+    def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""
-        wait_for(self.member_hosts.values, what, patience_s)
+        wait_for(self.member_hosts.values, condition, timeout_s)
 
 
 @pytest.fixture
 def make_cluster(tmp_path: Path) -> Iterator[Callable[..., Cluster]]:
     """Makes clusters, and ends them all with the test."""
-    made: list[Cluster] = []
+    clusters: list[Cluster] = []
 
-    def make(**more: Any) -> Cluster:
-        directory = tmp_path / f"cluster-{len(made)}"
+    def make(**options: Any) -> Cluster:
+        directory = tmp_path / f"cluster-{len(clusters)}"
         directory.mkdir()
-        made.append(Cluster(directory, **more))
-        return made[-1]
+        clusters.append(Cluster(directory, **options))
+        return clusters[-1]
 
     yield make
-    for cluster in made:
+    for cluster in clusters:
         cluster.close()

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from dnslbctl.client import Failed
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.holding_proxy import HoldingProxy
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
@@ -28,8 +28,8 @@ ENDPOINTS = 4
 # connection is a failure, so that machine load does not count as one.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
 STEP_S_MAX = 0.4
-AWAY_S_MAX = 1.5
-LONG_S = 600.0
+OUTAGE_S_MAX = 1.5
+LONG_RUN_S = 600.0
 
 
 class ObservedDeployment:
@@ -37,21 +37,21 @@ class ObservedDeployment:
 
     def __init__(self, cluster: Cluster, dns_setup: BindSetup, proxy: HoldingProxy) -> None:
         self.cluster, self.dns_setup, self.proxy = cluster, dns_setup, proxy
-        self.foreign = dns_setup.foreign()
-        cluster.form()
-        everyone = {f"192.0.2.{i}" for i in range(1, ENDPOINTS + 1)}
-        cluster.wait(lambda: dns_setup.values(WWW) == everyone)
+        self.foreign_records = dns_setup.foreign()
+        cluster.bootstrap()
+        all_ips = {f"192.0.2.{i}" for i in range(1, ENDPOINTS + 1)}
+        cluster.wait(lambda: dns_setup.values(WWW) == all_ips)
         self.observer = Observer(dns_setup.named, WWW, ZONE, cluster.endpoints)
-        self.wait(lambda: self.observer.settled)
+        self.wait(lambda: self.observer.is_settled)
 
-    def wait(self, what: Callable[[], bool]) -> None:
-        def checked() -> bool:
+    def wait(self, condition: Callable[[], bool]) -> None:
+        def check_and_test() -> bool:
             self.observer.check()
-            return what()
+            return condition()
 
-        self.cluster.wait(checked)
+        self.cluster.wait(check_and_test)
 
-    def all_is_right(self) -> None:
+    def assert_converged(self) -> None:
         """Check that all members run and agree, all endpoints are published, and nothing else
         changed.
         """
@@ -59,24 +59,34 @@ class ObservedDeployment:
             if member_host.process is None:
                 self.cluster.start(name)
         self.cluster.wait_ready(*self.cluster.member_hosts)
-        for address, life in self.observer.lives.items():
-            if not life.lives:
-                self.wait(lambda life=life: not life.published)  # type: ignore[misc]
-                self.observer.raise_up(address)
-        self.wait(lambda: self.observer.settled)
-        self.wait(self.agreed)
-        assert self.dns_setup.foreign() == self.foreign
+        for address, state in self.observer.states.items():
+            if not state.is_up:
+                self.wait(lambda state=state: not state.published)  # type: ignore[misc]
+                self.observer.recover(address)
+        self.wait(lambda: self.observer.is_settled)
+        self.wait(self.members_agree)
+        assert self.dns_setup.foreign() == self.foreign_records
 
-    def agreed(self) -> bool:
+    def members_agree(self) -> bool:
         """Return whether all members report the same leader and term, and none needs attention."""
         try:
-            told = [self.cluster.status(name) for name in self.cluster.member_hosts]
+            statuses = [self.cluster.status(name) for name in self.cluster.member_hosts]
         except Failed:
             return False
         return (
-            len({(one["leader"] and one["leader"]["id"], one["term"]) for one in told}) == 1
-            and [one["role"] for one in told].count("leader") == 1
-            and all(row["kind"] == "drift-restored" for one in told for row in one["attention"])
+            len(
+                {
+                    (status["leader"] and status["leader"]["id"], status["term"])
+                    for status in statuses
+                }
+            )
+            == 1
+            and [status["role"] for status in statuses].count("leader") == 1
+            and all(
+                alert["kind"] == "drift-restored"
+                for status in statuses
+                for alert in status["attention"]
+            )
         )
 
 
@@ -89,9 +99,9 @@ def deployment(
     toml = dns_setup.toml.replace(f":{dns_setup.named.port}", f":{proxy.port}")
     # A leader only has to be correct, so leaders may change any number of times.
     cluster = make_cluster(publisher=toml, endpoints=ENDPOINTS, lb=LB, profile="wan")
-    made = ObservedDeployment(cluster, dns_setup, proxy)
-    yield made
-    made.observer.close()
+    harness = ObservedDeployment(cluster, dns_setup, proxy)
+    yield harness
+    harness.observer.close()
     proxy.close()
 
 
@@ -101,78 +111,83 @@ class Chaos:
     def __init__(self, deployment: ObservedDeployment, seed: int) -> None:
         self.deployment, self.cluster = deployment, deployment.cluster
         self.rng = random.Random(seed)
-        self.returns: dict[str, tuple[float, Callable[[], object]]] = {}
-        self.done: list[str] = []
+        self.recoveries: dict[str, tuple[float, Callable[[], object]]] = {}
+        self.history: list[str] = []
 
     def step(self) -> None:
         self.deployment.observer.check()
-        for name, (due, come_back) in list(self.returns.items()):
-            if time.monotonic() >= due:
-                del self.returns[name]
-                come_back()
-        self.rng.choice((self.strike, self.endpoint, self.endpoint))()
+        for name, (due_at, recover) in list(self.recoveries.items()):
+            if time.monotonic() >= due_at:
+                del self.recoveries[name]
+                recover()
+        self.rng.choice((self.stop_members, self.endpoint, self.endpoint))()
         time.sleep(self.rng.uniform(0, STEP_S_MAX))
 
     def finish(self) -> None:
-        for _, come_back in self.returns.values():
-            come_back()
-        self.returns.clear()
+        for _, recover in self.recoveries.values():
+            recover()
+        self.recoveries.clear()
 
     def endpoint(self) -> None:
         observer = self.deployment.observer
-        address = self.rng.choice(sorted(observer.lives))
-        life = observer.lives[address]
-        if observer.may_die(address):
-            self.done.append(f"{address} dies")
+        address = self.rng.choice(sorted(observer.states))
+        state = observer.states[address]
+        if observer.may_fail(address):
+            self.history.append(f"{address} dies")
             observer.kill(address)
-        elif not life.lives and not life.published:
-            self.done.append(f"{address} rises")
-            observer.raise_up(address)
+        elif not state.is_up and not state.published:
+            self.history.append(f"{address} rises")
+            observer.recover(address)
 
-    def strike(self) -> None:
+    def stop_members(self) -> None:
         """Stop one member, or occasionally two, so that none may write."""
-        if len(self.returns) >= (2 if self.rng.random() < 0.2 else 1):
+        if len(self.recoveries) >= (2 if self.rng.random() < 0.2 else 1):
             return
-        name = self.victim()
-        how = self.rng.choice((signal.SIGKILL, signal.SIGSTOP, signal.SIGTERM))
-        if how is signal.SIGTERM and not self.answers(name):
-            how = signal.SIGKILL  # who is just starting has no handler yet
-        self.done.append(f"{name}: {how.name}")
-        due = time.monotonic() + self.rng.uniform(0, AWAY_S_MAX)
-        if how is signal.SIGSTOP:
-            self.cluster.send_signal(name, how)
-            self.returns[name] = due, lambda: self.cluster.send_signal(name, signal.SIGCONT)
+        name = self.pick_victim()
+        signum = self.rng.choice((signal.SIGKILL, signal.SIGSTOP, signal.SIGTERM))
+        if signum is signal.SIGTERM and not self.responds(name):
+            signum = signal.SIGKILL  # who is just starting has no handler yet
+        self.history.append(f"{name}: {signum.name}")
+        due_at = time.monotonic() + self.rng.uniform(0, OUTAGE_S_MAX)
+        if signum is signal.SIGSTOP:
+            self.cluster.send_signal(name, signum)
+            self.recoveries[name] = due_at, lambda: self.cluster.send_signal(name, signal.SIGCONT)
         else:
-            code = self.cluster.stop(name, how)
-            assert code == (0 if how is signal.SIGTERM else -how), self.cluster[name].log[-3000:]
-            self.returns[name] = due, lambda: self.cluster.start(name)
+            code = self.cluster.stop(name, signum)
+            assert code == (0 if signum is signal.SIGTERM else -signum), self.cluster[name].log[
+                -3000:
+            ]
+            self.recoveries[name] = due_at, lambda: self.cluster.start(name)
 
-    def victim(self) -> str:
+    def pick_victim(self) -> str:
         """The leader as often as any other."""
-        present = [name for name in self.cluster.member_hosts if name not in self.returns]
+        up_members = [name for name in self.cluster.member_hosts if name not in self.recoveries]
         if self.rng.random() < 0.5:
-            for name in present:
-                if self.answers(name, "leader"):
+            for name in up_members:
+                if self.responds(name, "leader"):
                     return name
-        return self.rng.choice(present)
+        return self.rng.choice(up_members)
 
-    def answers(self, name: str, role: str = "") -> bool:
+    def responds(self, name: str, role: str = "") -> bool:
         try:
-            told = self.cluster.status(name)["role"]
+            actual_role = self.cluster.status(name)["role"]
         except Failed:
             return False
-        return role in ("", told)
+        return role in ("", actual_role)
 
 
-def print_figures(deployment: ObservedDeployment, chaos: Chaos) -> None:
+def print_stats(deployment: ObservedDeployment, chaos: Chaos) -> None:
     """Print the figures, which pytest -rP shows."""
-    figures = deployment.observer.figures
-    lost, back = sorted(figures.lost_s), sorted(figures.back_s)
-    print(f"{len(chaos.done)} blows, {figures.answers} answers, terms {figures.terms}")
-    for label, taken in (("dead until withdrawn", lost), ("risen until published", back)):
-        if taken:
-            middle = taken[len(taken) // 2]
-            print(f"{label}: n {len(taken)} median {middle:.2f} s max {taken[-1]:.2f} s")
+    stats = deployment.observer.stats
+    failovers, recoveries = sorted(stats.failover_s), sorted(stats.recovery_s)
+    print(f"{len(chaos.history)} blows, {stats.responses} answers, terms {stats.terms}")
+    for label, times in (
+        ("dead until withdrawn", failovers),
+        ("risen until published", recoveries),
+    ):
+        if times:
+            median = times[len(times) // 2]
+            print(f"{label}: n {len(times)} median {median:.2f} s max {times[-1]:.2f} s")
 
 
 def test_dns_responses_stay_correct_under_random_failures(deployment: ObservedDeployment) -> None:
@@ -190,8 +205,8 @@ def test_dns_responses_stay_correct_under_ten_minutes_of_random_failures(
     """Each run uses another seed, and prints it."""
     seed = time.time_ns()
     print(f"seed {seed}")
-    chaos, end = Chaos(deployment, seed), time.monotonic() + LONG_S
-    while time.monotonic() < end:
+    chaos, deadline = Chaos(deployment, seed), time.monotonic() + LONG_RUN_S
+    while time.monotonic() < deadline:
         chaos.step()
     conclude(chaos)
 
@@ -199,28 +214,28 @@ def test_dns_responses_stay_correct_under_ten_minutes_of_random_failures(
 def conclude(chaos: Chaos) -> None:
     deployment = chaos.deployment
     chaos.finish()
-    deployment.all_is_right()
-    a_write_from_the_past(deployment)
-    deployment.all_is_right()
-    print_figures(deployment, chaos)
+    deployment.assert_converged()
+    check_stale_write(deployment)
+    deployment.assert_converged()
+    print_stats(deployment, chaos)
 
 
-def a_write_from_the_past(deployment: ObservedDeployment) -> None:
+def check_stale_write(deployment: ObservedDeployment) -> None:
     """The write has passed its sender's last gate, so only the server can refuse it."""
     cluster, observer, dns_setup = deployment.cluster, deployment.observer, deployment.dns_setup
     leader = cluster.leader()
-    old = observer.token
+    old_token = observer.token
     deployment.proxy.hold_next()
     observer.kill("192.0.2.1")
-    assert deployment.proxy.held.wait(timeout=PATIENCE_S)
+    assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
     cluster.send_signal(leader, signal.SIGSTOP)
-    deployment.wait(lambda: not observer.lives["192.0.2.1"].published)
-    assert observer.token != old
-    observer.raise_up("192.0.2.1")
-    deployment.wait(lambda: observer.settled)
-    version, refused = dns_setup.version(), dns_setup.named.log.count("update unsuccessful")
+    deployment.wait(lambda: not observer.states["192.0.2.1"].published)
+    assert observer.token != old_token
+    observer.recover("192.0.2.1")
+    deployment.wait(lambda: observer.is_settled)
+    version, refusals = dns_setup.version(), dns_setup.named.log.count("update unsuccessful")
     deployment.proxy.release()
-    deployment.wait(lambda: dns_setup.named.log.count("update unsuccessful") > refused)
+    deployment.wait(lambda: dns_setup.named.log.count("update unsuccessful") > refusals)
     cluster.send_signal(leader, signal.SIGCONT)
     cluster.wait(lambda: cluster.status(leader)["role"] == "follower")
     assert dns_setup.version() == version

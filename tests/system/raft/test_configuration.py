@@ -19,8 +19,8 @@ from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
 
-def held(cluster: Cluster, name: str) -> list[Any]:
-    return [row for row in cluster.json(name, "changes") if row["state"] == "held"]
+def held_changes(cluster: Cluster, name: str) -> list[Any]:
+    return [change for change in cluster.json(name, "changes") if change["state"] == "held"]
 
 
 def hand_over(cluster: Cluster, target: str) -> None:
@@ -41,11 +41,11 @@ def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
     """Then the change goes round all members, and is made by the last of them."""
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=3)
-    cluster.lacking["m2"] = {3}
+    cluster.omitted_endpoints["m2"] = {3}
     deployment = RaftDeployment(cluster, dns_setup)
     hand_over(cluster, "m2")
-    cluster.wait(lambda: bool(held(cluster, "m2")))
-    [change] = held(cluster, "m2")
+    cluster.wait(lambda: bool(held_changes(cluster, "m2")))
+    [change] = held_changes(cluster, "m2")
     assert f"the leader's new configuration of {WWW} would withdraw 192.0.2.3," in change["reason"]
     assert "config-differs" in cluster.ctl("m2", "status").stdout
     # Health is followed meanwhile.
@@ -53,46 +53,46 @@ def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
     deployment.wait_values("192.0.2.1", "192.0.2.3")
     cluster.endpoints[1].up()
     deployment.wait_values("192.0.2.1", "192.0.2.2", "192.0.2.3")
-    assert [one["id"] for one in held(cluster, "m2")] == [change["id"]]
+    assert [change["id"] for change in held_changes(cluster, "m2")] == [change["id"]]
     # Every member reports it.
     cluster.wait(lambda: "held-configuration" in cluster.ctl("m3", "status").stdout)
-    roll(deployment)
-    assert dns_setup.foreign() == deployment.foreign
+    roll_out_config(deployment)
+    assert dns_setup.foreign() == deployment.foreign_records
 
 
-def roll(deployment: RaftDeployment) -> None:
+def roll_out_config(deployment: RaftDeployment) -> None:
     """Two of three have the new file: nothing; all three: it is made."""
     cluster = deployment.cluster
-    cluster.lacking = {name: {3} for name in cluster.member_hosts}
+    cluster.omitted_endpoints = {name: {3} for name in cluster.member_hosts}
     assert cluster.stop("m1") == 0
     cluster.start("m1")
     cluster.wait_ready("m1")
-    cluster.wait(lambda: "m1" not in differing(cluster, "m2"))
-    assert "m3" in differing(cluster, "m2")
+    cluster.wait(lambda: "m1" not in differing_members(cluster, "m2"))
+    assert "m3" in differing_members(cluster, "m2")
     assert deployment.dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2", "192.0.2.3"}
     reload(cluster, "m3")
     deployment.wait_values("192.0.2.1", "192.0.2.2")
-    cluster.wait(lambda: not held(cluster, "m2"))
+    cluster.wait(lambda: not held_changes(cluster, "m2"))
     # It stays applied under any leader.
     hand_over(cluster, "m1")
-    assert not held(cluster, "m1")
+    assert not held_changes(cluster, "m1")
     assert deployment.dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"}
 
 
-def differing(cluster: Cluster, name: str) -> set[str]:
-    rows = cluster.json(name, "status")["attention"]
-    return {row["subject"] for row in rows if row["kind"] == "config-differs"}
+def differing_members(cluster: Cluster, name: str) -> set[str]:
+    alerts = cluster.json(name, "status")["attention"]
+    return {alert["subject"] for alert in alerts if alert["kind"] == "config-differs"}
 
 
 def agents(cluster: Cluster, name: str) -> set[str]:
-    return {row["name"] for row in cluster.json(name, "status")["agents"]}
+    return {agent["name"] for agent in cluster.json(name, "status")["agents"]}
 
 
 def test_membership_change_keeps_the_reloaded_agent_list(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = make_cluster(endpoints=1)
-    cluster.form()
+    cluster.bootstrap()
     cluster.wait(lambda: agents(cluster, "m1") == {"m1", "m2", "m3"})
     cluster.publisher = 'agents = ["m1", "m3"]'
     reload(cluster, "m1")
@@ -115,11 +115,11 @@ def test_leadership_returns_to_the_only_member_with_the_active_configuration(
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=3)
     deployment = RaftDeployment(cluster, dns_setup)
     hand_over(cluster, "m1")
-    cluster.lacking["m1"] = {3}
+    cluster.omitted_endpoints["m1"] = {3}
     reload(cluster, "m1")
     deployment.wait_values("192.0.2.1", "192.0.2.2")
     assert cluster.stop("m1") == 0
-    cluster.wait(lambda: bool(held(cluster, "m2")))
+    cluster.wait(lambda: bool(held_changes(cluster, "m2")))
     successor = cluster.leader()
     cluster.start("m1")
     expected = "handed the leadership over to m1 because it does not have the active configuration"
@@ -135,13 +135,13 @@ def test_leader_without_the_active_table_alerts_and_hands_over(
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
     cluster.tables = table = declare(tmp_path, cluster.endpoints, WEB)
-    cluster.form()
+    cluster.bootstrap()
     cluster.wait(lambda: dns_setup.values(WEB) == {"192.0.2.1", "192.0.2.2"})
     hand_over(cluster, "m1")
     cluster.tables = "# The table is missing."
     for name in ("m2", "m3"):
         reload(cluster, name)
-    cluster.wait(lambda: differing(cluster, "m1") == {"m2", "m3"})
+    cluster.wait(lambda: differing_members(cluster, "m1") == {"m2", "m3"})
 
     def lose_m1() -> str:
         assert cluster.stop("m1") == 0
@@ -157,7 +157,7 @@ def test_leader_without_the_active_table_alerts_and_hands_over(
 
     successor = lose_m1()
     follower = "m2" if successor == "m3" else "m3"
-    done = cluster.ctl(follower, "release", TABLE)
-    assert "was removed from the active configuration" in done.stdout, done.stderr
+    result = cluster.ctl(follower, "release", TABLE)
+    assert "was removed from the active configuration" in result.stdout, result.stderr
     cluster.wait(lambda: "leader-lacks-name" not in str(cluster.json(successor, "status")))
     assert dns_setup.values(WEB) == {"192.0.2.1", "192.0.2.2"}

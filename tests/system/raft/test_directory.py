@@ -11,13 +11,13 @@ from tests.system.raft.harness import Cluster
 
 def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, size=2, endpoints=2)
-    saved = tmp_path / "saved"
-    save = ("raft", "snapshot", "save", str(saved))
+    snapshot = tmp_path / "saved"
+    save_args = ("raft", "snapshot", "save", str(snapshot))
     try:
-        cluster.form()
+        cluster.bootstrap()
         assert cluster.ctl("m1", "pause", "--reason", "kept").returncode == 0
-        current = cluster.ctl("m2", *save)
-        assert (current.returncode, current.stderr, "kept" in saved.read_text()) == (0, "", True)
+        result = cluster.ctl("m2", *save_args)
+        assert (result.returncode, result.stderr, "kept" in snapshot.read_text()) == (0, "", True)
 
         for name in ("m1", "m2"):
             (tmp_path / name).rename(tmp_path / f"moved-{name}")
@@ -37,12 +37,12 @@ def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: 
         )
 
         cluster.stop("m2", signal.SIGKILL)
-        assert "may be stale" in cluster.ctl("m1", *save).stderr
-        before = saved.read_text()
+        assert "may be stale" in cluster.ctl("m1", *save_args).stderr
+        old_snapshot = snapshot.read_text()
         shutil.rmtree(tmp_path / "m2")
         cluster.start("m2")
         cluster.wait_ready("m2")
-        assert "has no records or overrides" in cluster.ctl("m2", *save).stderr
-        assert saved.read_text() == before
+        assert "has no records or overrides" in cluster.ctl("m2", *save_args).stderr
+        assert snapshot.read_text() == old_snapshot
     finally:
         cluster.close()

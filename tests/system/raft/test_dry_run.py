@@ -18,8 +18,8 @@ def test_dry_run_member_does_not_participate_and_reports_that(
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
     deployment = RaftDeployment(cluster, dns_setup)
-    forced = cluster.ctl("m1", "force-up", "192.0.2.2", "--reason", "kept", "--for", "forever")
-    assert forced.returncode == 0, forced.stderr
+    result = cluster.ctl("m1", "force-up", "192.0.2.2", "--reason", "kept", "--for", "forever")
+    assert result.returncode == 0, result.stderr
     cluster.wait(lambda: "kept" in cluster.ctl("m3", "overrides").stdout)
     # How far it is committed is stored with what comes next.
     for _ in range(3):
@@ -27,16 +27,19 @@ def test_dry_run_member_does_not_participate_and_reports_that(
     assert cluster.stop("m3") == 0
     cluster.start("m3", "-dry-run")
     cluster.wait_ready("m3")
-    what_it_says(cluster)
-    what_the_others_say(cluster)
+    check_own_status(cluster)
+    check_peer_status(cluster)
     # Even with no other member running, it does nothing for several election timeouts.
     for name in ("m1", "m2"):
         cluster.stop(name, signal.SIGKILL)
-    before, term = (deployment.token(), dns_setup.version()), cluster.json("m3", "status")["term"]
+    dns_before, term = (
+        (deployment.token(), dns_setup.version()),
+        cluster.json("m3", "status")["term"],
+    )
     cluster.endpoints[0].down()
-    until = cluster.json("m3", "status")["uptime_seconds"] + 3
-    cluster.wait(lambda: cluster.json("m3", "status")["uptime_seconds"] > until)
-    assert (deployment.token(), dns_setup.version()) == before
+    target_uptime_s = cluster.json("m3", "status")["uptime_seconds"] + 3
+    cluster.wait(lambda: cluster.json("m3", "status")["uptime_seconds"] > target_uptime_s)
+    assert (deployment.token(), dns_setup.version()) == dns_before
     assert cluster.json("m3", "status")["term"] == term
     assert cluster.json("m3", "status")["role"] == "dry-run"
     assert cluster.stop("m3") == 0
@@ -44,36 +47,38 @@ def test_dry_run_member_does_not_participate_and_reports_that(
     cluster.start("m1")
     cluster.start("m3")
     deployment.wait_values("192.0.2.2")
-    assert dns_setup.foreign() == deployment.foreign
+    assert dns_setup.foreign() == deployment.foreign_records
 
 
-def what_it_says(cluster: Cluster) -> None:
-    shown = cluster.ctl("m3", "status").stdout
-    assert shown.startswith("dnslb m3  [DRY RUN]")
-    assert "m3 is a Raft voter but does not vote during a dry run" in " ".join(shown.split())
-    rows = {row["id"]: row for row in cluster.json("m3", "members")}
-    assert rows["m3"]["role"] == "dry-run"
-    assert {rows[one]["reached"] for one in ("m1", "m2")} == {None}
+def check_own_status(cluster: Cluster) -> None:
+    output = cluster.ctl("m3", "status").stdout
+    assert output.startswith("dnslb m3  [DRY RUN]")
+    assert "m3 is a Raft voter but does not vote during a dry run" in " ".join(output.split())
+    members = {member["id"]: member for member in cluster.json("m3", "members")}
+    assert members["m3"]["role"] == "dry-run"
+    assert {members[name]["reached"] for name in ("m1", "m2")} == {None}
     # It knows what was decided up to its last run.
     assert "kept" in cluster.ctl("m3", "overrides").stdout
-    for word in ("leader", "barrier", "snapshot", "shutdown"):
-        done = cluster.ctl("m3", "--yes", "raft", word)
-        assert done.returncode == 1, word
-        assert "m3 runs with --dry-run, so it does not participate" in done.stderr, word
+    for command in ("leader", "barrier", "snapshot", "shutdown"):
+        result = cluster.ctl("m3", "--yes", "raft", command)
+        assert result.returncode == 1, command
+        assert "m3 runs with --dry-run, so it does not participate" in result.stderr, command
     assert "m1" in cluster.raft("m3", "get_configuration")
-    done = cluster.ctl("m3", "drain", "192.0.2.1", "--reason", "x")
-    assert "disabled in a dry run" in done.stderr
+    result = cluster.ctl("m3", "drain", "192.0.2.1", "--reason", "x")
+    assert "disabled in a dry run" in result.stderr
 
 
-def what_the_others_say(cluster: Cluster) -> None:
+def check_peer_status(cluster: Cluster) -> None:
     """The other members report it as down, and do not count it towards the quorum."""
-    leader = cluster.leader(but="m3")
-    (other,) = {"m1", "m2"} - {leader}
+    leader = cluster.leader(exclude="m3")
+    (follower,) = {"m1", "m2"} - {leader}
 
-    def both_know() -> bool:
-        rows = [row for name in (leader, other) for row in cluster.json(name, "members")]
-        return [row["reached"] for row in rows if row["id"] == "m3"] == [False, False]
+    def both_report_down() -> bool:
+        members = [
+            member for name in (leader, follower) for member in cluster.json(name, "members")
+        ]
+        return [member["reached"] for member in members if member["id"] == "m3"] == [False, False]
 
-    cluster.wait(both_know)
-    refused = cluster.ctl(leader, "--yes", "raft", "demote_voter", other, "0")
-    assert "a quorum of 2, but only 1 can be reached" in refused.stderr
+    cluster.wait(both_report_down)
+    refusal = cluster.ctl(leader, "--yes", "raft", "demote_voter", follower, "0")
+    assert "a quorum of 2, but only 1 can be reached" in refusal.stderr

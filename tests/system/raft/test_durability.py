@@ -22,105 +22,109 @@ from tests.system.raft.harness import Cluster
 MakeCluster = Callable[..., Cluster]
 LB = "www.example.org"
 # A client gets a response within this time, or the outcome is unknown.
-ANSWER_S = 8.0
+RESPONSE_S = 8.0
 
 
 @dataclass
-class Steersman:
+class Operator:
     """Repeatedly drains and clears one endpoint, each time with another reason.
 
-    ``wanted`` has the reasons that may be in effect: the last acknowledged one, and any sent since.
+    ``valid_reasons`` has the reasons that may be in effect: the last acknowledged one, and any sent since.
     """
 
     cluster: Cluster
     address: str
     rng: random.Random
-    number: int = 0
-    acknowledged: int = 0
-    wanted: set[str | None] = field(default_factory=lambda: {None})
+    sent_count: int = 0
+    ack_count: int = 0
+    valid_reasons: set[str | None] = field(default_factory=lambda: {None})
 
-    def steer_once(self) -> None:
-        self.number += 1
-        reason = None if self.number % 3 == 0 else f"n{self.number}"
+    def send_command(self) -> None:
+        self.sent_count += 1
+        reason = None if self.sent_count % 3 == 0 else f"n{self.sent_count}"
         kind = {"kind": "clear"} if reason is None else {"kind": "drain", "reason": reason}
-        self.wanted.add(reason)
+        self.valid_reasons.add(reason)
         member_host = self.rng.choice(sorted(self.cluster.member_hosts))
         try:
-            steer(self.cluster, member_host, self.address, **kind)
+            post_command(self.cluster, member_host, self.address, **kind)
         except Failed:
             return
-        self.acknowledged += 1
-        self.wanted = {reason}
+        self.ack_count += 1
+        self.valid_reasons = {reason}
 
-    def steer_until(self, over: threading.Event) -> None:
-        while not over.wait(self.rng.uniform(0, 0.01)):
-            self.steer_once()
+    def send_until(self, stop_event: threading.Event) -> None:
+        while not stop_event.wait(self.rng.uniform(0, 0.01)):
+            self.send_command()
 
 
-def steer(cluster: Cluster, name: str, address: str, **what: str) -> None:
-    client = cluster.client(name, ANSWER_S)
-    client.post("/commands", {"subjects": [address], "lb": LB, **what})
+def post_command(cluster: Cluster, name: str, address: str, **fields: str) -> None:
+    client = cluster.client(name, RESPONSE_S)
+    client.post("/commands", {"subjects": [address], "lb": LB, **fields})
 
 
 def endpoints(cluster: Cluster, name: str) -> dict[str, Any]:
     """Return the endpoints by address. Raises `Failed`."""
-    return {one["address"]: one for one in cluster.client(name).get("/endpoints").value}
+    return {
+        endpoint["address"]: endpoint for endpoint in cluster.client(name).get("/endpoints").value
+    }
 
 
 def reasons(cluster: Cluster, name: str) -> dict[str, str | None]:
-    found = endpoints(cluster, name)
-    return {a: (one["override"] or {}).get("reason") for a, one in found.items()}
+    by_address = endpoints(cluster, name)
+    return {a: (endpoint["override"] or {}).get("reason") for a, endpoint in by_address.items()}
 
 
 @pytest.fixture
 def cluster(make_cluster: MakeCluster) -> Cluster:
-    made = make_cluster(endpoints=4)
-    made.form()
-    for name in made.member_hosts:
-        made.wait(lambda name=name: all_up(made, name))  # type: ignore[misc]
-    return made
+    new_cluster = make_cluster(endpoints=4)
+    new_cluster.bootstrap()
+    for name in new_cluster.member_hosts:
+        new_cluster.wait(lambda name=name: all_up(new_cluster, name))  # type: ignore[misc]
+    return new_cluster
 
 
 def all_up(cluster: Cluster, name: str) -> bool:
     try:
-        return all(one["state"] == "up" for one in endpoints(cluster, name).values())
+        return all(endpoint["state"] == "up" for endpoint in endpoints(cluster, name).values())
     except Failed:
         return False
 
 
-def wait_alike(cluster: Cluster) -> dict[str, str | None]:
+def wait_consistent(cluster: Cluster) -> dict[str, str | None]:
     """Return the reasons that all members report, once each of them knows a final override.
 
     Before that, they may agree on something older than what was acknowledged.
     """
-    last = f"the last order at {time.monotonic_ns()}"
+    barrier_reason = f"the last order at {time.monotonic_ns()}"
 
-    def ordered() -> bool:
+    def try_pause() -> bool:
         try:
-            order = {"kind": "pause", "reason": last}
-            cluster.client("m1", ANSWER_S).post("/commands", order)
+            command = {"kind": "pause", "reason": barrier_reason}
+            cluster.client("m1", RESPONSE_S).post("/commands", command)
         except Failed:
             return False
         return True
 
-    def knows(name: str) -> bool:
+    def has_pause(name: str) -> bool:
         try:
-            return last in [pause["reason"] for pause in cluster.status(name)["pauses"]]
+            return barrier_reason in [pause["reason"] for pause in cluster.status(name)["pauses"]]
         except Failed:
             return False
 
-    cluster.wait(ordered)
-    cluster.wait(lambda: all(map(knows, cluster.member_hosts)))
-    told = [reasons(cluster, name) for name in cluster.member_hosts]
-    assert all(one == told[0] for one in told), told
-    return told[0]
+    cluster.wait(try_pause)
+    cluster.wait(lambda: all(map(has_pause, cluster.member_hosts)))
+    views = [reasons(cluster, name) for name in cluster.member_hosts]
+    assert all(view == views[0] for view in views), views
+    return views[0]
 
 
 # ----------------------------------------------------------------------------- kill -9, at work
 
 
-def _have_reached(steersmen: list[Steersman], counts: list[int]) -> bool:
-    return all(one.acknowledged >= count for one, count in zip(steersmen, counts, strict=True))
+def _have_reached(operators: list[Operator], counts: list[int]) -> bool:
+    return all(
+        operator.ack_count >= count for operator, count in zip(operators, counts, strict=True)
+    )
 
 
 @pytest.mark.parametrize(
@@ -130,18 +134,18 @@ def _have_reached(steersmen: list[Steersman], counts: list[int]) -> bool:
 def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> None:
     """The leader is killed, then a follower, and then all members at once."""
     rng = random.Random(rounds)
-    steersmen = [Steersman(cluster, f"192.0.2.{i}", random.Random(rounds * i)) for i in range(1, 4)]
-    for number in range(rounds):
+    operators = [Operator(cluster, f"192.0.2.{i}", random.Random(rounds * i)) for i in range(1, 4)]
+    for i in range(rounds):
         names = sorted(cluster.member_hosts)
         leader = cluster.leader()
-        victims = ([leader], names, [rng.choice([n for n in names if n != leader])])[number % 3]
-        over = threading.Event()
-        with ThreadPoolExecutor(len(steersmen)) as pool:
-            rides = [pool.submit(one.steer_until, over) for one in steersmen]
+        victims = ([leader], names, [rng.choice([n for n in names if n != leader])])[i % 3]
+        stop_event = threading.Event()
+        with ThreadPoolExecutor(len(operators)) as pool:
+            futures = [pool.submit(operator.send_until, stop_event) for operator in operators]
             try:
                 # On a busy machine a fixed time would pass without a decision.
-                known = [one.acknowledged + 2 for one in steersmen]
-                cluster.wait(lambda known=known: _have_reached(steersmen, known))
+                targets = [operator.ack_count + 2 for operator in operators]
+                cluster.wait(lambda targets=targets: _have_reached(operators, targets))
                 time.sleep(rng.uniform(0, 0.05))
                 for name in victims:
                     process = cluster[name].process
@@ -154,11 +158,13 @@ def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> 
                     cluster.start(name)
                 cluster.wait_ready(*victims)
             finally:
-                over.set()
-            for ride in rides:
-                ride.result()
-        found = wait_alike(cluster)
-        for one in steersmen:
-            assert found[one.address] in one.wanted, f"{one}: {found}"
-    print(f"{rounds} rounds, {sum(one.acknowledged for one in steersmen)} acknowledged")
-    assert all(one.acknowledged > rounds for one in steersmen)
+                stop_event.set()
+            for future in futures:
+                future.result()
+        final_reasons = wait_consistent(cluster)
+        for operator in operators:
+            assert final_reasons[operator.address] in operator.valid_reasons, (
+                f"{operator}: {final_reasons}"
+            )
+    print(f"{rounds} rounds, {sum(operator.ack_count for operator in operators)} acknowledged")
+    assert all(operator.ack_count > rounds for operator in operators)

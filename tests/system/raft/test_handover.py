@@ -8,10 +8,10 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 
 WWW = f"www.{ZONE}"
-FIRST, SECOND = "192.0.2.1", "192.0.2.2"
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
-def through(proxy):
+def proxy_flags(proxy):
     return "-bind-server", f"{HOST}:{proxy.port}"
 
 
@@ -20,15 +20,15 @@ def leader_of(members):
 
 
 def alerts(status):
-    return {(row["kind"], row["subject"]) for row in status["attention"]}
+    return {(alert["kind"], alert["subject"]) for alert in status["attention"]}
 
 
 def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
-    members.wait(lambda: dns_setup.values(WWW) == {FIRST, SECOND})
+    members.wait(lambda: dns_setup.values(WWW) == {IP_A, IP_B})
     assert leader_of(members) == leader
     proxy.cut()
     members.endpoints[1].down()
-    members.wait(lambda: dns_setup.values(WWW) == {FIRST})
+    members.wait(lambda: dns_setup.values(WWW) == {IP_A})
     assert leader_of(members) == successor
     members.wait(lambda: ("provider-unreachable", leader) in alerts(members.status(leader)))
     assert f"{leader} handed the leadership over to {successor}" in members[leader].log
@@ -38,8 +38,8 @@ def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path,
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
     with closing(HoldingProxy((HOST, dns_setup.named.port))) as proxy:
-        cluster.start("m1", "-raft-bootstrap", *through(proxy))
-        cluster.start("m2", *through(proxy))
+        cluster.start("m1", "-raft-bootstrap", *proxy_flags(proxy))
+        cluster.start("m2", *proxy_flags(proxy))
         cluster.start("m3")
         cluster.wait_ready(*cluster.member_hosts)
         for name in ("m2", "m3"):
@@ -55,9 +55,9 @@ def test_lease_holder_hands_over_to_the_replica_that_reaches_bind(
     dns_setup = BindSetup(tmp_path, named)
     fleet = make_fleet(publisher=dns_setup.toml, size=3)
     with closing(HoldingProxy((HOST, dns_setup.named.port))) as proxy:
-        fleet.start("r1", flags=through(proxy))
+        fleet.start("r1", flags=proxy_flags(proxy))
         assert leader_of(fleet) == "r1"
-        fleet.start("r2", flags=through(proxy))
+        fleet.start("r2", flags=proxy_flags(proxy))
         fleet.start("r3")
         fail_over_without_the_leader(fleet, dns_setup, proxy, "r1", "r3")
     lease = kube.get("Lease", "dnslb")

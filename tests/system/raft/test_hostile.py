@@ -18,14 +18,14 @@ import pytest
 
 from dnslb.election.raft.network.handshake import MAGIC, Hello, frame, greeting_frame
 from dnslbctl.client import Failed
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.raft.harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
-FLOOD = 4 * 1024 * 1024
+FLOOD_BYTES = 4 * 1024 * 1024
 GROWTH_KB_MAX = 16 * 1024
 HANDSHAKE = b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc\x03\x03"
-STRANGER = greeting_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
+FOREIGN_HELLO = greeting_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
 Attack = Callable[[str, random.Random], None]
 
 
@@ -33,63 +33,63 @@ Attack = Callable[[str, random.Random], None]
 def connection(address: str) -> Iterator[socket.socket]:
     host, _, port = address.rpartition(":")
     try:
-        with socket.create_connection((host, int(port)), timeout=2) as one:
-            yield one
+        with socket.create_connection((host, int(port)), timeout=2) as sock:
+            yield sock
     except OSError:
         return  # it hung up on us, as it may
 
 
 def send(*parts: bytes, flood: bytes = b"") -> Attack:
     def attack(address: str, rng: random.Random) -> None:
-        with connection(address) as one:
+        with connection(address) as sock:
             for part in parts:
-                one.sendall(part)
-            sent = 0
-            while flood and sent < FLOOD:
-                one.sendall(flood)
-                sent += len(flood)
-            while one.recv(65_536):
+                sock.sendall(part)
+            sent_bytes = 0
+            while flood and sent_bytes < FLOOD_BYTES:
+                sock.sendall(flood)
+                sent_bytes += len(flood)
+            while sock.recv(65_536):
                 pass
 
     return attack
 
 
-def cut(*parts: bytes) -> Attack:
+def send_truncated(*parts: bytes) -> Attack:
     """Close the connection at a random point in the middle of a message."""
 
     def attack(address: str, rng: random.Random) -> None:
-        whole = b"".join(parts)
+        message = b"".join(parts)
         for _ in range(20):
-            with connection(address) as one:
-                one.sendall(whole[: rng.randrange(1, len(whole))])
+            with connection(address) as sock:
+                sock.sendall(message[: rng.randrange(1, len(message))])
 
     return attack
 
 
-def drip(data: bytes) -> Attack:
+def send_slowly(data: bytes) -> Attack:
     """Send a byte now and then, until the server closes the connection."""
 
     def attack(address: str, rng: random.Random) -> None:
-        with connection(address) as one:
+        with connection(address) as sock:
             for byte in data:
-                one.sendall(bytes([byte]))
+                sock.sendall(bytes([byte]))
                 time.sleep(0.03)
 
     return attack
 
 
-def noise(address: str, rng: random.Random) -> None:
+def send_noise(address: str, rng: random.Random) -> None:
     for _ in range(20):
         send(rng.randbytes(rng.randrange(1, 5000)))(address, rng)
 
 
-def silence(address: str, rng: random.Random) -> None:
+def exhaust_slots(address: str, rng: random.Random) -> None:
     """Open more connections than there are slots, which send nothing or a false identity."""
     with contextlib.ExitStack() as stack:
-        for number in range(100):
+        for i in range(100):
             with contextlib.suppress(OSError):
-                one = stack.enter_context(socket.create_connection(_split(address), timeout=5))
-                one.sendall(MAGIC[: number % (len(MAGIC) + 1)])
+                sock = stack.enter_context(socket.create_connection(_split(address), timeout=5))
+                sock.sendall(MAGIC[: i % (len(MAGIC) + 1)])
         time.sleep(1.0)
 
 
@@ -103,20 +103,22 @@ ATTACKS: dict[str, Attack] = {
     "no length": send(MAGIC, bytes(4), flood=bytes(65_536)),
     "a greeting of garbage": send(MAGIC, frame(b"\xc1" * 2000)),
     "a greeting nested deeply": send(MAGIC, frame(b"\x91" * 2000)),
-    "a stranger that goes on": send(MAGIC, STRANGER, flood=frame(bytes(60_000))),
-    "half a greeting": cut(MAGIC, STRANGER),
-    "a dripping greeting": drip(MAGIC + STRANGER),
-    "a dripping request": drip(b"GET /v1/status HTTP/1.1\r\nHost: x\r\nA: " + b"y" * 30),
+    "a stranger that goes on": send(MAGIC, FOREIGN_HELLO, flood=frame(bytes(60_000))),
+    "half a greeting": send_truncated(MAGIC, FOREIGN_HELLO),
+    "a dripping greeting": send_slowly(MAGIC + FOREIGN_HELLO),
+    "a dripping request": send_slowly(b"GET /v1/status HTTP/1.1\r\nHost: x\r\nA: " + b"y" * 30),
     "a request without end": send(b"GET /v1/status HTTP/1.1\r\n", flood=b"A: " + b"x" * 60_000),
     "headers without end": send(b"GET / HTTP/1.1\r\n", flood=b"A: b\r\n" * 1000),
     "a body without end": send(
         b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n",
         flood=bytes(65_536),
     ),
-    "half a request": cut(b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 30\r\n\r\n{"),
+    "half a request": send_truncated(
+        b"POST /v1/raft HTTP/1.1\r\nHost: x\r\nContent-Length: 30\r\n\r\n{"
+    ),
     "a handshake without TLS": send(HANDSHAKE, flood=bytes(65_536)),
-    "noise": noise,
-    "silence": silence,
+    "noise": send_noise,
+    "silence": exhaust_slots,
 }
 
 
@@ -127,40 +129,40 @@ def resident_kb(cluster: Cluster, name: str) -> int:
     return int(status.partition("VmRSS:")[2].split()[0])
 
 
-def besiege(cluster: Cluster, name: str) -> None:
+def run_attacks(cluster: Cluster, name: str) -> None:
     """Run all of these twice while decisions are made; the first pass warms the member up.
 
     The member need not lead throughout, because a busy machine can also depose it.
     """
-    over, decided = threading.Event(), list[bool]()
+    stop_event, outcomes = threading.Event(), list[bool]()
 
-    def decide() -> None:
+    def send_drains() -> None:
         body = {"kind": "drain", "subjects": ["192.0.2.1"], "reason": "a siege"}
-        while not over.wait(0.02):
+        while not stop_event.wait(0.02):
             with contextlib.suppress(Failed):
-                decided.append(cluster.client(name).post("/commands", body).value["ok"])
+                outcomes.append(cluster.client(name).post("/commands", body).value["ok"])
 
-    resident = []
+    rss_kb = []
     with ThreadPoolExecutor(len(ATTACKS) + 1) as pool:
-        steersman = pool.submit(decide)
+        drain_future = pool.submit(send_drains)
         try:
             # A busy machine needs more than two rounds for enough commands.
             for seed, in_time in enumerate(poll_attempts(), 1):
-                if seed > 2 and (len(decided) > 10 or not in_time):
+                if seed > 2 and (len(outcomes) > 10 or not in_time):
                     break
                 attacks = [
                     pool.submit(attack, cluster[name].address, random.Random(seed))
                     for attack in ATTACKS.values()
                 ]
                 for attack in attacks:
-                    attack.result(timeout=PATIENCE_S)
-                resident.append(resident_kb(cluster, name))
+                    attack.result(timeout=WAIT_TIMEOUT_S)
+                rss_kb.append(resident_kb(cluster, name))
         finally:
-            over.set()
-        steersman.result()
-    assert len(decided) > 10
-    assert all(decided)
-    assert resident[1] - resident[0] < GROWTH_KB_MAX
+            stop_event.set()
+        drain_future.result()
+    assert len(outcomes) > 10
+    assert all(outcomes)
+    assert rss_kb[1] - rss_kb[0] < GROWTH_KB_MAX
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="/proc not found: run on Linux")
@@ -168,11 +170,11 @@ def test_leader_flooded_with_garbage_keeps_working_with_bounded_resources(
     make_cluster: MakeCluster,
 ) -> None:
     cluster = make_cluster(endpoints=2)
-    cluster.form()
+    cluster.bootstrap()
     leader = cluster.leader()
     # Until one of the two is known to be healthy, a drain of the other is refused.
     cluster.wait(lambda: cluster.status(leader)["loadbalancers"]["healthy"] == 1)
-    besiege(cluster, leader)
+    run_attacks(cluster, leader)
     cluster.wait(lambda: all(cluster.status(name)["leader"] for name in cluster.member_hosts))
     for name in cluster.member_hosts:
         assert cluster.stop(name) == 0

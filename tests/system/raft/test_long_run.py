@@ -24,7 +24,7 @@ LB = "up-after = 0\ninterval = 1\ntimeout = 5"
 GUARD = '[guard]\nmax-withdraw-total = "100%"\n'
 
 
-class Use(NamedTuple):
+class Usage(NamedTuple):
     """One member's resource use."""
 
     memory_bytes: int
@@ -32,15 +32,15 @@ class Use(NamedTuple):
     descriptors: int
 
 
-def use_of(cluster: Cluster, name: str) -> Use:
+def usage_of(cluster: Cluster, name: str) -> Usage:
     process = cluster[name].process
     assert process is not None
     proc_dir = Path("/proc") / str(process.pid)
     pages = int((proc_dir / "statm").read_text().split()[1])
     files = (cluster.directory / name).rglob("*")
-    return Use(
+    return Usage(
         pages * os.sysconf("SC_PAGE_SIZE"),
-        sum(one.stat().st_size for one in files if one.is_file()),
+        sum(path.stat().st_size for path in files if path.is_file()),
         len(list((proc_dir / "fd").iterdir())),
     )
 
@@ -51,29 +51,31 @@ def test_resource_use_levels_off_during_an_hour_of_changes(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml + GUARD, endpoints=ENDPOINTS, lb=LB)
-    cluster.form()
+    cluster.bootstrap()
     cluster.wait(lambda: len(dns_setup.values("www.example.org")) == ENDPOINTS)
     leader = cluster.leader()
     term = cluster.status(leader)["term"]
     rng = random.Random(1)
-    down: list[int] = []
-    uses: dict[str, list[Use]] = {name: [] for name in cluster.member_hosts}
-    began = time.monotonic()
+    down_indexes: list[int] = []
+    usages: dict[str, list[Usage]] = {name: [] for name in cluster.member_hosts}
+    started_at = time.monotonic()
     for sample in range(1, SAMPLES + 1):
-        while time.monotonic() < began + sample * RUN_S / SAMPLES:
-            if len(down) >= ENDPOINTS // 4:
-                cluster.endpoints[down.pop(0)].up()
+        while time.monotonic() < started_at + sample * RUN_S / SAMPLES:
+            if len(down_indexes) >= ENDPOINTS // 4:
+                cluster.endpoints[down_indexes.pop(0)].up()
             else:
-                one = rng.choice([i for i in range(ENDPOINTS) if i not in down])
-                cluster.endpoints[one].down()
-                down.append(one)
+                index = rng.choice([i for i in range(ENDPOINTS) if i not in down_indexes])
+                cluster.endpoints[index].down()
+                down_indexes.append(index)
             time.sleep(1 / CHANGES_A_SECOND)
-        for name, seen in uses.items():
-            seen.append(use_of(cluster, name))
-        print({name: seen[-1] for name, seen in uses.items()})
+        for name, samples in usages.items():
+            samples.append(usage_of(cluster, name))
+        print({name: samples[-1] for name, samples in usages.items()})
     assert (cluster.leader(), cluster.status(leader)["term"]) == (leader, term)
-    for seen in uses.values():
-        half = len(seen) // 2
-        for kind in range(len(Use._fields)):
-            earlier = max(use[kind] for use in seen[half // 2 : half])
-            assert max(use[kind] for use in seen[half:]) <= 1.2 * earlier, Use._fields[kind]
+    for samples in usages.values():
+        half = len(samples) // 2
+        for kind in range(len(Usage._fields)):
+            earlier_peak = max(usage[kind] for usage in samples[half // 2 : half])
+            assert max(usage[kind] for usage in samples[half:]) <= 1.2 * earlier_peak, (
+                Usage._fields[kind]
+            )

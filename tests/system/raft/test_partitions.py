@@ -28,7 +28,7 @@ DNS, WEB = "dns", "web"
 # There is no recovery delay, and only a refused connection is a failure.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
 LEADERLESS = "raft-no-leader"
-Ways = tuple[tuple[str, str], ...]
+Routes = tuple[tuple[str, str], ...]
 _WRITER = re.compile(rf"client \S+ (\S+)#\d+/key \S+: updating zone '{ZONE}/IN'")
 
 
@@ -37,8 +37,8 @@ class MultiHostDeployment:
 
     def __init__(self, tmp_path: Path, named: StartNamed, network: MakeNetwork) -> None:
         self.network = network(*MEMBERS, DNS, WEB)
-        places = self.network.places
-        self.dns_setup = BindSetup(tmp_path, named, place=places[DNS])
+        namespaces = self.network.hosts
+        self.dns_setup = BindSetup(tmp_path, named, place=namespaces[DNS])
         directory = tmp_path / "members"
         directory.mkdir()
         self.cluster = Cluster(
@@ -46,124 +46,144 @@ class MultiHostDeployment:
             publisher=self.dns_setup.toml,
             endpoints=3,
             lb=LB,
-            places={name: places[name] for name in MEMBERS},
-            web=places[WEB],
+            namespaces={name: namespaces[name] for name in MEMBERS},
+            web=namespaces[WEB],
         )
-        hosts = {name: places[name].host for name in MEMBERS}
+        hosts = {name: namespaces[name].host for name in MEMBERS}
         self.cluster.certificates = make_pki(tmp_path / "pki", *MEMBERS, **hosts)
-        self.foreign = self.dns_setup.foreign()
-        self.cluster.form()
+        self.foreign_records = self.dns_setup.foreign()
+        self.cluster.bootstrap()
         self.cluster.wait(lambda: len(self.dns_setup.values(WWW)) == 3)
         self.observer = Observer(self.dns_setup.named, WWW, ZONE, self.cluster.endpoints)
-        self.wait(lambda: self.observer.settled)
+        self.wait(lambda: self.observer.is_settled)
 
     def close(self) -> None:
         self.observer.close()
         self.cluster.close()
 
-    def wait(self, what: Callable[[], bool]) -> None:
-        def checked() -> bool:
+    def wait(self, condition: Callable[[], bool]) -> None:
+        def check_and_test() -> bool:
             self.observer.check()
-            return what()
+            return condition()
 
-        self.cluster.wait(checked)
+        self.cluster.wait(check_and_test)
 
-    def others(self, name: str) -> list[str]:
-        return [one for one in MEMBERS if one != name]
+    def peers_of(self, name: str) -> list[str]:
+        return [member for member in MEMBERS if member != name]
 
     def role(self, name: str) -> str:
         return str(self.cluster.status(name)["role"])
 
     def kinds(self, name: str) -> set[str]:
-        return {row["kind"] for row in self.cluster.status(name)["attention"]}
+        return {alert["kind"] for alert in self.cluster.status(name)["attention"]}
 
     def writers(self) -> list[str]:
         """Return the sender of each update that the server accepted, in order."""
-        hosts = {place.address: name for name, place in self.network.places.items()}
+        hosts = {netns.address: name for name, netns in self.network.hosts.items()}
         return [hosts[address] for address in _WRITER.findall(self.dns_setup.named.log)]
 
-    def lose(self, address: str) -> None:
+    def fail_endpoint(self, address: str) -> None:
         self.observer.kill(address)
-        self.wait(lambda: not self.observer.lives[address].published)
+        self.wait(lambda: not self.observer.states[address].published)
 
-    def regain(self, address: str) -> None:
-        self.observer.raise_up(address)
-        self.wait(lambda: self.observer.settled)
+    def recover_endpoint(self, address: str) -> None:
+        self.observer.recover(address)
+        self.wait(lambda: self.observer.is_settled)
 
-    def tell(self) -> None:
+    def print_state(self) -> None:
         """Print the final state, to help with debugging a failure."""
         for name in MEMBERS:
             status = self.cluster.status(name)
             print(name, status["role"], status["term"], status["attention"])
 
-    def all_is_right(self) -> None:
+    def assert_converged(self) -> None:
         """Check that all members report the same leader, and that none needs attention."""
 
-        def agreed() -> bool:
-            told = [self.cluster.status(name) for name in MEMBERS]
+        def members_agree() -> bool:
+            statuses = [self.cluster.status(name) for name in MEMBERS]
             return (
-                len({(one["leader"] and one["leader"]["id"], one["term"]) for one in told}) == 1
-                and all(row["kind"] == "drift-restored" for one in told for row in one["attention"])
-                and self.observer.settled
+                len(
+                    {
+                        (status["leader"] and status["leader"]["id"], status["term"])
+                        for status in statuses
+                    }
+                )
+                == 1
+                and all(
+                    alert["kind"] == "drift-restored"
+                    for status in statuses
+                    for alert in status["attention"]
+                )
+                and self.observer.is_settled
             )
 
-        self.wait(agreed)
-        assert self.dns_setup.foreign() == self.foreign
+        self.wait(members_agree)
+        assert self.dns_setup.foreign() == self.foreign_records
 
 
 @pytest.fixture
 def deployment(
     tmp_path: Path, named: StartNamed, network: MakeNetwork
 ) -> Iterator[MultiHostDeployment]:
-    made = MultiHostDeployment(tmp_path, named, network)
-    yield made
-    made.tell()
-    made.close()
+    harness = MultiHostDeployment(tmp_path, named, network)
+    yield harness
+    harness.print_state()
+    harness.close()
 
 
 # --------------------------------------------------------------------- the leader and the others
 
 
-def apart(leader: str, others: list[str]) -> Ways:
-    return both_ways(leader, *others)
+def cut_peers(leader: str, peers: list[str]) -> Routes:
+    return both_ways(leader, *peers)
 
 
-def unheard(leader: str, others: list[str]) -> Ways:
-    return tuple((leader, other) for other in others)
+def cut_outbound(leader: str, peers: list[str]) -> Routes:
+    return tuple((leader, peer) for peer in peers)
 
 
-def deaf(leader: str, others: list[str]) -> Ways:
-    return tuple((other, leader) for other in others)
+def cut_inbound(leader: str, peers: list[str]) -> Routes:
+    return tuple((peer, leader) for peer in peers)
 
 
-def alone(leader: str, others: list[str]) -> Ways:
-    return both_ways(leader, *others, DNS, WEB)
+def cut_all(leader: str, peers: list[str]) -> Routes:
+    return both_ways(leader, *peers, DNS, WEB)
 
 
 @pytest.mark.parametrize(
-    "ways", [apart, *(pytest.param(one, marks=pytest.mark.long) for one in (unheard, deaf, alone))]
+    "ways",
+    [
+        cut_peers,
+        *(
+            pytest.param(fault, marks=pytest.mark.long)
+            for fault in (cut_outbound, cut_inbound, cut_all)
+        ),
+    ],
 )
 def test_a_leader_that_is_cut_off_writes_nothing_any_more(
-    deployment: MultiHostDeployment, ways: Callable[[str, list[str]], Ways]
+    deployment: MultiHostDeployment, ways: Callable[[str, list[str]], Routes]
 ) -> None:
     """Another member writes instead, and continues after the partition heals."""
-    old = deployment.cluster.leader()
-    cut = ways(old, deployment.others(old))
-    deployment.network.cut(*cut)
-    heir = deployment.cluster.leader(but=old)
-    deployment.wait(lambda: deployment.role(old) != "leader")
-    deployment.lose("192.0.2.1")
-    since = len(deployment.writers())
-    deployment.regain("192.0.2.1")
-    said = f"{old} (this member) is no longer the leader"
-    deployment.wait(lambda: said in deployment.cluster.ctl(old, "events").stdout)
-    deployment.wait(lambda: LEADERLESS in deployment.kinds(old))
-    assert f"error alert firing: {old} cannot find a leader" in deployment.cluster[old].log
-    assert deployment.writers()[since:]
-    assert old not in deployment.writers()[since:]
-    deployment.network.heal(*cut)
-    deployment.all_is_right()
-    print(f"{old} was cut off, {heir} led; terms {deployment.observer.figures.terms}")
+    old_leader = deployment.cluster.leader()
+    routes = ways(old_leader, deployment.peers_of(old_leader))
+    deployment.network.cut(*routes)
+    successor = deployment.cluster.leader(exclude=old_leader)
+    deployment.wait(lambda: deployment.role(old_leader) != "leader")
+    deployment.fail_endpoint("192.0.2.1")
+    write_count = len(deployment.writers())
+    deployment.recover_endpoint("192.0.2.1")
+    message = f"{old_leader} (this member) is no longer the leader"
+    deployment.wait(lambda: message in deployment.cluster.ctl(old_leader, "events").stdout)
+    deployment.wait(lambda: LEADERLESS in deployment.kinds(old_leader))
+    assert (
+        f"error alert firing: {old_leader} cannot find a leader"
+        in deployment.cluster[old_leader].log
+    )
+    assert deployment.writers()[write_count:]
+    assert old_leader not in deployment.writers()[write_count:]
+    deployment.network.heal(*routes)
+    deployment.assert_converged()
+    print(f"{old_leader} was cut off, {successor} led; terms {deployment.observer.stats.terms}")
 
 
 @pytest.mark.long
@@ -171,8 +191,8 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
     deployment: MultiHostDeployment,
 ) -> None:
     """A failed address stays published, because no member knows that it may write."""
-    cut = tuple((one, other) for one in MEMBERS for other in deployment.others(one))
-    deployment.network.cut(*cut)
+    routes = tuple((member, peer) for member in MEMBERS for peer in deployment.peers_of(member))
+    deployment.network.cut(*routes)
     for name in MEMBERS:
         deployment.wait(lambda name=name: LEADERLESS in deployment.kinds(name))
     version = deployment.dns_setup.version()
@@ -180,18 +200,18 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
     for name in MEMBERS:
         deployment.wait(lambda name=name: dead(deployment, name, "192.0.2.1"))  # type: ignore[misc]
     assert deployment.dns_setup.version() == version
-    assert deployment.observer.lives["192.0.2.1"].published
-    deployment.network.heal(*cut)
-    deployment.wait(lambda: not deployment.observer.lives["192.0.2.1"].published)
-    deployment.regain("192.0.2.1")
-    deployment.all_is_right()
+    assert deployment.observer.states["192.0.2.1"].published
+    deployment.network.heal(*routes)
+    deployment.wait(lambda: not deployment.observer.states["192.0.2.1"].published)
+    deployment.recover_endpoint("192.0.2.1")
+    deployment.assert_converged()
 
 
 def dead(deployment: MultiHostDeployment, name: str, address: str) -> bool:
     """Return whether this member's agent reports the endpoint as down."""
-    found = deployment.cluster.client(name).get("/endpoints").value
-    (one,) = [one for one in found if one["address"] == address]
-    return bool(one["votes"][name]["vote"] == "down")
+    endpoints = deployment.cluster.client(name).get("/endpoints").value
+    (endpoint,) = [endpoint for endpoint in endpoints if endpoint["address"] == address]
+    return bool(endpoint["votes"][name]["vote"] == "down")
 
 
 @pytest.mark.long
@@ -201,35 +221,35 @@ def test_single_broken_link_does_not_stop_failovers(deployment: MultiHostDeploym
     It must not keep deposing leaders, or the leadership would move with each election.
     """
     leader = deployment.cluster.leader()
-    cut = both_ways(leader, deployment.others(leader)[0])
-    deployment.network.cut(*cut)
+    routes = both_ways(leader, deployment.peers_of(leader)[0])
+    deployment.network.cut(*routes)
     for _ in range(5):
-        deployment.lose("192.0.2.1")
-        deployment.regain("192.0.2.1")
-    print(f"terms {deployment.observer.figures.terms}")
-    deployment.network.heal(*cut)
-    deployment.all_is_right()
+        deployment.fail_endpoint("192.0.2.1")
+        deployment.recover_endpoint("192.0.2.1")
+    print(f"terms {deployment.observer.stats.terms}")
+    deployment.network.heal(*routes)
+    deployment.assert_converged()
 
 
 # ----------------------------------------------------------------------- the leader and the server
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("lost", ["both", "answers"])
+@pytest.mark.parametrize("direction", ["both", "answers"])
 def test_leader_that_cannot_reach_the_server_hands_over(
-    deployment: MultiHostDeployment, lost: str
+    deployment: MultiHostDeployment, direction: str
 ) -> None:
     """If only responses are lost, it does not know whether its update was applied."""
     leader = deployment.cluster.leader()
-    cut = both_ways(leader, DNS) if lost == "both" else ((DNS, leader),)
-    deployment.network.cut(*cut)
+    routes = both_ways(leader, DNS) if direction == "both" else ((DNS, leader),)
+    deployment.network.cut(*routes)
     deployment.observer.kill("192.0.2.1")
     deployment.wait(lambda: "provider-unreachable" in deployment.kinds(leader))
     deployment.wait(lambda: deployment.role(leader) == "follower")
-    deployment.wait(lambda: not deployment.observer.lives["192.0.2.1"].published)
-    deployment.network.heal(*cut)
-    deployment.regain("192.0.2.1")
-    deployment.all_is_right()
+    deployment.wait(lambda: not deployment.observer.states["192.0.2.1"].published)
+    deployment.network.heal(*routes)
+    deployment.recover_endpoint("192.0.2.1")
+    deployment.assert_converged()
 
 
 # ----------------------------------------------------------------------------- all of it, at random
@@ -245,39 +265,39 @@ def test_dns_responses_stay_correct_under_random_partitions(
     """
     seed = time.time_ns()
     print(f"seed {seed}")
-    rng, end = random.Random(seed), time.monotonic() + 90
-    everywhere = [(a, b) for a in (*MEMBERS, DNS) for b in (*MEMBERS, DNS) if a != b]
-    lost: dict[tuple[str, str], float] = {}
-    blows = 0
-    while time.monotonic() < end:
+    rng, deadline = random.Random(seed), time.monotonic() + 90
+    all_routes = [(a, b) for a in (*MEMBERS, DNS) for b in (*MEMBERS, DNS) if a != b]
+    heal_times: dict[tuple[str, str], float] = {}
+    fault_count = 0
+    while time.monotonic() < deadline:
         deployment.observer.check()
-        for way, until in list(lost.items()):
-            if time.monotonic() >= until:
-                deployment.network.heal(way)
-                del lost[way]
-        if len(lost) < 3 and (way := rng.choice(everywhere)) not in lost:
-            deployment.network.cut(way)
-            lost[way] = time.monotonic() + rng.choice((0.05, 0.3, 2.0))
-            blows += 1
-        blows += strike_an_endpoint(deployment, rng)
+        for route, heal_at in list(heal_times.items()):
+            if time.monotonic() >= heal_at:
+                deployment.network.heal(route)
+                del heal_times[route]
+        if len(heal_times) < 3 and (route := rng.choice(all_routes)) not in heal_times:
+            deployment.network.cut(route)
+            heal_times[route] = time.monotonic() + rng.choice((0.05, 0.3, 2.0))
+            fault_count += 1
+        fault_count += toggle_endpoint(deployment, rng)
         time.sleep(rng.uniform(0, 0.1))
-    deployment.network.heal(*lost)
-    for address, life in deployment.observer.lives.items():
-        if not life.lives:
-            deployment.wait(lambda life=life: not life.published)  # type: ignore[misc]
-            deployment.observer.raise_up(address)
-    deployment.all_is_right()
-    figures = deployment.observer.figures
-    print(f"{blows} blows, {figures.answers} answers, terms {figures.terms}")
+    deployment.network.heal(*heal_times)
+    for address, state in deployment.observer.states.items():
+        if not state.is_up:
+            deployment.wait(lambda state=state: not state.published)  # type: ignore[misc]
+            deployment.observer.recover(address)
+    deployment.assert_converged()
+    stats = deployment.observer.stats
+    print(f"{fault_count} blows, {stats.responses} answers, terms {stats.terms}")
 
 
-def strike_an_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool:
-    address = rng.choice(sorted(deployment.observer.lives))
-    life = deployment.observer.lives[address]
-    if deployment.observer.may_die(address):
+def toggle_endpoint(deployment: MultiHostDeployment, rng: random.Random) -> bool:
+    address = rng.choice(sorted(deployment.observer.states))
+    state = deployment.observer.states[address]
+    if deployment.observer.may_fail(address):
         deployment.observer.kill(address)
         return True
-    if not life.lives and not life.published:
-        deployment.observer.raise_up(address)
+    if not state.is_up and not state.published:
+        deployment.observer.recover(address)
         return True
     return False

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslbctl.client import Failed, Refused
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.small_disk import MakeDisk, SmallDisk
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
@@ -15,42 +15,42 @@ from tests.system.servers.named import StartNamed
 
 MakeCluster = Callable[..., Cluster]
 WWW = f"www.{ZONE}"
-DRAINED = "192.0.2.4"
-SMALL = "m2"
+DRAINED_IP = "192.0.2.4"
+SMALL_MEMBER = "m2"
 """The member whose disk fills up."""
 DECISIONS_MAX = 500
 
 
 def drain(cluster: Cluster, name: str, reason: str) -> None:
-    body = {"kind": "drain", "subjects": [DRAINED], "lb": WWW, "reason": reason}
+    body = {"kind": "drain", "subjects": [DRAINED_IP], "lb": WWW, "reason": reason}
     cluster.client(name, 20).post("/commands", body)
 
 
 def reason(cluster: Cluster, name: str) -> str | None:
     """Return the reason for the endpoint's drain, as this member knows it. Raises `Failed`."""
-    for one in cluster.client(name).get("/endpoints").value:
-        if one["address"] == DRAINED and one["override"] is not None:
-            return str(one["override"]["reason"])
+    for endpoint in cluster.client(name).get("/endpoints").value:
+        if endpoint["address"] == DRAINED_IP and endpoint["override"] is not None:
+            return str(endpoint["override"]["reason"])
     return None
 
 
-def wait_reason(cluster: Cluster, wanted: str, *names: str) -> None:
-    def known() -> bool:
+def wait_reason(cluster: Cluster, expected: str, *names: str) -> None:
+    def has_reason() -> bool:
         try:
-            return all(reason(cluster, name) == wanted for name in names)
+            return all(reason(cluster, name) == expected for name in names)
         except Failed:
             return False
 
-    cluster.wait(known)
+    cluster.wait(has_reason)
 
 
-def held(cluster: Cluster) -> set[str]:
+def held_ids(cluster: Cluster) -> set[str]:
     """Return the IDs of the changes that the leader holds for approval."""
     try:
         changes = cluster.client(cluster.leader()).get("/changes").value
     except Failed:
         return set()
-    return {one["id"] for one in changes if one["state"] == "held"}
+    return {change["id"] for change in changes if change["state"] == "held"}
 
 
 def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
@@ -58,7 +58,7 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
-    cluster.form()
+    cluster.bootstrap()
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 2)
     for _ in range(7):
         cluster.raft("m1", "leadership_transfer")
@@ -89,98 +89,106 @@ def test_a_rolling_restart_loses_no_decision(
     cluster = make_cluster(
         publisher=dns_setup.toml, endpoints=4, lb='up-after = 0.2\nmax-withdraw = "25%"'
     )
-    cluster.form()
+    cluster.bootstrap()
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 4)
     drain(cluster, "m2", "a new disk")
-    cluster.wait(lambda: DRAINED not in dns_setup.values(WWW))
+    cluster.wait(lambda: DRAINED_IP not in dns_setup.values(WWW))
     cluster.endpoints[0].down()
     cluster.wait(lambda: "192.0.2.1" not in dns_setup.values(WWW))
     cluster.endpoints[1].down()
-    cluster.wait(lambda: bool(held(cluster)))
-    waiting, published, foreign = held(cluster), dns_setup.values(WWW), dns_setup.foreign()
-    assert published == {"192.0.2.2", "192.0.2.3"}
+    cluster.wait(lambda: bool(held_ids(cluster)))
+    held_before, addresses, foreign_records = (
+        held_ids(cluster),
+        dns_setup.values(WWW),
+        dns_setup.foreign(),
+    )
+    assert addresses == {"192.0.2.2", "192.0.2.3"}
     # The leader goes first, so that decisions pass through several hands.
-    first = cluster.leader()
-    for name in [first, *(one for one in cluster.member_hosts if one != first)]:
+    leader = cluster.leader()
+    for name in [leader, *(member for member in cluster.member_hosts if member != leader)]:
         assert cluster.stop(name) == 0
         cluster.start(name)
         cluster.wait_ready(name)
         wait_reason(cluster, "a new disk", *cluster.member_hosts)
-        cluster.wait(lambda: held(cluster) == waiting)
-        assert dns_setup.values(WWW) == published
-    (change,) = waiting
+        cluster.wait(lambda: held_ids(cluster) == held_before)
+        assert dns_setup.values(WWW) == addresses
+    (change,) = held_before
     cluster.client(cluster.leader()).post("/commands", {"kind": "approve", "subjects": [change]})
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.3"})
-    the_database_is_damaged(cluster)
+    corrupt_database(cluster)
     assert dns_setup.values(WWW) == {"192.0.2.3"}
-    assert dns_setup.foreign() == foreign
+    assert dns_setup.foreign() == foreign_records
 
 
 def test_full_disk_affects_only_one_member(make_cluster: MakeCluster, small_disk: MakeDisk) -> None:
     cluster = make_cluster(endpoints=4)
-    disk = small_disk(cluster.directory / SMALL, "6m")
-    cluster[SMALL].place = disk
-    cluster.form()
+    disk = small_disk(cluster.directory / SMALL_MEMBER, "6m")
+    cluster[SMALL_MEMBER].place = disk
+    cluster.bootstrap()
     cluster.wait(lambda: all_up(cluster))
-    the_disk_is_full(cluster, disk)
+    fill_disk(cluster, disk)
 
 
 def all_up(cluster: Cluster) -> bool:
-    found = [
-        one for name in cluster.member_hosts for one in cluster.client(name).get("/endpoints").value
+    endpoints = [
+        endpoint
+        for name in cluster.member_hosts
+        for endpoint in cluster.client(name).get("/endpoints").value
     ]
-    return all(one["state"] == "up" for one in found)
+    return all(endpoint["state"] == "up" for endpoint in endpoints)
 
 
-def the_disk_is_full(cluster: Cluster, disk: SmallDisk) -> None:
+def fill_disk(cluster: Cluster, disk: SmallDisk) -> None:
     """The leader stops with a reason, and resumes when there is space. No decision is lost."""
-    others = [name for name in cluster.member_hosts if name != SMALL]
-    if cluster.leader() != SMALL:
-        cluster.raft("m1", "leadership_transfer_to_server", SMALL, cluster[SMALL].address)
-    drain(cluster, SMALL, "before")
+    peers = [name for name in cluster.member_hosts if name != SMALL_MEMBER]
+    if cluster.leader() != SMALL_MEMBER:
+        cluster.raft(
+            "m1", "leadership_transfer_to_server", SMALL_MEMBER, cluster[SMALL_MEMBER].address
+        )
+    drain(cluster, SMALL_MEMBER, "before")
     disk.fill()
-    acknowledged = decide_until_it_ends(cluster)
-    ended(cluster)
+    valid_reasons = drain_until_exit(cluster)
+    assert_exited(cluster)
     cluster.leader()
-    assert {reason(cluster, name) for name in others} <= acknowledged
-    cluster.start(SMALL)
-    ended(cluster)
+    assert {reason(cluster, name) for name in peers} <= valid_reasons
+    cluster.start(SMALL_MEMBER)
+    assert_exited(cluster)
     # A new leader accepts commands once its predecessor's lease has expired.
-    cluster.wait(lambda: is_drained(cluster, others[0], "after"))
-    disk.make_room()
-    cluster.start(SMALL)
-    cluster.wait_ready(SMALL)
+    cluster.wait(lambda: is_drained(cluster, peers[0], "after"))
+    disk.free_space()
+    cluster.start(SMALL_MEMBER)
+    cluster.wait_ready(SMALL_MEMBER)
     wait_reason(cluster, "after", *cluster.member_hosts)
 
 
-def is_drained(cluster: Cluster, name: str, wanted: str) -> bool:
+def is_drained(cluster: Cluster, name: str, drain_reason: str) -> bool:
     try:
-        drain(cluster, name, wanted)
+        drain(cluster, name, drain_reason)
     except Refused:
         return False
     return True
 
 
-def decide_until_it_ends(cluster: Cluster) -> set[str]:
+def drain_until_exit(cluster: Cluster) -> set[str]:
     """Return what may then be in effect: the last acknowledged command, and any sent since."""
-    acknowledged = {"before"}
-    for number in range(DECISIONS_MAX):
-        wanted = f"at the end of the disk {number}"
+    valid_reasons = {"before"}
+    for i in range(DECISIONS_MAX):
+        drain_reason = f"at the end of the disk {i}"
         try:
-            drain(cluster, SMALL, wanted)
+            drain(cluster, SMALL_MEMBER, drain_reason)
         except Failed:
-            return acknowledged | {wanted}
-        acknowledged = {wanted}
+            return valid_reasons | {drain_reason}
+        valid_reasons = {drain_reason}
     raise AssertionError("there was room all the time")
 
 
-def ended(cluster: Cluster) -> None:
+def assert_exited(cluster: Cluster) -> None:
     """Check that the member exited by itself, with a reason and advice."""
-    member_host = cluster[SMALL]
+    member_host = cluster[SMALL_MEMBER]
     process, member_host.process = member_host.process, None
     assert process is not None
     try:
-        assert process.wait(timeout=PATIENCE_S) == 1
+        assert process.wait(timeout=WAIT_TIMEOUT_S) == 1
     finally:
         process.kill()
     assert "cannot be written" in member_host.log
@@ -188,10 +196,10 @@ def ended(cluster: Cluster) -> None:
     member_host.log_file.write_text("")
 
 
-def the_database_is_damaged(cluster: Cluster) -> None:
+def corrupt_database(cluster: Cluster) -> None:
     """The member refuses to start, and its advice works. The others continue meanwhile."""
     leader = cluster.leader()
-    name = next(one for one in cluster.member_hosts if one != leader)
+    name = next(member for member in cluster.member_hosts if member != leader)
     member_host = cluster[name]
     assert cluster.stop(name) == 0
     store = member_host.home / name / "raft.sqlite"
@@ -202,7 +210,7 @@ def the_database_is_damaged(cluster: Cluster) -> None:
     process = cluster.start(name).process
     assert process is not None
     member_host.process = None
-    assert process.wait(timeout=PATIENCE_S) == 1
+    assert process.wait(timeout=WAIT_TIMEOUT_S) == 1
     assert "is damaged" in member_host.log
     assert "'dnslbctl raft remove-server NAME' on one of them" in member_host.log
     assert store.read_bytes() == bytes(content)

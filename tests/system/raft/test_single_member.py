@@ -16,7 +16,7 @@ from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
-BOTH = {"192.0.2.1", "192.0.2.2"}
+BOTH_IPS = {"192.0.2.1", "192.0.2.2"}
 
 
 @pytest.fixture
@@ -25,66 +25,77 @@ def dns_setup(named: StartNamed, tmp_path: Path) -> BindSetup:
 
 
 @pytest.fixture
-def two(dns_setup: BindSetup, tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
+def cluster_pair(dns_setup: BindSetup, tmp_path: Path) -> Iterator[tuple[Cluster, Cluster]]:
     """Cluster and copy, which watch the same endpoints."""
-    made = []
+    clusters = []
     for name in ("first", "copy"):
         (tmp_path / name).mkdir()
-        endpoints = 0 if made else 2
-        made.append(Cluster(tmp_path / name, publisher=dns_setup.toml, size=1, endpoints=endpoints))
-    first, copy = made
-    copy.endpoints = first.endpoints
-    yield first, copy
+        endpoints = 0 if clusters else 2
+        clusters.append(
+            Cluster(tmp_path / name, publisher=dns_setup.toml, size=1, endpoints=endpoints)
+        )
+    original, copy = clusters
+    copy.endpoints = original.endpoints
+    yield original, copy
     copy.close()
-    first.close()
+    original.close()
 
 
 def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
-    two: tuple[Cluster, Cluster], dns_setup: BindSetup
+    cluster_pair: tuple[Cluster, Cluster], dns_setup: BindSetup
 ) -> None:
-    first, copy = two
-    first.form()
-    first.wait(lambda: dns_setup.values(WWW) == BOTH)
-    before = dns_setup.markers()
-    ours = marker.parse_marker(*before)
-    shutil.copytree(first.directory / "m1", copy.directory / "m1")
+    original, copy = cluster_pair
+    original.bootstrap()
+    original.wait(lambda: dns_setup.values(WWW) == BOTH_IPS)
+    old_markers = dns_setup.markers()
+    own_token = marker.parse_marker(*old_markers)
+    shutil.copytree(original.directory / "m1", copy.directory / "m1")
     copy.start("m1")
-    copy.wait(lambda: dns_setup.markers() not in ([], before))
-    theirs = marker.parse_marker(*dns_setup.markers())
-    assert (theirs.owner_id, theirs.epoch) == (ours.owner_id, ours.epoch)
-    assert theirs.nonce != ours.nonce
-    first.endpoints[0].down()
+    copy.wait(lambda: dns_setup.markers() not in ([], old_markers))
+    copy_token = marker.parse_marker(*dns_setup.markers())
+    assert (copy_token.owner_id, copy_token.epoch) == (own_token.owner_id, own_token.epoch)
+    assert copy_token.nonce != own_token.nonce
+    original.endpoints[0].down()
     copy.wait(lambda: dns_setup.values(WWW) == {"192.0.2.2"})
 
-    log = first["m1"]
-    first.wait(lambda: log.log.count("gave up the lease") > 1)
+    log = original["m1"]
+    original.wait(lambda: log.log.count("gave up the lease") > 1)
     assert "a copy of this member's directory" in log.log
-    assert marker.parse_marker(*dns_setup.markers()) == theirs
+    assert marker.parse_marker(*dns_setup.markers()) == copy_token
 
 
 def test_snapshot_restores_a_cluster_after_total_loss(dns_setup: BindSetup, tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, publisher=dns_setup.toml, size=1, endpoints=2)
     try:
-        cluster.form()
-        cluster.wait(lambda: dns_setup.values(WWW) == BOTH)
-        drained = cluster.ctl("m1", "drain", "192.0.2.1", "--reason", "kept")
-        assert drained.returncode == 0, drained.stderr
-        saved = tmp_path / "saved"
-        assert "saved" in cluster.ctl("m1", "raft", "snapshot", "save", str(saved)).stdout
-        assert saved.stat().st_mode & 0o777 == 0o600
+        cluster.bootstrap()
+        cluster.wait(lambda: dns_setup.values(WWW) == BOTH_IPS)
+        drain_result = cluster.ctl("m1", "drain", "192.0.2.1", "--reason", "kept")
+        assert drain_result.returncode == 0, drain_result.stderr
+        snapshot = tmp_path / "saved"
+        assert "saved" in cluster.ctl("m1", "raft", "snapshot", "save", str(snapshot)).stdout
+        assert snapshot.stat().st_mode & 0o777 == 0o600
         assert cluster.stop("m1") == 0
 
-        restore = ("raft", "recover", "-cfg", str(tmp_path / "m1.toml"), "--from", str(saved))
-        refused = daemons.run(*restore)
-        assert "already contains a member's Raft state" in refused.stderr
+        restore_args = (
+            "raft",
+            "recover",
+            "-cfg",
+            str(tmp_path / "m1.toml"),
+            "--from",
+            str(snapshot),
+        )
+        refusal = daemons.run(*restore_args)
+        assert "already contains a member's Raft state" in refusal.stderr
         shutil.rmtree(tmp_path / "m1")
-        before = marker.parse_marker(*dns_setup.markers())
-        assert "and 1 override." in (done := daemons.run(*restore)).stdout, done.stderr
+        old_token = marker.parse_marker(*dns_setup.markers())
+        assert "and 1 override." in (result := daemons.run(*restore_args)).stdout, result.stderr
         cluster.start("m1")
         cluster.wait_ready("m1")
         cluster.endpoints[0].down()
         cluster.endpoints[0].up()
-        cluster.wait(lambda: dns_setup.markers() != [] and token_of(dns_setup).epoch > before.epoch)
+        cluster.wait(
+            lambda: dns_setup.markers() != [] and token_of(dns_setup).epoch > old_token.epoch
+        )
         assert "kept" in cluster.ctl("m1", "overrides").stdout
         assert dns_setup.values(WWW) == {"192.0.2.2"}
     finally:

@@ -30,43 +30,43 @@ def test_dns_stays_correct_across_leader_changes(
     deployment = RaftDeployment(make_cluster(publisher=dns_setup.toml, endpoints=2), dns_setup)
     for name in deployment.cluster.member_hosts:
         deployment.cluster.wait(partial(knows_what_is_published, deployment.cluster, name))
-    die_by_kill_9(deployment)
-    order_at_a_follower(deployment)
-    stand_still(deployment)
-    die_all_at_once(deployment)
-    gone = hand_over_at_sigterm(deployment)
-    lose_a_directory(deployment, gone)
-    assert deployment.dns_setup.foreign() == deployment.foreign
+    kill_leader(deployment)
+    command_at_follower(deployment)
+    suspend_leader(deployment)
+    kill_all_members(deployment)
+    old_leader = hand_over_at_sigterm(deployment)
+    lose_a_directory(deployment, old_leader)
+    assert deployment.dns_setup.foreign() == deployment.foreign_records
 
 
 def knows_what_is_published(cluster: Cluster, name: str) -> bool:
     return all(endpoint["published"] for endpoint in cluster.json(name, "endpoints"))
 
 
-def die_by_kill_9(deployment: RaftDeployment) -> None:
+def kill_leader(deployment: RaftDeployment) -> None:
     """Another one takes the marker, and publishes what its agents saw in between."""
     cluster = deployment.cluster
-    leader, before = cluster.leader(), deployment.token()
+    leader, old_token = cluster.leader(), deployment.token()
     # When idle, a journal records only a gap for the last seconds before a kill.
-    (newest, *_) = cluster.json(leader, "changes")
-    led_wall = from_time(newest["applied_at"]) + 0.5
+    (last_change, *_) = cluster.json(leader, "changes")
+    led_wall = from_time(last_change["applied_at"]) + 0.5
     cluster.wait(lambda: len(plan_at(cluster, leader, led_wall)["published"]) == 2)
     cluster.stop(leader, signal.SIGKILL)
     cluster.endpoints[0].down()
     deployment.wait_values("192.0.2.2")
-    after = deployment.token()
-    assert (after.owner_id, after.epoch) == (before.owner_id, before.epoch)
-    assert after.term > before.term
-    heir = cluster.leader()
-    assert heir != leader
+    new_token = deployment.token()
+    assert (new_token.owner_id, new_token.epoch) == (old_token.owner_id, old_token.epoch)
+    assert new_token.term > old_token.term
+    successor = cluster.leader()
+    assert successor != leader
     cluster.start(leader)
     cluster.wait_ready(leader)
-    known = {"id": heir, "address": cluster[heir].address}
-    cluster.wait(lambda: cluster.json(leader, "status")["leader"] == known)
+    leader_info = {"id": successor, "address": cluster[successor].address}
+    cluster.wait(lambda: cluster.json(leader, "status")["leader"] == leader_info)
     assert cluster.json(leader, "status")["role"] == "follower"
-    explain_what_an_earlier_leader_did(deployment, heir, led_wall, before.term)
+    explain_what_an_earlier_leader_did(deployment, successor, led_wall, old_token.term)
     # It was not running when the endpoint failed, and the other one wrote.
-    cluster.wait(lambda: took_until_dns_s(cluster.json(leader, "availability")) is not None)
+    cluster.wait(lambda: failover_time_s(cluster.json(leader, "availability")) is not None)
     cluster.endpoints[0].up()
     deployment.wait_values("192.0.2.1", "192.0.2.2")
 
@@ -75,46 +75,50 @@ def plan_at(cluster: Cluster, member: str, wall: float) -> dict[str, Any]:
     return cluster.json(member, "why", WWW, "--at", to_time(wall))
 
 
-def took_until_dns_s(rows: list[dict[str, Any]]) -> float | None:
-    (dead,) = [row for row in rows if row["address"] == "192.0.2.1"]
-    return dead["withdrawal_seconds"]
+def failover_time_s(rows: list[dict[str, Any]]) -> float | None:
+    (failed_row,) = [row for row in rows if row["address"] == "192.0.2.1"]
+    return failed_row["withdrawal_seconds"]
 
 
 def explain_what_an_earlier_leader_did(
-    deployment: RaftDeployment, heir: str, led_wall: float, term: int
+    deployment: RaftDeployment, successor: str, led_wall: float, term: int
 ) -> None:
     """The new leader queries the member that made the change."""
     cluster = deployment.cluster
 
-    why: dict[str, Any] = {}
+    explanation: dict[str, Any] = {}
     changes: list[dict[str, Any]] = []
 
-    def is_answered() -> bool:
+    def is_explained() -> bool:
         """On a busy machine, the other member may not respond in time."""
-        why.update(plan_at(cluster, heir, led_wall))
-        changes[:] = cluster.json(heir, "changes", "--since", "1h")
-        return any(change["plan_id"] == why["plan_id"] is not None for change in changes)
+        explanation.update(plan_at(cluster, successor, led_wall))
+        changes[:] = cluster.json(successor, "changes", "--since", "1h")
+        return any(change["plan_id"] == explanation["plan_id"] is not None for change in changes)
 
-    cluster.wait(is_answered)
-    assert (why["term"], why["published"]) == (term, ["192.0.2.1", "192.0.2.2"])
-    votes = [vote["vote"] for one in why["endpoints"] for vote in one["votes"].values()]
+    cluster.wait(is_explained)
+    assert (explanation["term"], explanation["published"]) == (term, ["192.0.2.1", "192.0.2.2"])
+    votes = [
+        vote["vote"] for endpoint in explanation["endpoints"] for vote in endpoint["votes"].values()
+    ]
     assert votes.count("up") >= 2  # those who had joined by then
     assert {*changes[-1]["after"]} & {"192.0.2.1", "192.0.2.2"}
     # This also holds without a history query.
-    cluster.wait(lambda: changes[-1]["id"] in {one["id"] for one in cluster.json(heir, "changes")})
+    cluster.wait(
+        lambda: changes[-1]["id"] in {change["id"] for change in cluster.json(successor, "changes")}
+    )
 
 
-def stand_still(deployment: RaftDeployment) -> None:
+def suspend_leader(deployment: RaftDeployment) -> None:
     """A leader that resumes after a pause, with stale leadership and health, writes nothing."""
     cluster = deployment.cluster
     leader = cluster.leader()
     cluster.send_signal(leader, signal.SIGSTOP)
-    heir = cluster.leader(but=leader)
+    successor = cluster.leader(exclude=leader)
     cluster.endpoints[0].down()
     deployment.wait_values("192.0.2.2")
     token, serial = deployment.token(), deployment.dns_setup.version()
     cluster.send_signal(leader, signal.SIGCONT)
-    cluster.wait(lambda: (cluster.json(leader, "status")["leader"] or {}).get("id") == heir)
+    cluster.wait(lambda: (cluster.json(leader, "status")["leader"] or {}).get("id") == successor)
     assert cluster.json(leader, "status")["role"] == "follower"
     assert (deployment.token(), deployment.dns_setup.version()) == (token, serial)
     cluster.endpoints[0].up()
@@ -122,29 +126,29 @@ def stand_still(deployment: RaftDeployment) -> None:
     assert deployment.token() == token
 
 
-def order_at_a_follower(deployment: RaftDeployment) -> None:
+def command_at_follower(deployment: RaftDeployment) -> None:
     """An operator need not know the leader, and an override survives the leader's failure."""
     cluster = deployment.cluster
     leader = cluster.leader()
-    one, other = sorted(cluster.member_hosts.keys() - {leader})
-    done = cluster.ctl(one, "drain", "192.0.2.1", "--reason", "a new disk")
-    assert done.returncode == 0, done.stderr
+    follower, other_follower = sorted(cluster.member_hosts.keys() - {leader})
+    result = cluster.ctl(follower, "drain", "192.0.2.1", "--reason", "a new disk")
+    assert result.returncode == 0, result.stderr
     assert deployment.dns_setup.values(WWW) == {"192.0.2.2"}
     for name in cluster.member_hosts:
         cluster.wait(partial(newest_is_applied, cluster, name, "192.0.2.2"))
-    cluster.raft(other, "leadership_transfer")
-    done = cluster.ctl(leader, "clear", "192.0.2.1")
-    assert done.returncode == 0, done.stderr
+    cluster.raft(other_follower, "leadership_transfer")
+    result = cluster.ctl(leader, "clear", "192.0.2.1")
+    assert result.returncode == 0, result.stderr
     deployment.wait_values("192.0.2.1", "192.0.2.2")
 
 
-def newest_is_applied(cluster: Cluster, name: str, *after: str) -> bool:
+def newest_is_applied(cluster: Cluster, name: str, *addresses: str) -> bool:
     """Return whether this member knows the change; the leader informs the others a moment later."""
     (change, *_) = cluster.json(name, "changes")
-    return (change["after"], change["state"]) == ([*after], "applied")
+    return (change["after"], change["state"]) == ([*addresses], "applied")
 
 
-def die_all_at_once(deployment: RaftDeployment) -> None:
+def kill_all_members(deployment: RaftDeployment) -> None:
     cluster = deployment.cluster
     for name in cluster.member_hosts:
         cluster.stop(name, signal.SIGKILL)
@@ -175,8 +179,8 @@ def hand_over_at_sigterm(deployment: RaftDeployment) -> str:
     leader = cluster.leader()
     term = cluster.json(leader, "status")["term"]
     assert cluster.stop(leader) == 0
-    heir = cluster.leader()
-    assert cluster.json(heir, "status")["term"] > term
+    successor = cluster.leader()
+    assert cluster.json(successor, "status")["term"] > term
     cluster.endpoints[1].down()
     deployment.wait_values("192.0.2.1")
     cluster.endpoints[1].up()

@@ -20,26 +20,32 @@ class Call(NamedTuple):
     subject: str
     value: str | None
     """The unique reason that the command sets, or None if it clears the subject."""
-    began: float
-    ended: float
+    began_at: float
+    ended_at: float
     outcome: Outcome
     note: str = ""
 
 
 def violations(
-    calls: Sequence[Call], final: str | None, *, is_leader_lost: bool = False
+    calls: Sequence[Call], final_value: str | None, *, is_leader_lost: bool = False
 ) -> Iterator[str]:
-    """Yield what no order of one subject's ``calls`` can explain, given its ``final`` value.
+    """Yield what no order of one subject's ``calls`` can explain, given its ``final_value`` value.
 
     The history must include an acknowledged call, which may stand for the initial value. Only if
     ``is_leader_lost`` may the order of commands that did not overlap be unknown to the cluster.
     """
-    newest_began = max(call.began for call in calls if call.outcome == "acknowledged")
-    effective = [call for call in calls if call.outcome in ("acknowledged", "unknown")]
-    if not any(call.value == final and call.ended >= newest_began for call in effective):
-        yield f"no command that can have been the last one leaves {final!r}"
+    last_ack_start = max(call.began_at for call in calls if call.outcome == "acknowledged")
+    effective_calls = [call for call in calls if call.outcome in ("acknowledged", "unknown")]
+    if not any(
+        call.value == final_value and call.ended_at >= last_ack_start for call in effective_calls
+    ):
+        yield f"no command that can have been the last one leaves {final_value!r}"
     for call in calls:
-        rivals = (one for one in effective if one.outcome == "unknown" or one.ended >= call.began)
+        rivals = (
+            rival
+            for rival in effective_calls
+            if rival.outcome == "unknown" or rival.ended_at >= call.began_at
+        )
         needs_rival = call.outcome == "superseded" or (
             call.outcome == "unordered" and not is_leader_lost
         )

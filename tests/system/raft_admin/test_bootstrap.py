@@ -14,12 +14,12 @@ from tests.system.raft.harness import Cluster
 MakeCluster = Callable[..., Cluster]
 
 
-def has_row(cluster: Cluster, name: str, kind: str, text: str) -> bool:
+def has_alert(cluster: Cluster, name: str, kind: str, text: str) -> bool:
     try:
-        rows = cluster.status(name)["attention"]
+        alerts = cluster.status(name)["attention"]
     except Failed:
         return False
-    return any(row["kind"] == kind and text in row["sentence"] for row in rows)
+    return any(alert["kind"] == kind and text in alert["sentence"] for alert in alerts)
 
 
 def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
@@ -28,19 +28,21 @@ def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
     cluster = make_cluster(endpoints=1)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "all.toml").write_text('owner-id = "tests"\n')
-    places = [f"{name}={member_host.address}" for name, member_host in cluster.member_hosts.items()]
-    done = daemons.run("cluster", "new", *places, "-cfg", "all.toml")
-    assert done.returncode == 0, done.stderr
+    member_specs = [
+        f"{name}={member_host.address}" for name, member_host in cluster.member_hosts.items()
+    ]
+    result = daemons.run("cluster", "new", *member_specs, "-cfg", "all.toml")
+    assert result.returncode == 0, result.stderr
     for name in cluster.member_hosts:
-        done = daemons.run("cluster", "join", f"{name}.dnslb", "-dir", name)
-        assert done.returncode == 0, done.stderr
+        result = daemons.run("cluster", "join", f"{name}.dnslb", "-dir", name)
+        assert result.returncode == 0, result.stderr
         cluster.certificates[name] = tmp_path / name / "secrets/raft"
-    first = f"-raft-first-members={','.join(places)}"
-    cluster.start("m3", first)
-    cluster.start("m1", first)
-    cluster.wait(lambda: has_row(cluster, "m3", "raft-waiting", "m2, so DNS is not updated yet"))
-    cluster.start("m2", first)
+    members_flag = f"-raft-first-members={','.join(member_specs)}"
+    cluster.start("m3", members_flag)
+    cluster.start("m1", members_flag)
+    cluster.wait(lambda: has_alert(cluster, "m3", "raft-waiting", "m2, so DNS is not updated yet"))
+    cluster.start("m2", members_flag)
     leader = cluster.leader()
     cluster.wait(lambda: len(cluster.status(leader)["agents"]) == 3)
     members = cluster.json(leader, "members")
-    assert {one["suffrage"] for one in members} == {"voter"}
+    assert {member["suffrage"] for member in members} == {"voter"}

@@ -42,28 +42,30 @@ class Host:
             self.process.wait()
             self.process = None
 
-    def raft(self, *words: str) -> bool:
-        return daemons.ctl(self.directory / "s", "raft", *words).returncode == 0
+    def raft(self, *args: str) -> bool:
+        return daemons.ctl(self.directory / "s", "raft", *args).returncode == 0
 
     def voters(self) -> dict[str, str]:
         """Return the voters' addresses as this member knows them."""
         members = json.loads(daemons.ctl(self.directory / "s", "members", "--json").stdout or "[]")
         if not isinstance(members, list):
             return {}
-        return {one["id"]: one["address"] for one in members if one["suffrage"] == "voter"}
+        return {
+            member["id"]: member["address"] for member in members if member["suffrage"] == "voter"
+        }
 
 
-def cluster(*words: str) -> None:
-    done = daemons.run("cluster", *words)
-    assert done.returncode == 0, done.stderr
+def cluster(*args: str) -> None:
+    result = daemons.run("cluster", *args)
+    assert result.returncode == 0, result.stderr
 
 
 @pytest.fixture
 def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host]]:
     monkeypatch.chdir(tmp_path)
-    made = [Host(name, tmp_path / name) for name in "abcd"]
-    yield made
-    for host in made:
+    all_hosts = [Host(name, tmp_path / name) for name in "abcd"]
+    yield all_hosts
+    for host in all_hosts:
         if host.process is not None:
             host.process.kill()
             host.process.wait()
@@ -71,32 +73,34 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host
 
 def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None:
     a, b, c, d = hosts
-    places = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
+    addresses = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
 
-    def change(*words: str) -> None:
-        wait_for(lambda: hosts, lambda: a.raft(*words))
+    def change(*args: str) -> None:
+        wait_for(lambda: hosts, lambda: a.raft(*args))
 
     Path("all.toml").write_text('owner-id = "tests"\nport = 0\n')
-    cluster("new", *(f"{name}={place}" for name, place in places.items()), "-cfg", "all.toml")
+    cluster(
+        "new", *(f"{name}={address}" for name, address in addresses.items()), "-cfg", "all.toml"
+    )
     for host in (a, b, c):
         host.join_and_start()
-    wait_for(lambda: hosts, lambda: b.voters() == c.voters() == places)
+    wait_for(lambda: hosts, lambda: b.voters() == c.voters() == addresses)
 
     b.stop()
-    places["b"] = f"127.0.0.2:{free_port()}"
-    cluster("move", f"b={places['b']}")
+    addresses["b"] = f"127.0.0.2:{free_port()}"
+    cluster("move", f"b={addresses['b']}")
     b.join_and_start()
-    change("add_voter", "b", places["b"])
-    wait_for(lambda: hosts, lambda: b.voters() == places)
+    change("add_voter", "b", addresses["b"])
+    wait_for(lambda: hosts, lambda: b.voters() == addresses)
 
     c.stop()
-    places["d"] = places.pop("c")
+    addresses["d"] = addresses.pop("c")
     cluster("remove", "c")
-    cluster("add", f"d={places['d']}")
+    cluster("add", f"d={addresses['d']}")
     change("remove_server", "c", "--yes")
     d.join_and_start()
-    change("add_voter", "d", places["d"])
-    wait_for(lambda: hosts, lambda: d.voters() == places)
+    change("add_voter", "d", addresses["d"])
+    wait_for(lambda: hosts, lambda: d.voters() == addresses)
 
     cluster("renew")
     for host in (b, d):

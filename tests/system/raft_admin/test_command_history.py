@@ -29,4 +29,6 @@ def test_final_values_that_a_clear_around_a_drain_explains(
     began: float, ended: float, outcome: Outcome, explained: set[str | None]
 ) -> None:
     calls = [DRAIN, Call("a", None, began, ended, outcome)]
-    assert {one for one in ("drain", None, "other") if not any(violations(calls, one))} == explained
+    assert {
+        value for value in ("drain", None, "other") if not any(violations(calls, value))
+    } == explained

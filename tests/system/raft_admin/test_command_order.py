@@ -16,7 +16,7 @@ import pytest
 
 from dnslbctl.client import Client, Failed, Refused
 from dnslbctl.connection.issued_command import IssuedCommand
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.raft.harness import Cluster
 from tests.system.raft_admin.command_history import Call, Outcome, violations
 
@@ -26,7 +26,7 @@ ADDRESSES = [f"192.0.2.{i}" for i in range(1, 4)]
 SUBJECTS = [*ADDRESSES, WWW]
 BARRIER = "192.0.2.9"
 TABLES = f"""[lb]
-"{WWW}" = {[f"none://{one}:80" for one in (*ADDRESSES, "192.0.2.8")]}
+"{WWW}" = {[f"none://{ip}:80" for ip in (*ADDRESSES, "192.0.2.8")]}
 "{SPARE}" = ["none://{BARRIER}:80"]
 """
 FAULTS = ("stall follower", "transfer", "kill leader", "stall leader", "kill follower")
@@ -34,11 +34,11 @@ SCHEDULE = (*FAULTS, *3 * ("stall follower", "transfer"), "none")
 """The fault of each round, repeated. Those that need an election or a restart are slow."""
 
 
-def formed(make_cluster: MakeCluster, profile: str) -> Cluster:
-    made = make_cluster(tables=TABLES, profile=profile)
-    made.form()
-    settle(made, "formed")
-    return made
+def start_cluster(make_cluster: MakeCluster, profile: str) -> Cluster:
+    cluster = make_cluster(tables=TABLES, profile=profile)
+    cluster.bootstrap()
+    settle(cluster, "formed")
+    return cluster
 
 
 def send(client: Client, rng: random.Random, subject: str, reason: str) -> Call:
@@ -47,7 +47,7 @@ def send(client: Client, rng: random.Random, subject: str, reason: str) -> Call:
     kind = rng.choice(kinds)
     request = {"kind": kind, "subjects": [subject], "reason": reason, "insist": True}
     outcome: Outcome = "acknowledged"
-    began, note = time.monotonic(), f"{kind} at {Path(client.path).stem}"
+    began_at, note = time.monotonic(), f"{kind} at {Path(client.path).stem}"
     try:
         if rng.random() < 0.5:
             IssuedCommand().post(client, request, 0.0)
@@ -59,7 +59,7 @@ def send(client: Client, rng: random.Random, subject: str, reason: str) -> Call:
             outcome = "superseded" if "superseded" in note else "refused"
             outcome = "unordered" if "across a leader change" in note else outcome
     value = None if kind in ("clear", "resume") else reason
-    return Call(subject, value, began, time.monotonic(), outcome, note)
+    return Call(subject, value, began_at, time.monotonic(), outcome, note)
 
 
 def operate(cluster: Cluster, subject: str, victim: str, seed: str) -> list[Call]:
@@ -69,7 +69,7 @@ def operate(cluster: Cluster, subject: str, victim: str, seed: str) -> list[Call
         cluster.client(rng.choice([victim, *names]), rng.choice((0.005, 0.02, 0.06, 0.15)))
         for _ in range(rng.randint(1, 2))
     ]
-    clients.append(cluster.client(rng.choice([n for n in names if n != victim]), PATIENCE_S))
+    clients.append(cluster.client(rng.choice([n for n in names if n != victim]), WAIT_TIMEOUT_S))
     return [send(client, rng, subject, f"{seed} #{i}") for i, client in enumerate(clients)]
 
 
@@ -81,50 +81,53 @@ def transfer(cluster: Cluster, name: str) -> bool:
 
 
 @contextmanager
-def fault(cluster: Cluster, what: str, victim: str, rng: random.Random) -> Iterator[None]:
+def fault(cluster: Cluster, kind: str, victim: str, rng: random.Random) -> Iterator[None]:
     """Inject a fault, and repair it when the clients are done."""
     time.sleep(rng.uniform(0, 0.03))
-    if what == "transfer":
+    if kind == "transfer":
         transfer(cluster, victim)
-    elif what.startswith("kill"):
+    elif kind.startswith("kill"):
         cluster.stop(victim, signal.SIGKILL)
         cluster.start(victim)
-    elif what.startswith("stall"):
+    elif kind.startswith("stall"):
         cluster.send_signal(victim, signal.SIGSTOP)
     try:
         yield
     finally:
-        if what.startswith("stall"):
+        if kind.startswith("stall"):
             cluster.send_signal(victim, signal.SIGCONT)
     cluster.wait_ready(victim)
 
 
-def settle(cluster: Cluster, mark: str) -> dict[str, str]:
+def settle(cluster: Cluster, barrier_reason: str) -> dict[str, str]:
     """Let delayed commands arrive, and return each subject's reason."""
 
-    def passes(name: str, **request: object) -> bool:
+    def is_accepted(name: str, **request: object) -> bool:
         with suppress(Failed):
-            cluster.client(name).post("/commands", request, PATIENCE_S)
+            cluster.client(name).post("/commands", request, WAIT_TIMEOUT_S)
             return True
         return False
 
     # A clear checks its endpoint first, so it does not overtake earlier commands.
     with ThreadPoolExecutor(len(cluster.member_hosts)) as pool:
         clears = (
-            partial(passes, name, kind="clear", subjects=[BARRIER]) for name in cluster.member_hosts
+            partial(is_accepted, name, kind="clear", subjects=[BARRIER])
+            for name in cluster.member_hosts
         )
         [*pool.map(cluster.wait, clears)]
-    cluster.wait(lambda: passes("m1", kind="pause", subjects=[SPARE], reason=mark))
-    found: dict[str, str] = {}
+    cluster.wait(lambda: is_accepted("m1", kind="pause", subjects=[SPARE], reason=barrier_reason))
+    reasons: dict[str, str] = {}
 
     def is_current() -> bool:
-        found.clear()
-        for one in cluster.json(cluster.leader(), "overrides"):
-            found[one["subject"].removeprefix("none://").partition(":")[0]] = one["reason"]
-        return found.get(SPARE) == mark
+        reasons.clear()
+        for override in cluster.json(cluster.leader(), "overrides"):
+            reasons[override["subject"].removeprefix("none://").partition(":")[0]] = override[
+                "reason"
+            ]
+        return reasons.get(SPARE) == barrier_reason
 
     cluster.wait(is_current)
-    return found
+    return reasons
 
 
 ALL_ROUNDS = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
@@ -134,28 +137,38 @@ ALL_ROUNDS = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400
 def test_some_order_of_the_commands_explains_the_final_state(
     make_cluster: MakeCluster, rounds: int
 ) -> None:
-    cluster = formed(make_cluster, "lan")
+    cluster = start_cluster(make_cluster, "lan")
     rng, outcomes = random.Random(rounds), Counter[str]()
     state: dict[str, str] = {}
-    for number in range(rounds):
-        what, leader = SCHEDULE[number % len(SCHEDULE)], cluster.leader()
+    for round_no in range(rounds):
+        fault_kind, leader = SCHEDULE[round_no % len(SCHEDULE)], cluster.leader()
         followers = sorted(cluster.member_hosts.keys() - {leader})
-        victim = rng.choice(followers) if what.endswith("follower") else leader
+        victim = rng.choice(followers) if fault_kind.endswith("follower") else leader
         # Some subjects have two clients, whose commands overlap.
         subjects = [*SUBJECTS, *rng.sample(SUBJECTS, 2)]
-        calls = [Call(one, state.get(one), 0.0, 0.0, "acknowledged") for one in SUBJECTS]
+        calls = [
+            Call(subject, state.get(subject), 0.0, 0.0, "acknowledged") for subject in SUBJECTS
+        ]
         with ThreadPoolExecutor(len(subjects)) as pool:
             clients = [
-                pool.submit(operate, cluster, subject, victim, f"round {number} client {i}")
+                pool.submit(operate, cluster, subject, victim, f"round {round_no} client {i}")
                 for i, subject in enumerate(subjects)
             ]
-            with fault(cluster, what, victim, rng):
+            with fault(cluster, fault_kind, victim, rng):
                 calls += [call for client in clients for call in client.result()]
-        state = settle(cluster, f"after round {number}")
+        state = settle(cluster, f"after round {round_no}")
         for subject in SUBJECTS:
-            own = sorted((one for one in calls if one.subject == subject), key=lambda c: c.began)
-            found = [*violations(own, state.get(subject), is_leader_lost=what.endswith("leader"))]
-            assert not found, "\n".join(map(str, (f"round {number}, {what}", *found, *own)))
+            subject_calls = sorted(
+                (call for call in calls if call.subject == subject), key=lambda c: c.began_at
+            )
+            errors = [
+                *violations(
+                    subject_calls, state.get(subject), is_leader_lost=fault_kind.endswith("leader")
+                )
+            ]
+            assert not errors, "\n".join(
+                map(str, (f"round {round_no}, {fault_kind}", *errors, *subject_calls))
+            )
         outcomes.update(call.outcome for call in calls[len(SUBJECTS) :])
     print(f"{rounds} rounds: {dict(outcomes)}")
     assert outcomes["acknowledged"] >= rounds * len(SUBJECTS)
@@ -165,20 +178,22 @@ def test_some_order_of_the_commands_explains_the_final_state(
 @pytest.mark.parametrize("drains", [5, pytest.param(200, marks=pytest.mark.long)])
 def test_no_command_fails_during_planned_transfers(make_cluster: MakeCluster, drains: int) -> None:
     """Each clear also goes to another member than its drain, which may not have applied it yet."""
-    cluster, rng, transfers = formed(make_cluster, "steady"), random.Random(drains), 0
+    cluster, rng, transfers = start_cluster(make_cluster, "steady"), random.Random(drains), 0
 
     def deploy(names: list[str], delay_s: float) -> None:
         time.sleep(delay_s)
         for kind, name in zip(("drain", "clear"), names, strict=True):
             request = {"kind": kind, "subjects": ADDRESSES[:1], "reason": "deploy"}
-            IssuedCommand().post(cluster.client(name, PATIENCE_S), request, PATIENCE_S)
+            IssuedCommand().post(cluster.client(name, WAIT_TIMEOUT_S), request, WAIT_TIMEOUT_S)
 
     with ThreadPoolExecutor(1) as pool:
         for _ in range(drains):
-            sent = pool.submit(deploy, rng.sample([*cluster.member_hosts], 2), rng.uniform(0, 0.03))
+            future = pool.submit(
+                deploy, rng.sample([*cluster.member_hosts], 2), rng.uniform(0, 0.03)
+            )
             time.sleep(rng.uniform(0, 0.03))
             transfers += transfer(cluster, "m1")
-            sent.result()
+            future.result()
     print(f"{drains} drains and clears during {transfers} transfers")
     assert transfers > drains / 2
     assert ADDRESSES[0] not in settle(cluster, "done")

@@ -23,33 +23,33 @@ def test_documented_cluster_commands_work_end_to_end(make_cluster: MakeCluster) 
     cluster.wait_ready("m1", "m2", "m3")
     cluster.leader()
 
-    def admin(*words: str) -> str:
-        done = cluster.raftadmin(*words)
-        assert done.returncode == 0, done.stderr
-        return done.stderr.rpartition("Response: ")[2]
+    def admin(*args: str) -> str:
+        result = cluster.raftadmin(*args)
+        assert result.returncode == 0, result.stderr
+        return result.stderr.rpartition("Response: ")[2]
 
     assert cluster.json("m2", "status")["role"] == "waiting"
     assert re.fullmatch(r"index:  \d+\n", admin(m1.address, "add_voter", "m2", m2.address, "0"))
-    two = ("--leader", cluster.multi("m1", "m2"))
-    added = admin(*two, "add_voter", "m3", m3.address, "0")
-    assert admin(*two, "add_voter", "m3", m3.address, "0") == added
-    every = ("--leader", cluster.multi())
-    assert admin(*every, "leader") == f'address:  "{m1.address}"\n'
-    assert admin(*every, "leadership_transfer") == "\n"
-    assert admin(*every, "leader") != f'address:  "{m1.address}"\n'
-    assert admin(*every, "leadership_transfer_to_server", "m3", m3.address) == "\n"
-    assert admin(*every, "leader") == f'address:  "{m3.address}"\n'
-    assert admin(*every, "get_configuration") == "".join(
+    two_member_args = ("--leader", cluster.multi_address("m1", "m2"))
+    add_output = admin(*two_member_args, "add_voter", "m3", m3.address, "0")
+    assert admin(*two_member_args, "add_voter", "m3", m3.address, "0") == add_output
+    leader_args = ("--leader", cluster.multi_address())
+    assert admin(*leader_args, "leader") == f'address:  "{m1.address}"\n'
+    assert admin(*leader_args, "leadership_transfer") == "\n"
+    assert admin(*leader_args, "leader") != f'address:  "{m1.address}"\n'
+    assert admin(*leader_args, "leadership_transfer_to_server", "m3", m3.address) == "\n"
+    assert admin(*leader_args, "leader") == f'address:  "{m3.address}"\n'
+    assert admin(*leader_args, "get_configuration") == "".join(
         f'servers:  {{\n  id:  "{member_host.name}"\n  address:  "{member_host.address}"\n}}\n'
         for member_host in (m1, m2, m3)
     )
-    standing = [("m1", "follower", 0), ("m2", "follower", 0), ("m3", "leader", 0)]
+    expected = [("m1", "follower", 0), ("m2", "follower", 0), ("m3", "leader", 0)]
 
-    def stand() -> bool:
-        rows = cluster.json("m3", "members")
-        return [(m["id"], m["role"], m["lag"]) for m in rows] == standing
+    def has_roles() -> bool:
+        members = cluster.json("m3", "members")
+        return [(m["id"], m["role"], m["lag"]) for m in members] == expected
 
-    cluster.wait(stand)
+    cluster.wait(has_roles)
     members = cluster.json("m3", "members")
     assert {m["suffrage"] for m in members} == {"voter"}
     assert len({(m["version"], m["config_digest"]) for m in members}) == 1

@@ -14,8 +14,8 @@ KIND = "raft-address"
 
 def step(cluster: Cluster, name: str) -> str:
     """Return this member's advice about its address, or "" if there is none."""
-    rows: list[Any] = cluster.status(name)["attention"]
-    return next((str(r["next"]) for r in rows if (r["kind"], r["subject"]) == (KIND, name)), "")
+    alerts: list[Any] = cluster.status(name)["attention"]
+    return next((str(r["next"]) for r in alerts if (r["kind"], r["subject"]) == (KIND, name)), "")
 
 
 def is_recorded(cluster: Cluster, name: str) -> bool:
@@ -25,18 +25,21 @@ def is_recorded(cluster: Cluster, name: str) -> bool:
     """
     for command in filter(None, step(cluster, name).removeprefix("run ").split("; then ")):
         cluster.ctl(name, *command.split()[1:])
-    known = cluster.ctl(name, "raft", "get_configuration").stdout
-    return f'id: "{name}" address: "{cluster[name].address}"' in known
+    configuration = cluster.ctl(name, "raft", "get_configuration").stdout
+    return f'id: "{name}" address: "{cluster[name].address}"' in configuration
 
 
 def test_members_that_all_moved_find_each_other(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
-    cluster.form()
+    cluster.bootstrap()
     pairs = {}
     for name, member_host in cluster.member_hosts.items():
         cluster.stop(name)
-        old, member_host.address = member_host.address, f"{member_host.place.host}:{free_port()}"
-        pairs[name] = f"{old}={member_host.address}"
+        old_address, member_host.address = (
+            member_host.address,
+            f"{member_host.place.host}:{free_port()}",
+        )
+        pairs[name] = f"{old_address}={member_host.address}"
 
     cluster.start("m1")
     cluster.wait_ready("m1")

@@ -20,12 +20,12 @@ from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
-AHEAD = 4_102_444_800
+FUTURE_EPOCH = 4_102_444_800
 """An epoch that no wall clock has reached."""
 
 
-def recover(cluster: Cluster, one: str, *more: str) -> subprocess.CompletedProcess[str]:
-    return daemons.run("raft", "recover", "-cfg", str(cluster.directory / f"{one}.toml"), *more)
+def recover(cluster: Cluster, member: str, *flags: str) -> subprocess.CompletedProcess[str]:
+    return daemons.run("raft", "recover", "-cfg", str(cluster.directory / f"{member}.toml"), *flags)
 
 
 def token(dns_setup: BindSetup) -> FencingToken:
@@ -33,9 +33,9 @@ def token(dns_setup: BindSetup) -> FencingToken:
     return marker.parse_marker(text)
 
 
-def told(cluster: Cluster, name: str, kind: str) -> str:
-    rows = cluster.json(name, "status")["attention"]
-    return " ".join(row["sentence"] for row in rows if row["kind"] == kind)
+def alert_text(cluster: Cluster, name: str, kind: str) -> str:
+    alerts = cluster.json(name, "status")["attention"]
+    return " ".join(alert["sentence"] for alert in alerts if alert["kind"] == kind)
 
 
 def kinds(cluster: Cluster, name: str) -> str:
@@ -47,53 +47,55 @@ def test_recovered_member_fences_out_the_surviving_old_cluster(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=2)
-    cluster.form()
+    cluster.bootstrap()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
-    forced = cluster.ctl("m2", "force-up", "192.0.2.2", "--reason", "kept", "--for", "forever")
-    assert forced.returncode == 0, forced.stderr
+    force_result = cluster.ctl(
+        "m2", "force-up", "192.0.2.2", "--reason", "kept", "--for", "forever"
+    )
+    assert force_result.returncode == 0, force_result.stderr
     cluster.wait(lambda: "kept" in cluster.ctl("m3", "overrides").stdout)
-    before, foreign = token(dns_setup), dns_setup.foreign()
-    dead = ("--dead", "m1", "--dead", "m2")
+    old_token, foreign_records = token(dns_setup), dns_setup.foreign()
+    dead_flags = ("--dead", "m1", "--dead", "m2")
 
-    running = recover(cluster, "m3", *dead)
-    assert running.returncode == 1
-    assert "Only a stopped member can be recovered." in running.stderr
+    refusal = recover(cluster, "m3", *dead_flags)
+    assert refusal.returncode == 1
+    assert "Only a stopped member can be recovered." in refusal.stderr
     cluster.stop("m3", signal.SIGKILL)
-    shown = recover(cluster, "m3")
-    assert shown.returncode == 1
-    assert "use --dead m1 --dead m2; nothing was changed" in shown.stderr
-    done = recover(cluster, "m3", *dead)
-    assert done.returncode == 0, done.stderr
-    assert "After that, the provider (bind) rejects their writes" in done.stdout
+    preview = recover(cluster, "m3")
+    assert preview.returncode == 1
+    assert "use --dead m1 --dead m2; nothing was changed" in preview.stderr
+    result = recover(cluster, "m3", *dead_flags)
+    assert result.returncode == 0, result.stderr
+    assert "After that, the provider (bind) rejects their writes" in result.stdout
 
     cluster.start("m3")
-    cluster.wait(lambda: token(dns_setup).epoch > before.epoch)
+    cluster.wait(lambda: token(dns_setup).epoch > old_token.epoch)
     assert cluster.json("m3", "status")["role"] == "leader"
     assert "kept" in cluster.ctl("m3", "overrides").stdout
-    assert [one["id"] for one in cluster.json("m3", "members")] == ["m3"]
+    assert [member["id"] for member in cluster.json("m3", "members")] == ["m3"]
     # All agents see it; the old leader decides the same, and may not write it.
     cluster.endpoints[0].down()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.2"})
     cluster.wait(lambda: '"resigned"' in kinds(cluster, "m1") + kinds(cluster, "m2"))
     cluster.endpoints[0].up()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
-    assert token(dns_setup).epoch > before.epoch
-    cluster.wait(lambda: "belongs to cluster" in told(cluster, "m3", "raft-refused"))
+    assert token(dns_setup).epoch > old_token.epoch
+    cluster.wait(lambda: "belongs to cluster" in alert_text(cluster, "m3", "raft-refused"))
     assert len(cluster.json("m1", "members")) == 3
 
-    for one in ("m1", "m2"):
-        cluster.stop(one, signal.SIGKILL)
-        (cluster.directory / one).rename(cluster.directory / f"{one}.old")
-        cluster.start(one)
-        cluster.wait_ready(one)
-        cluster.raft("m3", "add_voter", one, cluster[one].address, "0")
-    assert {one["suffrage"] for one in cluster.json("m3", "members")} == {"voter"}
+    for member in ("m1", "m2"):
+        cluster.stop(member, signal.SIGKILL)
+        (cluster.directory / member).rename(cluster.directory / f"{member}.old")
+        cluster.start(member)
+        cluster.wait_ready(member)
+        cluster.raft("m3", "add_voter", member, cluster[member].address, "0")
+    assert {member["suffrage"] for member in cluster.json("m3", "members")} == {"voter"}
     cluster.wait(lambda: "kept" in cluster.ctl("m1", "overrides").stdout)
     cluster.stop("m3")
     assert cluster.leader() in ("m1", "m2")
     cluster.endpoints[0].down()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.2"})
-    assert dns_setup.foreign() == foreign
+    assert dns_setup.foreign() == foreign_records
 
 
 def test_cluster_takes_over_from_a_single_instance_only_on_request(
@@ -103,21 +105,21 @@ def test_cluster_takes_over_from_a_single_instance_only_on_request(
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=2, size=1)
     (tmp_path / "single").mkdir(mode=0o700)
-    ahead = state_codec.to_bytes(state_codec.SavedState(epoch=AHEAD))
-    (tmp_path / "single" / STATE_NAME).write_bytes(ahead)
-    single = ("-election", "singleton", "-state-dir", str(tmp_path / "single"))
-    cluster.start("m1", *single)
+    future_state = state_codec.to_bytes(state_codec.SavedState(epoch=FUTURE_EPOCH))
+    (tmp_path / "single" / STATE_NAME).write_bytes(future_state)
+    singleton_flags = ("-election", "singleton", "-state-dir", str(tmp_path / "single"))
+    cluster.start("m1", *singleton_flags)
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
-    before = token(dns_setup)
-    assert before.epoch == AHEAD
+    old_token = token(dns_setup)
+    assert old_token.epoch == FUTURE_EPOCH
     assert cluster.stop("m1") == 0
 
     cluster.start("m1", "-raft-bootstrap")
     cluster.wait(lambda: "dnslb fence reset" in cluster.ctl("m1", "status").stdout)
-    assert token(dns_setup) == before
+    assert token(dns_setup) == old_token
     assert cluster.stop("m1") == 0
     cluster.start("m1", "-raft-bootstrap", "-raft-new-epoch")
-    cluster.wait(lambda: token(dns_setup).epoch == AHEAD + 1)
+    cluster.wait(lambda: token(dns_setup).epoch == FUTURE_EPOCH + 1)
     assert "raised the cluster's epoch to" in kinds(cluster, "m1")
     cluster.endpoints[0].down()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.2"})
@@ -125,11 +127,11 @@ def test_cluster_takes_over_from_a_single_instance_only_on_request(
     cluster.start("m1")
     cluster.endpoints[0].up()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
-    after = token(dns_setup)
-    assert after.epoch == AHEAD + 1
+    new_token = token(dns_setup)
+    assert new_token.epoch == FUTURE_EPOCH + 1
     assert cluster.stop("m1") == 0
 
     # And back: the single instance does not take it by itself, and prints how to.
-    cluster.start("m1", *single)
+    cluster.start("m1", *singleton_flags)
     cluster.wait(lambda: "dnslb fence reset" in cluster.ctl("m1", "status").stdout)
-    assert token(dns_setup) == after
+    assert token(dns_setup) == new_token

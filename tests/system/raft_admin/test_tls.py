@@ -20,7 +20,7 @@ from dnslb.election.raft.network.handshake import (
 )
 from dnslb.net.clock import wall_s
 from dnslbctl.client import Failed
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.idle_raft_clients import CONNECTIONS, idle_clients
 from tests.system.raft.certificates import make_pki, pki
 from tests.system.raft.harness import Cluster
@@ -29,22 +29,22 @@ MakeCluster = Callable[..., Cluster]
 DAY_S = 86_400.0
 
 
-def greet(address: str, pair: Path, hello: Hello) -> HandshakeRefusal | Hello:
+def greet(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal | Hello:
     """Return a member's reply to a peer with this certificate and this handshake."""
-    context = ssl.create_default_context(cafile=str(pair.parent / "ca.crt"))
-    context.load_cert_chain(f"{pair}.crt", f"{pair}.key")
+    context = ssl.create_default_context(cafile=str(cert_path.parent / "ca.crt"))
+    context.load_cert_chain(f"{cert_path}.crt", f"{cert_path}.key")
     host, _, port = address.rpartition(":")
     reader = FrameReader(HELLO_BYTES_MAX)
     with (
-        socket.create_connection((host, int(port)), timeout=PATIENCE_S) as plain,
-        context.wrap_socket(plain, server_hostname=host) as stream,
+        socket.create_connection((host, int(port)), timeout=WAIT_TIMEOUT_S) as tcp_socket,
+        context.wrap_socket(tcp_socket, server_hostname=host) as stream,
     ):
         stream.sendall(MAGIC + greeting_frame(hello))
-        while (answer := reader.next_frame()) is None:
+        while (frame := reader.next_frame()) is None:
             data = stream.recv(4096)
             assert data, "it hung up without a word"
             reader.feed(data)
-    return greeting_from_bytes(answer)
+    return greeting_from_bytes(frame)
 
 
 def test_tls_cluster_works_and_rejects_invalid_certificates(
@@ -52,52 +52,54 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
 ) -> None:
     """The steps share one cluster, because starting processes is slow."""
     cluster = make_cluster(endpoints=2)
-    cluster.certificates = right = make_pki(tmp_path / "pki", "m1", "m2", "m3")
-    cluster.form()
+    cluster.certificates = valid_certs = make_pki(tmp_path / "pki", "m1", "m2", "m3")
+    cluster.bootstrap()
     leader = cluster.leader()
     pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
-    eve = right["m1"].with_name("eve")
-    admin = ("--ca", f"{eve.parent / 'ca.crt'}", "--crt", f"{eve}.crt", "--key", f"{eve}.key")
-    moved = cluster.raftadmin(*admin, "--leader", cluster.multi(), "leadership_transfer")
-    assert moved.returncode == 0, moved.stderr
-    assert cluster.leader(but=leader) != leader
-    under_siege(cluster, eve)
-    another_members_certificate(cluster, right)
+    eve = valid_certs["m1"].with_name("eve")
+    admin_flags = ("--ca", f"{eve.parent / 'ca.crt'}", "--crt", f"{eve}.crt", "--key", f"{eve}.key")
+    transfer = cluster.raftadmin(
+        *admin_flags, "--leader", cluster.multi_address(), "leadership_transfer"
+    )
+    assert transfer.returncode == 0, transfer.stderr
+    assert cluster.leader(exclude=leader) != leader
+    check_idle_flood(cluster, eve)
+    another_members_certificate(cluster, valid_certs)
     without_certificate(cluster)
-    refused(cluster, make_pki(tmp_path / "other", "m3"), "unknown CA")
-    expired = tmp_path / "expired"
-    expired.mkdir()
+    check_rejected(cluster, make_pki(tmp_path / "other", "m3"), "unknown CA")
+    expired_dir = tmp_path / "expired"
+    expired_dir.mkdir()
     for suffix in ("crt", "key"):
-        (expired / f"ca.{suffix}").write_bytes((tmp_path / "pki" / f"ca.{suffix}").read_bytes())
-    for private in expired.glob("*.key"):
-        private.chmod(0o600)
-    old = CertificateRequest("m3", "member", ("localhost",), 10)
-    CertificateAuthority(expired, wall_s() - 20 * DAY_S).issue_to_files(old)
-    refused(cluster, {"m3": expired / "m3"}, "expired")
-    cured(cluster, right)
+        (expired_dir / f"ca.{suffix}").write_bytes((tmp_path / "pki" / f"ca.{suffix}").read_bytes())
+    for key_file in expired_dir.glob("*.key"):
+        key_file.chmod(0o600)
+    old_request = CertificateRequest("m3", "member", ("localhost",), 10)
+    CertificateAuthority(expired_dir, wall_s() - 20 * DAY_S).issue_to_files(old_request)
+    check_rejected(cluster, {"m3": expired_dir / "m3"}, "expired")
+    check_rejoins(cluster, valid_certs)
 
 
-def under_siege(cluster: Cluster, pair: Path) -> None:
+def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
     """Despite hundreds of idle connections, the cluster commits and a restarted member rejoins.
 
     The leader may change, because a busy machine can also depose it.
     """
     leader = cluster.leader()
-    away = next(name for name in cluster.member_hosts if name != leader)
-    ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, away)]
-    with idle_clients(pair, *ports) as sieges:
-        cluster.wait(lambda: sum(one.came for one in sieges) > CONNECTIONS)
-        cluster.wait(lambda: decides(cluster))
-        cluster.stop(away, signal.SIGKILL)
-        cluster.start(away)
-        cluster.wait_ready(away)
-        cluster.wait(lambda: cluster.status(away)["leader"] is not None)
-        cluster.wait(lambda: match_of(cluster, away) is not None)
-        cluster.wait(lambda: decides(cluster))
-    print(f"{sum(one.came for one in sieges)} came")
+    follower = next(name for name in cluster.member_hosts if name != leader)
+    ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, follower)]
+    with idle_clients(cert_path, *ports) as groups:
+        cluster.wait(lambda: sum(group.opened_count for group in groups) > CONNECTIONS)
+        cluster.wait(lambda: accepts_command(cluster))
+        cluster.stop(follower, signal.SIGKILL)
+        cluster.start(follower)
+        cluster.wait_ready(follower)
+        cluster.wait(lambda: cluster.status(follower)["leader"] is not None)
+        cluster.wait(lambda: match_index(cluster, follower) is not None)
+        cluster.wait(lambda: accepts_command(cluster))
+    print(f"{sum(group.opened_count for group in groups)} came")
 
 
-def decides(cluster: Cluster) -> bool:
+def accepts_command(cluster: Cluster) -> bool:
     body = {"kind": "drain", "subjects": ["192.0.2.1"], "reason": "a siege"}
     try:
         return bool(cluster.client(cluster.leader()).post("/commands", body).value["ok"])
@@ -105,24 +107,26 @@ def decides(cluster: Cluster) -> bool:
         return False
 
 
-def match_of(cluster: Cluster, name: str) -> int | None:
+def match_index(cluster: Cluster, name: str) -> int | None:
     """Up to where the leader knows that the member has its log."""
-    rows = {one["id"]: one for one in cluster.client(cluster.leader()).get("/members").value}
-    return rows[name]["match_index"] or None
+    members = {
+        member["id"]: member for member in cluster.client(cluster.leader()).get("/members").value
+    }
+    return members[name]["match_index"] or None
 
 
-def another_members_certificate(cluster: Cluster, right: dict[str, Path]) -> None:
+def another_members_certificate(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
     """A certificate from the right CA is detected by its owner at startup, and by its peers."""
-    claims = Hello("m3", "m1", "", "ab", 1)
-    answer = greet(cluster["m1"].address, right["m2"], claims)
-    assert isinstance(answer, HandshakeRefusal)
-    assert "m2" in answer.sentence
-    assert "m3" in answer.sentence
+    false_hello = Hello("m3", "m1", "", "ab", 1)
+    response = greet(cluster["m1"].address, valid_certs["m2"], false_hello)
+    assert isinstance(response, HandshakeRefusal)
+    assert "m2" in response.sentence
+    assert "m3" in response.sentence
     assert cluster.stop("m3") == 0
-    cluster.certificates = {**right, "m3": right["m2"]}
+    cluster.certificates = {**valid_certs, "m3": valid_certs["m2"]}
     process = cluster.start("m3").process
     assert process is not None
-    assert process.wait(timeout=PATIENCE_S) == 1
+    assert process.wait(timeout=WAIT_TIMEOUT_S) == 1
     cluster["m3"].process = None
     assert "dnslb pki issue m3 --role member" in cluster["m3"].log
 
@@ -134,36 +138,38 @@ def without_certificate(cluster: Cluster) -> None:
     cluster.wait_ready("m3")
 
     def steps(name: str) -> str:
-        return " ".join(row["next"] for row in cluster.status(name)["attention"])
+        return " ".join(alert["next"] for alert in cluster.status(name)["attention"])
 
-    cluster.wait(lambda: any("if it is m3, it needs raft-ca" in steps(one) for one in ("m1", "m2")))
+    cluster.wait(
+        lambda: any("if it is m3, it needs raft-ca" in steps(member) for member in ("m1", "m2"))
+    )
     cluster.wait(lambda: "this member needs raft-ca" in steps("m3"))
 
 
-def refused(cluster: Cluster, wrong: dict[str, Path], word: str) -> None:
+def check_rejected(cluster: Cluster, bad_certs: dict[str, Path], text: str) -> None:
     """Start m3 with a certificate that the others reject; they report that, and continue."""
     if cluster["m3"].process is not None:
         assert cluster.stop("m3") == 0
-    cluster.certificates = {**cluster.certificates, **wrong}
+    cluster.certificates = {**cluster.certificates, **bad_certs}
     cluster.start("m3")
     cluster.wait_ready("m3")
 
-    def named() -> bool:
+    def is_reported() -> bool:
         return all(
-            any(row["subject"] == "m3" and word in row["sentence"] for row in rows)
-            for rows in (cluster.status(name)["attention"] for name in ("m1", "m2"))
+            any(alert["subject"] == "m3" and text in alert["sentence"] for alert in alerts)
+            for alerts in (cluster.status(name)["attention"] for name in ("m1", "m2"))
         )
 
-    cluster.wait(named)
+    cluster.wait(is_reported)
     assert cluster.status("m3")["leader"] is None
-    cluster.wait(lambda: decides(cluster))
+    cluster.wait(lambda: accepts_command(cluster))
 
 
-def cured(cluster: Cluster, right: dict[str, Path]) -> None:
+def check_rejoins(cluster: Cluster, valid_certs: dict[str, Path]) -> None:
     """After its certificate is replaced, the member rejoins without a restart."""
     for suffix in ("crt", "key"):
-        old = cluster.certificates["m3"].with_suffix(f".{suffix}")
-        old.write_bytes(right["m3"].with_suffix(f".{suffix}").read_bytes())
+        cert_file = cluster.certificates["m3"].with_suffix(f".{suffix}")
+        cert_file.write_bytes(valid_certs["m3"].with_suffix(f".{suffix}").read_bytes())
     cluster.wait(lambda: cluster.status("m3")["leader"] is not None)
-    told = {row["kind"] for row in cluster.status("m3")["attention"]}
-    assert "certificate-not-in-force" not in told
+    alert_kinds = {alert["kind"] for alert in cluster.status("m3")["attention"]}
+    assert "certificate-not-in-force" not in alert_kinds

@@ -22,7 +22,7 @@ import httpx
 import pytest
 
 from dnslb.net.tls import TlsFiles, client_context
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.ports import HOST, free_port
 
@@ -31,7 +31,7 @@ class Etcd:
     """An etcd process, started by the constructor and ended by `stop`.
 
     ``v2`` and ``gateway`` select its APIs. ``tls`` has its certificate and the CA for client
-    certificates. ``peers`` are the peer ports of a cluster in which it is member ``number``; the
+    certificates. ``peers`` are the peer ports of a cluster in which it is member ``index``; the
     constructor then does not wait for the others.
     """
 
@@ -44,7 +44,7 @@ class Etcd:
         tls: TlsFiles | None = None,
         client: TlsFiles | None = None,
         peers: Sequence[int] = (),
-        number: int = 0,
+        index: int = 0,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
@@ -52,12 +52,12 @@ class Etcd:
         self._port = free_port()
         self.url = f"{'http' if tls is None else 'https'}://{HOST}:{self._port}"
         members = [f"http://{HOST}:{port}" for port in peers]
-        peer = members[number]
+        peer = members[index]
         self._flags = [
             *("--data-dir", str(directory / "data"), "--log-level", "error"),
             *("--listen-client-urls", self.url, "--advertise-client-urls", self.url),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-            *("--name", f"m{number}", "--unsafe-no-fsync"),
+            *("--name", f"m{index}", "--unsafe-no-fsync"),
             *("--bcrypt-cost", "4"),
             *("--initial-cluster", ",".join(f"m{i}={url}" for i, url in enumerate(members))),
             f"--enable-v2={str(v2).lower()}",
@@ -68,7 +68,7 @@ class Etcd:
             self._flags += ["--trusted-ca-file", str(tls.ca), "--client-cert-auth"]
         context = ssl.create_default_context() if client is None else client_context(client)
         self._http = httpx.Client(
-            base_url=self.url, verify=context, trust_env=False, timeout=PATIENCE_S
+            base_url=self.url, verify=context, trust_env=False, timeout=WAIT_TIMEOUT_S
         )
         self._process: subprocess.Popen[bytes] | None = None
         self.authorization: dict[str, str] = {}
@@ -94,8 +94,8 @@ class Etcd:
 
     def wait_ready(self) -> None:
         assert self._process is not None
-        end = time.monotonic() + PATIENCE_S
-        while self._process.poll() is None and time.monotonic() < end:
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
+        while self._process.poll() is None and time.monotonic() < deadline:
             try:
                 if self._http.get("/health").json()["health"] == "true":
                     return
@@ -105,10 +105,10 @@ class Etcd:
         self.stop()
         pytest.fail(f"etcd did not start:\n{self.log[-3000:]}")
 
-    def stop(self, number: int = signal.SIGKILL) -> None:
+    def stop(self, signum: int = signal.SIGKILL) -> None:
         if self._process is not None:
-            self._process.send_signal(number)
-            self._process.wait(timeout=PATIENCE_S)
+            self._process.send_signal(signum)
+            self._process.wait(timeout=WAIT_TIMEOUT_S)
             self._process = None
 
     def pause(self, paused: bool) -> None:
@@ -130,14 +130,14 @@ class Etcd:
     # --------------------------------------------------------------------------------------- v2
 
     def put(self, key: str, value: str) -> None:
-        answer = self._http.put(_path(key), data={"value": value}, headers=self.authorization)
-        assert answer.status_code in (200, 201), answer.text
+        response = self._http.put(_path(key), data={"value": value}, headers=self.authorization)
+        assert response.status_code in (200, 201), response.text
 
     def get(self, key: str) -> str | None:
-        answer = self._http.get(_path(key), params={"quorum": "true"}, headers=self.authorization)
-        if answer.status_code == 404:
+        response = self._http.get(_path(key), params={"quorum": "true"}, headers=self.authorization)
+        if response.status_code == 404:
             return None
-        value: str = answer.json()["node"]["value"]
+        value: str = response.json()["node"]["value"]
         return value
 
     def delete(self, key: str) -> None:
@@ -145,15 +145,15 @@ class Etcd:
 
     # --------------------------------------------------------------------------------------- v3
 
-    def v3(self, what: str, **body: object) -> dict[str, Any]:
-        answer = self._http.post(f"/v3/{what}", json=body, headers=self.authorization)
-        assert answer.status_code == 200, answer.text
-        found: dict[str, Any] = answer.json()
-        return found
+    def v3(self, path: str, **body: object) -> dict[str, Any]:
+        response = self._http.post(f"/v3/{path}", json=body, headers=self.authorization)
+        assert response.status_code == 200, response.text
+        payload: dict[str, Any] = response.json()
+        return payload
 
     def put3(self, key: str, value: str) -> int:
-        done = self.v3("kv/put", key=_b64(key), value=_b64(value))
-        return int(done["header"]["revision"])
+        response = self.v3("kv/put", key=_b64(key), value=_b64(value))
+        return int(response["header"]["revision"])
 
     def get3(self, key: str) -> str | None:
         kvs = self.v3("kv/range", key=_b64(key)).get("kvs", [])
@@ -182,18 +182,18 @@ class Store:
     def delete(self, key: str) -> None:
         (self.server.delete if self.api == "v2" else self.server.delete3)(key)
 
-    def report(self, agent: str, up: Mapping[str, bool | None], *, age_s: float = 0.0) -> None:
-        """Write what Go's healthd writes for an agent's POST; see `stored`."""
-        self.put(agent, stored(up, at=time.time() - age_s))
+    def report(self, agent: str, health: Mapping[str, bool | None], *, age_s: float = 0.0) -> None:
+        """Write what Go's healthd writes for an agent's POST; see `report_json`."""
+        self.put(agent, report_json(health, at=time.time() - age_s))
 
 
-def stored(up: Mapping[str, bool | None], *, at: float) -> str:
+def report_json(health: Mapping[str, bool | None], *, at: float) -> str:
     """Return the bytes that Go's healthd stores for ip:port → up, down, or None (not checked yet).
 
     Statuses are maps with sorted keys, without spaces, and with times in whole seconds.
     """
     statuses: list[Mapping[str, object]] = []
-    for address, healthy in up.items():
+    for address, healthy in health.items():
         host, _, port = address.rpartition(":")
         message = "success" if healthy else "dial tcp: connection refused"
         statuses.append(
@@ -209,8 +209,8 @@ def stored(up: Mapping[str, bool | None], *, at: float) -> str:
 
 
 def stored_list(statuses: Sequence[tuple[str, bool]], *, at: float) -> str:
-    """Like `stored`, for a list in which one ip:port occurs several times."""
-    parts = [json.loads(stored({a: up}, at=at))["Status"][0] for a, up in statuses]
+    """Like `report_json`, for a list in which one ip:port occurs several times."""
+    parts = [json.loads(report_json({a: is_up}, at=at))["Status"][0] for a, is_up in statuses]
     return json.dumps({"Status": parts, "Time": int(at)}, separators=(",", ":"))
 
 
@@ -229,13 +229,13 @@ StartEtcd = Callable[..., Etcd]
 def etcd(tmp_path: Path) -> Iterator[StartEtcd]:
     """Starts servers and ends them all with the test."""
     require_program("etcd")
-    started: list[Etcd] = []
+    servers: list[Etcd] = []
 
     def start(**options: Any) -> Etcd:
-        server = Etcd(tmp_path / f"etcd-{len(started)}", **options)
-        started.append(server)
+        server = Etcd(tmp_path / f"etcd-{len(servers)}", **options)
+        servers.append(server)
         return server
 
     yield start
-    for server in started:
+    for server in servers:
         server.close()

@@ -30,7 +30,9 @@ def _number(kind: int, value: int) -> bytes:
 
 
 def _map(**fields: bytes) -> bytes:
-    return _field(_MAP, len(fields), b"".join(_string(key) + one for key, one in fields.items()))
+    return _field(
+        _MAP, len(fields), b"".join(_string(key) + value for key, value in fields.items())
+    )
 
 
 def _entry(location: Location) -> bytes:

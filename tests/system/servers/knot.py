@@ -11,26 +11,26 @@ import pytest
 
 from tests.patience import poll_attempts
 from tests.programs import require_program
-from tests.system.faults.network import HERE
+from tests.system.faults.network import HOST_NETNS
 from tests.system.ports import HOST, free_port
-from tests.system.servers.named import ADMIN, HEAD, KEY, Named
+from tests.system.servers.named import ADMIN_KEY, KEY, ZONE_HEAD, Named
 
 
 class Knot:
     """Signs and serves ``zone``, and accepts updates with the same keys as `Named`."""
 
-    place = HERE
+    place = HOST_NETNS
     change, records, transfer = Named.change, Named.records, Named.transfer
 
     def __init__(self, directory: Path, zone: str, records: str) -> None:
         directory.mkdir()
         self.port = free_port()
         self.address = (HOST, self.port)
-        (directory / f"{zone}.zone").write_text(HEAD + records)
+        (directory / f"{zone}.zone").write_text(ZONE_HEAD + records)
         keys = "".join(
             f"  - id: {key.name}\n    algorithm: {key.algorithm}\n"
             f"    secret: {base64.b64encode(key.secret).decode()}\n"
-            for key in (KEY, ADMIN)
+            for key in (KEY, ADMIN_KEY)
         )
         (directory / "knot.conf").write_text(f"""\
 server:
@@ -44,7 +44,7 @@ database:
 key:
 {keys}acl:
   - id: writers
-    key: [{KEY.name}, {ADMIN.name}]
+    key: [{KEY.name}, {ADMIN_KEY.name}]
     action: [update, transfer]
 zone:
   - domain: {zone}
@@ -76,13 +76,13 @@ StartKnot = Callable[[str, str], Knot]
 @pytest.fixture
 def knot(tmp_path: Path) -> Iterator[StartKnot]:
     """Start servers with a zone and its records, and stop them at the end of the test."""
-    started: list[Knot] = []
+    servers: list[Knot] = []
 
     def start(zone: str, records: str) -> Knot:
-        started.append(Knot(tmp_path / f"knot-{len(started)}", zone, records))
-        started[-1].wait_until_loaded()
-        return started[-1]
+        servers.append(Knot(tmp_path / f"knot-{len(servers)}", zone, records))
+        servers[-1].wait_until_loaded()
+        return servers[-1]
 
     yield start
-    for server in started:
+    for server in servers:
         server.stop()

@@ -21,7 +21,7 @@ import pytest
 from xdist.workermanage import WorkerController
 
 from tests.doubles.pki import Authority
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import find_program, require_program
 from tests.system.ports import HOST, free_port
 
@@ -63,7 +63,7 @@ class KubeApiServer:
         return {**vars(self), "_processes": []}
 
     def _flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
-        serving = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
+        server_cert = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
         signing_key = authority.issue(name="service-accounts").key
         users = self.directory / "users.csv"
         users.write_text(f"{self.admin_token},admin,1,system:masters\n")
@@ -72,8 +72,8 @@ class KubeApiServer:
             "bind-address": HOST,
             "advertise-address": HOST,
             "secure-port": self.port,
-            "tls-cert-file": serving.cert,
-            "tls-private-key-file": serving.key,
+            "tls-cert-file": server_cert.cert,
+            "tls-private-key-file": server_cert.key,
             "token-auth-file": users,
             "authorization-mode": "RBAC",
             "service-account-issuer": f"https://{IN_CLUSTER_NAME}",
@@ -101,7 +101,7 @@ class KubeApiServer:
             verify=ssl.create_default_context(cafile=self.ca_file),
             headers={"Authorization": f"Bearer {token}"},
             trust_env=False,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
         )
 
     def write_kubeconfig(self, path: Path, token: str, namespace: str, url: str = "") -> Path:
@@ -149,7 +149,7 @@ class SharedServer:
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
         self._server: KubeApiServer | None = None
-        self._remaining: set[str] = set()
+        self._pending_tests: set[str] = set()
 
     @pytest.hookimpl(wrapper=True)  # before xdist notifies the controller
     def pytest_collection_finish(self, session: pytest.Session) -> Iterator[None]:
@@ -165,15 +165,15 @@ class SharedServer:
             self._start(json.loads(_shared_file(self._config, "kube-tests").read_text()))
 
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
-        self._remaining.discard(nodeid)
-        if self._server and not self._remaining:
+        self._pending_tests.discard(nodeid)
+        if self._server and not self._pending_tests:
             self._server.stop()
 
     def _start(self, nodeids: list[str]) -> None:
         config = self._config
         if not nodeids or config.option.collectonly or not all(map(find_program, _PROGRAMS)):
             return
-        self._remaining = set(nodeids)
+        self._pending_tests = set(nodeids)
         self._server = KubeApiServer(config._tmp_path_factory.mktemp("kube-apiserver"))
         config.add_cleanup(self._server.stop)
         _shared_file(config, "kube-server").write_bytes(pickle.dumps(self._server))

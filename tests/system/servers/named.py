@@ -23,16 +23,16 @@ import dns.zone
 import pytest
 
 from dnslb.providers.bind.primary_server import TsigKey
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
-from tests.system.faults.network import HERE, NetNamespace
+from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.ports import HOST, free_port
 
 PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
-HEAD = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
+ZONE_HEAD = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 # The key under test has the documented permissions; the other one represents other writers.
 KEY = TsigKey("dnslb-key", "hmac-sha256", b"a secret of thirty-two characters")
-ADMIN = TsigKey("admin-key", "hmac-sha512", b"another secret, for all the others")
+ADMIN_KEY = TsigKey("admin-key", "hmac-sha512", b"another secret, for all the others")
 POLICY = """update-policy {
     grant "admin-key." zonesub ANY;
     grant "dnslb-key." zonesub A AAAA;
@@ -61,10 +61,10 @@ class Named:
         self,
         directory: Path,
         *zones: NamedZone,
-        keys: tuple[TsigKey, ...] = (KEY, ADMIN),
+        keys: tuple[TsigKey, ...] = (KEY, ADMIN_KEY),
         options: str = "",
         zone_defaults: str = 'allow-transfer { key "dnslb-key."; key "admin-key."; };',
-        place: NetNamespace = HERE,
+        place: NetNamespace = HOST_NETNS,
     ) -> None:
         self.directory = directory
         self.port, self._control_port = free_port(), free_port()
@@ -73,7 +73,7 @@ class Named:
         directory.mkdir(parents=True, exist_ok=True)
         self._log = directory / "log"
         for zone in zones:
-            self._zone_file(zone).write_text(HEAD + zone.records)
+            self._zone_file(zone).write_text(ZONE_HEAD + zone.records)
         options = (
             f'directory "{directory}"; pid-file "{directory}/pid"; recursion no; notify no;'
             " empty-zones-enable no;"
@@ -83,7 +83,7 @@ class Named:
         )
         control = (
             f"inet {HOST} port {self._control_port} allow {{ {HOST}; }}"
-            f' keys {{ "{ADMIN.name}."; }};'
+            f' keys {{ "{ADMIN_KEY.name}."; }};'
         )
         statements = [key_statement(key) for key in keys]
         statements += [f"options {{ {options} }};", f"controls {{ {control} }};"]
@@ -93,7 +93,7 @@ class Named:
                 f" {zone_defaults} {zone.options % {'zone': zone.name}} }};"
             )
         (directory / "named.conf").write_text("\n".join(statements) + "\n")
-        (directory / "rndc.key").write_text(key_statement(ADMIN))
+        (directory / "rndc.key").write_text(key_statement(ADMIN_KEY))
         self._process: subprocess.Popen[bytes] | None = None
         self.start()
 
@@ -102,7 +102,7 @@ class Named:
         return self._log.read_text()
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self._process is not None
 
     def start(self) -> None:
@@ -123,7 +123,7 @@ class Named:
                 ],
                 stderr=log,
             )
-        for _ in range(int(PATIENCE_S / 0.01)):
+        for _ in range(int(WAIT_TIMEOUT_S / 0.01)):
             if self._process.poll() is not None or "\x20running\n" in self.log:
                 break
             time.sleep(0.01)
@@ -160,36 +160,38 @@ class Named:
         """Every record of the zone by transfer, sorted; the SOA without its serial."""
         text = self.transfer(zone).to_text(relativize=False, sorted=True)
         lines = text.splitlines()
-        return [" ".join(w for i, w in enumerate(_words(line)) if i != 6) for line in lines]
+        return [" ".join(w for i, w in enumerate(_fields(line)) if i != 6) for line in lines]
 
     def serial(self, zone: str) -> int:
         return self.transfer(zone).get_soa().serial
 
     def change(self, zone: str, edit: Callable[[dns.update.UpdateMessage], object]) -> None:
         """Change the zone externally, with an update that ``edit`` fills in."""
-        update = dns.update.UpdateMessage(zone, keyring=dns_key(ADMIN))
+        update = dns.update.UpdateMessage(zone, keyring=dns_key(ADMIN_KEY))
         edit(update)
         with self.place.inside():
-            answer = dns.query.tcp(update, self.place.address, port=self.port, timeout=PATIENCE_S)
-        assert answer.rcode() == dns.rcode.NOERROR, dns.rcode.to_text(answer.rcode())
+            response = dns.query.tcp(
+                update, self.place.address, port=self.port, timeout=WAIT_TIMEOUT_S
+            )
+        assert response.rcode() == dns.rcode.NOERROR, dns.rcode.to_text(response.rcode())
 
     def transfer(self, zone: str) -> dns.zone.Zone:
         """Return the whole zone by transfer."""
-        whole = dns.zone.Zone(zone, relativize=False)
-        query, _ = dns.xfr.make_query(whole, keyring=dns_key(ADMIN))
+        zone_data = dns.zone.Zone(zone, relativize=False)
+        query, _ = dns.xfr.make_query(zone_data, keyring=dns_key(ADMIN_KEY))
         with self.place.inside():
             dns.query.inbound_xfr(
-                self.place.address, whole, query, port=self.port, timeout=PATIENCE_S
+                self.place.address, zone_data, query, port=self.port, timeout=WAIT_TIMEOUT_S
             )
-        return whole
+        return zone_data
 
     def _zone_file(self, zone: NamedZone) -> Path:
         return self.directory / f"{zone.name}.db"
 
 
-def _words(line: str) -> list[str]:
-    words = line.split()
-    return words if words[3:4] == ["SOA"] else [*words[:6], "", *words[6:]]
+def _fields(line: str) -> list[str]:
+    fields = line.split()
+    return fields if fields[3:4] == ["SOA"] else [*fields[:6], "", *fields[6:]]
 
 
 def key_statement(key: TsigKey) -> str:
@@ -209,13 +211,13 @@ def named(tmp_path: Path) -> Iterator[StartNamed]:
     """Starts servers, each with the zones given, and ends them all with the test."""
     require_program("named")
     require_program("rndc")
-    started: list[Named] = []
+    servers: list[Named] = []
 
-    def start(*zones: NamedZone, **more: object) -> Named:
-        server = Named(tmp_path / f"named-{len(started)}", *zones, **more)  # type: ignore[arg-type]
-        started.append(server)
+    def start(*zones: NamedZone, **opts: object) -> Named:
+        server = Named(tmp_path / f"named-{len(servers)}", *zones, **opts)  # type: ignore[arg-type]
+        servers.append(server)
         return server
 
     yield start
-    for server in started:
+    for server in servers:
         server.stop()

@@ -21,7 +21,7 @@ from typing import Any
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.ports import HOST, free_port
 
@@ -50,7 +50,7 @@ class Pdns:
         with sqlite3.connect(self._database) as database:
             database.executescript(schema.read_text())
         database.close()
-        more = "\n".join(settings)
+        extra_settings = "\n".join(settings)
         (directory / "pdns.conf").write_text(f"""\
 launch=gsqlite3
 gsqlite3-database={directory}/zones
@@ -67,14 +67,14 @@ security-poll-suffix=
 primary=yes
 only-notify=
 zone-metadata-cache-ttl=0
-{more}
+{extra_settings}
 """)
         self._log = directory / "log"
         with self._log.open("wb") as log:
             command = [program, f"--config-dir={directory}", "--daemon=no", "--guardian=no"]
             self._process = subprocess.Popen(command, stderr=log, stdout=log)
-        for _ in range(int(PATIENCE_S / 0.01)):
-            if self._process.poll() is not None or self._answers():
+        for _ in range(int(WAIT_TIMEOUT_S / 0.01)):
+            if self._process.poll() is not None or self._responds():
                 break
             time.sleep(0.01)
         else:
@@ -89,18 +89,18 @@ zone-metadata-cache-ttl=0
 
     def clear(self) -> None:
         """Removes all zones."""
-        for zone in self.ask("GET", ""):
-            self.ask("DELETE", f"/{zone['id']}")
+        for zone in self.call_api("GET", ""):
+            self.call_api("DELETE", f"/{zone['id']}")
 
     def add(self, zone: str, *rrsets: RRset, **fields: Any) -> None:
         """Add a zone. ``fields`` are its further fields, such as its kind."""
-        whole = {"name": f"{zone}.", "kind": "Native", "nameservers": ["ns.example.net."]}
-        self.ask("POST", "", whole | {"rrsets": rrsets} | fields)
+        zone_json = {"name": f"{zone}.", "kind": "Native", "nameservers": ["ns.example.net."]}
+        self.call_api("POST", "", zone_json | {"rrsets": rrsets} | fields)
 
     def change(self, zone: str, *rrsets: RRset) -> None:
         """Change the zone externally. An RRset without records is deleted."""
-        changes = [{**one, "changetype": "REPLACE"} for one in rrsets]
-        self.ask("PATCH", f"/{zone}.", {"rrsets": changes})
+        changes = [{**entry, "changetype": "REPLACE"} for entry in rrsets]
+        self.call_api("PATCH", f"/{zone}.", {"rrsets": changes})
 
     def edit(self, zone: str, lines: str) -> None:
         """Append lines in zone file format with ``pdnsutil edit-zone``, and increase the serial."""
@@ -110,17 +110,17 @@ zone-metadata-cache-ttl=0
         )
         editor.chmod(0o755)
         name = self._program.name.replace("pdns_server", "pdnsutil")
-        pdnsutil, before = self._program.parents[1] / "bin" / name, self.records(zone)
-        done = subprocess.run(
+        pdnsutil, old_records = self._program.parents[1] / "bin" / name, self.records(zone)
+        result = subprocess.run(
             [pdnsutil, f"--config-dir={self._directory}", "edit-zone", zone],
             input="y\na\n",
             env=os.environ | {"EDITOR": str(editor)},
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
             check=False,
         )
-        assert self.records(zone) != before, done
+        assert self.records(zone) != old_records, result
 
     def store(self, table: str, zone: str, **columns: object) -> None:
         """Insert a row for ``zone`` into the database, bypassing the API's validation."""
@@ -133,29 +133,29 @@ zone-metadata-cache-ttl=0
 
     def records(self, zone: str) -> dict[tuple[str, str], tuple[int, list[str]]]:
         """Return the records by name and type, except the SOA. Disabled ones begin with #."""
-        whole = self.ask("GET", f"/{zone}.")
+        zone_json = self.call_api("GET", f"/{zone}.")
         return {
-            (one["name"].removesuffix("."), one["type"]): (
-                one["ttl"],
-                sorted("#" * r["disabled"] + r["content"] for r in one["records"]),
+            (entry["name"].removesuffix("."), entry["type"]): (
+                entry["ttl"],
+                sorted("#" * r["disabled"] + r["content"] for r in entry["records"]),
             )
-            for one in whole["rrsets"]
-            if one["type"] != "SOA"
+            for entry in zone_json["rrsets"]
+            if entry["type"] != "SOA"
         }
 
-    def ask(self, method: str, path: str, body: object = None) -> Any:
+    def call_api(self, method: str, path: str, body: object = None) -> Any:
         request = urllib.request.Request(
             f"{self.url}/api/v1/servers/localhost/zones{path}",
             None if body is None else json.dumps(body).encode(),
             {"X-API-Key": KEY, "Content-Type": "application/json"},
             method=method,
         )
-        with urllib.request.urlopen(request, timeout=PATIENCE_S) as answer:
-            return json.loads(answer.read() or b"null")
+        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
+            return json.loads(response.read() or b"null")
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         try:
-            self.ask("GET", "")
+            self.call_api("GET", "")
         except urllib.error.URLError:
             return False
         return True

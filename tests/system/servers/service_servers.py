@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.ports import free_port
 
 Command = list[str]
 
 
-def _written(path: Path, *lines: str) -> str:
+def _write_file(path: Path, *lines: str) -> str:
     path.write_text("\n".join([*lines, ""]))
     return str(path)
 
@@ -30,7 +30,7 @@ def _run(*command: str) -> None:
 
 
 def _redis(home: Path, port: int) -> Command:
-    config = _written(
+    config = _write_file(
         home / "redis.conf", "bind 127.0.0.1", f"port {port}", 'save ""', f"dir {home}"
     )
     return [require_program("redis-server"), config]
@@ -42,30 +42,40 @@ def _postgres(home: Path, port: int) -> Command:
     os.chown(home, nobody.pw_uid, nobody.pw_gid)
     user = ["setpriv", f"--reuid={nobody.pw_uid}", f"--regid={nobody.pw_gid}", "--clear-groups"]
     _run(*user, initdb, "--no-sync", "--locale=C", "--auth=trust", str(data))
-    _written(data / "pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256")
+    _write_file(data / "pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256")
     postgres = require_program("postgres")
     return [*user, postgres, f"-D{data}", "-h127.0.0.1", f"-p{port}", f"-k{home}"]
 
 
 def _mariadb(home: Path, port: int, account: str, *options: str) -> Command:
-    small = ["--no-defaults", "--user=root", f"--datadir={home}/data", "--innodb-log-file-size=4M"]
+    base_flags = [
+        "--no-defaults",
+        "--user=root",
+        f"--datadir={home}/data",
+        "--innodb-log-file-size=4M",
+    ]
     # A starting server deletes all temporary tables in its tmpdir, also those of other servers.
-    small.append(f"--tmpdir={home}")
-    _run(require_program("mariadb-install-db"), *small, "--skip-test-db")
-    setup = _written(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
+    base_flags.append(f"--tmpdir={home}")
+    _run(require_program("mariadb-install-db"), *base_flags, "--skip-test-db")
+    setup = _write_file(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
     return [
-        *(require_program("mariadbd"), *small, f"--socket={home}/socket", f"--init-file={setup}"),
+        *(
+            require_program("mariadbd"),
+            *base_flags,
+            f"--socket={home}/socket",
+            f"--init-file={setup}",
+        ),
         *("--bind-address=127.0.0.1", f"--port={port}", *options),
     ]
 
 
 def _pgbouncer(home: Path, port: int) -> Command:
     """Return the command of a pooler whose database is down."""
-    config = _written(
+    config = _write_file(
         home / "pgbouncer.ini",
         f"[databases]\n* = host=127.0.0.1 port={free_port()} auth_user=postgres\n[pgbouncer]",
         f"listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = md5",
-        "auth_file = " + _written(home / "users", '"postgres" "unused"'),
+        "auth_file = " + _write_file(home / "users", '"postgres" "unused"'),
     )
     return [require_program("pgbouncer"), "-u", "nobody", config]
 
@@ -73,7 +83,7 @@ def _pgbouncer(home: Path, port: int) -> Command:
 def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> Command:
     postfix = require_program("postfix")
     (home / "queue").mkdir()
-    _written(
+    _write_file(
         home / "main.cf",
         "compatibility_level = 3.6",
         "myhostname = mail.example.org",
@@ -86,7 +96,7 @@ def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> C
         f"maillog_file_prefixes = {home}",
         *settings,
     )
-    _written(
+    _write_file(
         home / "master.cf",
         f"127.0.0.1:{port} inet n - n - {front}",
         "smtpd pass - - n - - smtpd",
@@ -98,7 +108,7 @@ def _postfix(home: Path, port: int, *settings: str, front: str = "- smtpd") -> C
 
 
 def _dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
-    config = _written(
+    config = _write_file(
         home / "dovecot.conf",
         f"base_dir = {home}/run\nstate_dir = {home}/state\nlog_path = {home}/log",
         "protocols = imap\nlisten = 127.0.0.1\nssl = no\nhaproxy_trusted_networks = 127.0.0.1",
@@ -112,7 +122,7 @@ def _sshd(home: Path, port: int) -> Command:
     sshd = require_program("sshd")
     Path("/run/sshd").mkdir(exist_ok=True)  # its privilege separation directory
     _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{home}/key")
-    config = _written(
+    config = _write_file(
         home / "sshd_config",
         f"ListenAddress 127.0.0.1:{port}\nHostKey {home}/key\nPidFile none\nAllowUsers nobody",
     )
@@ -120,17 +130,17 @@ def _sshd(home: Path, port: int) -> Command:
 
 
 def _slapd(home: Path, port: int) -> Command:
-    config = _written(home / "slapd.conf", f"pidfile {home}/pid")
+    config = _write_file(home / "slapd.conf", f"pidfile {home}/pid")
     return [require_program("slapd"), "-d", "none", "-f", config, "-h", f"ldap://127.0.0.1:{port}"]
 
 
 def _mosquitto(home: Path, port: int) -> Command:
-    config = _written(home / "broker.conf", f"listener {port} 127.0.0.1", "allow_anonymous true")
+    config = _write_file(home / "broker.conf", f"listener {port} 127.0.0.1", "allow_anonymous true")
     return [require_program("mosquitto"), "-c", config]
 
 
 def _unbound(home: Path, port: int) -> Command:
-    config = _written(
+    config = _write_file(
         home / "unbound.conf",
         f'server:\ninterface: 127.0.0.1@{port}\nusername: ""\nchroot: ""\npidfile: ""',
         'use-syslog: no\nmodule-config: "iterator"\nlocal-zone: "." refuse',
@@ -140,7 +150,7 @@ def _unbound(home: Path, port: int) -> Command:
 
 
 def _haproxy(home: Path, port: int) -> Command:
-    config = _written(
+    config = _write_file(
         home / "haproxy.cfg",
         "global\nmaxconn 100\nfrontend web\nmode http\ntimeout client 9s\nmonitor-uri /healthz",
         f"bind 127.0.0.1:{port} accept-proxy",
@@ -194,9 +204,9 @@ class Server:
                 self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
             )
 
-    def send_signal(self, number: signal.Signals) -> None:
+    def send_signal(self, signum: signal.Signals) -> None:
         assert self._process is not None
-        os.killpg(self._process.pid, number)
+        os.killpg(self._process.pid, signum)
 
     def freeze(self) -> None:
         """Send SIGSTOP, and wait for it to take effect: until then, a thread can still respond."""
@@ -209,7 +219,7 @@ class Server:
             with contextlib.suppress(ProcessLookupError):
                 self.send_signal(signal.SIGCONT)
                 self.send_signal(signal.SIGTERM)
-            self._process.wait(PATIENCE_S)
+            self._process.wait(WAIT_TIMEOUT_S)
             self._process = None
 
     def log_lines(self) -> list[str]:

@@ -17,7 +17,7 @@ from typing import IO
 
 import pytest
 
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import EXIT_S_MAX, ROOT
 
 COMMITS = {
@@ -29,9 +29,9 @@ COMMITS = {
     "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
 }
 """The commit of each earlier release, oldest first."""
-PREVIOUS = list(COMMITS)[-1]
+PREVIOUS_RELEASE = list(COMMITS)[-1]
 
-# Applies the same allowances for a busy machine as `daemons.steady` and `daemons.become`.
+# Applies the same allowances for a busy machine as `daemons.relax_leader_timeout` and `daemons.become`.
 _DAEMON = f"""
 import dataclasses, importlib, sys
 main, timings = map(importlib.import_module, (sys.argv.pop(1), sys.argv.pop(1)))
@@ -79,7 +79,7 @@ class Release:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=PATIENCE_S,
+            timeout=WAIT_TIMEOUT_S,
             check=False,
         )
 
@@ -89,13 +89,13 @@ def extract(name: str, parent: Path) -> Release:
     directory = parent / f"release-{name}"
     if not directory.exists():
         git = ["git", "-c", "safe.directory=*", "archive", COMMITS[name], "dnslb", "dnslbctl"]
-        done = subprocess.run(git, cwd=ROOT, capture_output=True, check=False)
-        if done.returncode:
+        result = subprocess.run(git, cwd=ROOT, capture_output=True, check=False)
+        if result.returncode:
             pytest.skip(
-                f"release {name} not found ({done.stderr.decode().strip()}): "
+                f"release {name} not found ({result.stderr.decode().strip()}): "
                 "use a full Git clone, or run git fetch --unshallow"
             )
-        with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
+        with tarfile.open(fileobj=io.BytesIO(result.stdout)) as archive:
             archive.extraction_filter = lambda member, _: member  # The archive is our own.
             archive.extractall(directory)
     return Release(name, directory)

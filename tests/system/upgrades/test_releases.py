@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 
 from dnslb import __version__
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.daemon.names_file import WEB, declare
 from tests.system.harness import DaemonHarness
 from tests.system.kubernetes.harness import Fleet
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
-from tests.system.upgrades.releases import COMMITS, PREVIOUS, Release, extract
+from tests.system.upgrades.releases import COMMITS, PREVIOUS_RELEASE, Release, extract
 
 WWW = "www.example.org"
 USAGE_ERROR = 2
@@ -33,37 +33,40 @@ def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 @pytest.fixture
 def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path, endpoints=6)
-    made.more = "port = 0"
-    made.configure()
-    yield made
-    made.close()
+    harness = DaemonHarness(tmp_path, endpoints=6)
+    harness.more = "port = 0"
+    harness.configure()
+    yield harness
+    harness.close()
 
 
 def command(ctl: Ctl, *argv: str) -> None:
     """Run a command, retrying while there is no lease or the members are still connecting."""
     for in_time in poll_attempts():
-        if (done := ctl(*argv)).returncode == 0:
+        if (result := ctl(*argv)).returncode == 0:
             return
-        assert done.returncode != USAGE_ERROR, done.stderr
-        assert in_time, done.stderr
+        assert result.returncode != USAGE_ERROR, result.stderr
+        assert in_time, result.stderr
 
 
-def facts(overrides: Any) -> set[tuple[object, ...]]:
+def stable_fields(overrides: Any) -> set[tuple[object, ...]]:
     """Return what every release must keep of each override."""
     return {
-        tuple(one[key] for key in ("kind", "lb", "reason", "by", "created_at", "expires_at"))
-        for one in overrides
+        tuple(override[key] for key in ("kind", "lb", "reason", "by", "created_at", "expires_at"))
+        for override in overrides
     }
 
 
-def octets(*numbers: int) -> set[str]:
-    return {f"192.0.2.{number}" for number in numbers}
+def octets(*last_octets: int) -> set[str]:
+    return {f"192.0.2.{octet}" for octet in last_octets}
 
 
 @pytest.mark.parametrize(
     "release",
-    [pytest.param(name, marks=() if name == PREVIOUS else pytest.mark.long) for name in COMMITS],
+    [
+        pytest.param(name, marks=() if name == PREVIOUS_RELEASE else pytest.mark.long)
+        for name in COMMITS
+    ],
     indirect=True,
 )
 def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
@@ -71,12 +74,12 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
 ) -> None:
     old_ctl = partial(release.ctl, instance.socket)
 
-    def restart(to: Release | None) -> None:
+    def restart(version: Release | None) -> None:
         """Restart with another release, which must keep all overrides and leave DNS unchanged."""
-        overrides, zone = facts(instance.json("overrides")), instance.answer()
+        overrides, zone = stable_fields(instance.json("overrides")), instance.zone_octets()
         assert instance.stop() == 0
-        instance.start(release=to)
-        instance.wait(lambda: facts(instance.json("overrides")) == overrides)
+        instance.start(release=version)
+        instance.wait(lambda: stable_fields(instance.json("overrides")) == overrides)
         instance.wait_answer(*zone)
 
     instance.start(release=release)
@@ -101,11 +104,11 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
         # It cannot read newer state, and must exit without changing anything.
         assert instance.stop() == 0
         files = (instance.zone, *(instance.directory / "state").glob("state*"))
-        before = [file.read_bytes() for file in files]
+        old_contents = [file.read_bytes() for file in files]
         with (instance.directory / "log").open("ab") as log:
             instance.process = release.start("-cfg", str(instance.config), stderr=log)
-        assert instance.process.wait(PATIENCE_S) == 1
-        assert [file.read_bytes() for file in files] == before
+        assert instance.process.wait(WAIT_TIMEOUT_S) == 1
+        assert [file.read_bytes() for file in files] == old_contents
         return
     restart(release)
     instance.endpoints[1].up()
@@ -120,67 +123,69 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     cluster = make_cluster(publisher=dns_setup.toml, endpoints=6)
-    on = partial(ctl_of, cluster)
+    ctl_at = partial(ctl_of, cluster)
 
-    def wait_dns(*numbers: int) -> None:
-        cluster.wait(lambda: dns_setup.values(WWW) == octets(*numbers))
+    def wait_dns(*last_octets: int) -> None:
+        cluster.wait(lambda: dns_setup.values(WWW) == octets(*last_octets))
 
-    def lead(name: str) -> None:
-        command(on("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
+    def make_leader(name: str) -> None:
+        command(ctl_at("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
         cluster.wait(lambda: cluster.status(name)["role"] == "leader")
 
-    def fail_over(*numbers: int) -> None:
+    def fail_over(*last_octets: int) -> None:
         """Check that the leader withdraws a failed endpoint, and publishes it again."""
         cluster.endpoints[5].down()
-        wait_dns(*numbers)
+        wait_dns(*last_octets)
         cluster.endpoints[5].up()
-        wait_dns(*numbers, 6)
+        wait_dns(*last_octets, 6)
 
-    def restart(name: str, to: Release | None) -> None:
+    def restart(name: str, version: Release | None) -> None:
         """Restart a member with another release; all members must then have the same overrides."""
-        overrides = facts(cluster.json(cluster.leader(), "overrides"))
+        overrides = stable_fields(cluster.json(cluster.leader(), "overrides"))
         assert overrides
         assert cluster.stop(name) == 0
-        cluster[name].release = to
+        cluster[name].release = version
         cluster.start(name)
         cluster.wait_ready(name)
         cluster.wait(lambda: cluster.status(name)["leader"] is not None)
-        for one in cluster.member_hosts:
-            cluster.wait(lambda one=one: facts(cluster.json(one, "overrides")) == overrides)
+        for member in cluster.member_hosts:
+            cluster.wait(
+                lambda member=member: stable_fields(cluster.json(member, "overrides")) == overrides
+            )
 
     for member_host in cluster.member_hosts.values():
         member_host.release = release
-    cluster.form()
+    cluster.bootstrap()
     wait_dns(1, 2, 3, 4, 5, 6)
-    foreign = dns_setup.foreign()
-    command(on("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    foreign_records = dns_setup.foreign()
+    command(ctl_at("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     wait_dns(2, 3, 4, 5, 6)
 
     # An old leader with a new follower.
     restart("m3", None)
-    lead("m1")
+    make_leader("m1")
     expected = [release.version, release.version, __version__]
     cluster.wait(lambda: versions(cluster, "m3") == expected)
-    command(on("m3"), "drain", "192.0.2.2", "--reason", "disk")
+    command(ctl_at("m3"), "drain", "192.0.2.2", "--reason", "disk")
     fail_over(3, 4, 5)
 
     # A new leader with old followers.
-    lead("m3")
-    command(on("m1"), "clear", "192.0.2.2")
-    command(on("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h")
+    make_leader("m3")
+    command(ctl_at("m1"), "clear", "192.0.2.2")
+    command(ctl_at("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h")
     fail_over(2, 4, 5)
 
     restart("m2", None)
     # Members can roll back to 0.1.0 individually only while one of them still runs it.
     if release.name != "0.1.0":
         restart("m1", None)
-        command(on("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h")
+        command(ctl_at("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h")
         fail_over(2, 4, 5)
     for name in ("m3", "m2", "m1"):
         restart(name, release)
-    command(on("m1"), "clear", "192.0.2.3")
+    command(ctl_at("m1"), "clear", "192.0.2.3")
     fail_over(2, 3, 4, 5)
-    assert dns_setup.foreign() == foreign
+    assert dns_setup.foreign() == foreign_records
 
 
 @pytest.mark.long
@@ -195,35 +200,35 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
         return ctl_of(fleet, fleet.holder())(*argv)
 
     def overrides() -> set[tuple[object, ...]]:
-        return facts(json.loads(on_holder("--json", "overrides").stdout))
+        return stable_fields(json.loads(on_holder("--json", "overrides").stdout))
 
-    def wait_dns(*numbers: int) -> None:
-        fleet.wait(lambda: dns_setup.values(WWW) == octets(*numbers))
+    def wait_dns(*last_octets: int) -> None:
+        fleet.wait(lambda: dns_setup.values(WWW) == octets(*last_octets))
 
-    def fail_over(*numbers: int) -> None:
+    def fail_over(*last_octets: int) -> None:
         """Check that the holder withdraws a failed endpoint, and publishes it again."""
         fleet.endpoints[5].down()
-        wait_dns(*numbers)
+        wait_dns(*last_octets)
         fleet.endpoints[5].up()
-        wait_dns(*numbers, 6)
+        wait_dns(*last_octets, 6)
 
-    def restart(name: str, to: Release | None) -> None:
+    def restart(name: str, version: Release | None) -> None:
         """Restart a replica with another release; the other one must then hold the same state."""
-        before, published = overrides(), dns_setup.values(WWW)
-        assert before
+        old_overrides, addresses = overrides(), dns_setup.values(WWW)
+        assert old_overrides
         assert fleet.stop(name) == 0
-        fleet.holder(but=name)
-        fleet[name].release = to
+        fleet.holder(exclude=name)
+        fleet[name].release = version
         fleet.start(name)
-        assert fleet.status(name)["version"] == (to.version if to else __version__)
-        assert (overrides(), dns_setup.values(WWW)) == (before, published)
+        assert fleet.status(name)["version"] == (version.version if version else __version__)
+        assert (overrides(), dns_setup.values(WWW)) == (old_overrides, addresses)
 
     for replica in fleet.replicas.values():
         replica.release = release
     fleet.start("r1")
     wait_dns(1, 2, 3, 4, 5, 6)
     fleet.start("r2")
-    foreign = dns_setup.foreign()
+    foreign_records = dns_setup.foreign()
     command(on_holder, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     wait_dns(2, 3, 4, 5, 6)
 
@@ -247,7 +252,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     assert fleet.holder() == "r1"
     command(on_holder, "clear", "192.0.2.2")
     fail_over(2, 3, 4, 5)
-    assert dns_setup.foreign() == foreign
+    assert dns_setup.foreign() == foreign_records
 
 
 def ctl_of(cluster: Cluster | Fleet, name: str) -> Ctl:
@@ -262,18 +267,18 @@ def ctl_of(cluster: Cluster | Fleet, name: str) -> Ctl:
 
 def versions(cluster: Cluster, name: str) -> list[str]:
     members = cluster.json(name, "members")
-    return [one["version"] for one in sorted(members, key=lambda one: one["id"])]
+    return [member["version"] for member in sorted(members, key=lambda member: member["id"])]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [PREVIOUS], indirect=True)
+@pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
 def test_single_instance_rollback_leaves_discovered_names_unchanged(
     instance: DaemonHarness, release: Release
 ) -> None:
-    def start(more: str, to: Release | None) -> None:
-        instance.more = f"port = 0\n{more}"
+    def start(extra_toml: str, version: Release | None) -> None:
+        instance.more = f"port = 0\n{extra_toml}"
         instance.configure()
-        instance.start(release=to)
+        instance.start(release=version)
 
     def records() -> set[str]:
         lines = instance.zone.read_text().splitlines()
@@ -295,7 +300,7 @@ def test_single_instance_rollback_leaves_discovered_names_unchanged(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [PREVIOUS], indirect=True)
+@pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
 def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
     make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
@@ -303,15 +308,18 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
     cluster = make_cluster(endpoints=3)
     table = declare(tmp_path, cluster.endpoints, WEB)
 
-    def restart(name: str, to: Release | None) -> None:
+    def restart(name: str, version: Release | None) -> None:
         assert cluster.stop(name) == 0
-        cluster[name].release, cluster.publisher = to, dns_setup.toml + ("" if to else table)
+        cluster[name].release, cluster.publisher = (
+            version,
+            dns_setup.toml + ("" if version else table),
+        )
         cluster.start(name)
         cluster.wait_ready(name)
 
-    def lead(name: str) -> None:
-        on = ctl_of(cluster, "m2")
-        command(on, "raft", "leadership_transfer_to_server", name, cluster[name].address)
+    def make_leader(name: str) -> None:
+        m2_ctl = ctl_of(cluster, "m2")
+        command(m2_ctl, "raft", "leadership_transfer_to_server", name, cluster[name].address)
         cluster.wait(lambda: cluster.status(name)["role"] == "leader")
 
     def wait_dns(configured: set[str], discovered: set[str]) -> None:
@@ -320,17 +328,17 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
         )
 
     cluster.publisher = dns_setup.toml + table
-    cluster.form()
+    cluster.bootstrap()
     wait_dns(octets(1, 2, 3), octets(1, 2, 3))
 
     # An old follower, which then leads.
     restart("m3", release)
     cluster.endpoints[0].down()
     wait_dns(octets(2, 3), octets(2, 3))
-    lead("m3")
+    make_leader("m3")
     cluster.endpoints[0].up()
     wait_dns(octets(1, 2, 3), octets(2, 3))
-    lead("m1")
+    make_leader("m1")
     wait_dns(octets(1, 2, 3), octets(1, 2, 3))
 
     for name in ("m1", "m2"):
@@ -341,22 +349,22 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [PREVIOUS], indirect=True)
+@pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
 def test_older_lease_holder_leaves_discovered_names_unchanged(
     make_fleet: Callable[..., Fleet], named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
     dns_setup = BindSetup(tmp_path, named)
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=3)
-    fleet.more = table = declare(tmp_path, fleet.endpoints, WEB)
+    fleet.extra_toml = table = declare(tmp_path, fleet.endpoints, WEB)
     fleet.start("r1")
     fleet.wait(lambda: dns_setup.values(WWW) == dns_setup.values(WEB) == octets(1, 2, 3))
-    fleet.more, fleet["r2"].release = "", release
+    fleet.extra_toml, fleet["r2"].release = "", release
     fleet.start("r2")
     assert fleet.stop("r1") == 0
     fleet.endpoints[0].down()
     fleet.wait(lambda: dns_setup.values(WWW) == octets(2, 3))
     assert (fleet.status("r2")["released"], dns_setup.values(WEB)) == ([WEB], octets(1, 2, 3))
-    fleet.more = table
+    fleet.extra_toml = table
     fleet.start("r1")
     assert fleet.stop("r2") == 0
     fleet.wait(lambda: dns_setup.values(WEB) == octets(2, 3))

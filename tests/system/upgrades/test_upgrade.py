@@ -14,7 +14,7 @@ import pytest
 
 from tests.system.harness import ZONE, DaemonHarness, Endpoint
 
-STORED = Path(__file__).parents[2] / "election" / "stored"
+STORED_DIR = Path(__file__).parents[2] / "election" / "stored"
 
 
 @pytest.fixture(params=["0.1.0", "0.2.0"])
@@ -24,33 +24,33 @@ def release(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def instance(release: str, tmp_path: Path) -> Iterator[DaemonHarness]:
-    made = DaemonHarness(tmp_path, endpoints=0)
-    made.endpoints = [Endpoint()]
-    shutil.copy(STORED / f"release-{release}" / "state.json", tmp_path / "state")
-    made.zone.write_text(f"{ZONE}www 60 IN A 192.0.2.2\n")
-    monitor = f"http://127.0.0.1:{made.endpoints[0].port}"
-    made.config.write_text(
-        made.config.read_text().replace(
+    harness = DaemonHarness(tmp_path, endpoints=0)
+    harness.endpoints = [Endpoint()]
+    shutil.copy(STORED_DIR / f"release-{release}" / "state.json", tmp_path / "state")
+    harness.zone.write_text(f"{ZONE}www 60 IN A 192.0.2.2\n")
+    monitor = f"http://127.0.0.1:{harness.endpoints[0].port}"
+    harness.config.write_text(
+        harness.config.read_text().replace(
             "endpoints = [\n\n]",
             f'endpoints = ["none://192.0.2.1:80", {{ monitor = "{monitor}", address = "192.0.2.2"'
             " }]",
         )
     )
-    yield made
-    made.close()
+    yield harness
+    harness.close()
 
 
 def test_overrides_and_records_survive_an_upgrade(instance: DaemonHarness, release: str) -> None:
-    before = instance.zone.read_bytes()
+    zone_before = instance.zone.read_bytes()
     instance.start()
     # The drained one does not count.
     instance.wait(lambda: instance.json("status")["endpoints"]["living"] == 1)
-    rows = instance.json("status")["attention"]
+    alerts = instance.json("status")["attention"]
     # An indefinite drain raises an alert after a week, and a pause after an hour.
-    told = {row["kind"] for row in rows if row["severity"] != "info"}
-    assert told <= {"endless-drain", "paused"}
+    alert_kinds = {alert["kind"] for alert in alerts if alert["severity"] != "info"}
+    assert alert_kinds <= {"endless-drain", "paused"}
     assert "new kernel" in instance.ctl("overrides").stdout
-    assert instance.zone.read_bytes() == before
+    assert instance.zone.read_bytes() == zone_before
     if release == "0.2.0":
         assert "dns work" in instance.ctl("overrides").stdout
         assert instance.ctl("resume", "www.example.org").returncode == 0

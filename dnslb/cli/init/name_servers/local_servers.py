@@ -30,7 +30,7 @@ class NameServerProgram(NamedTuple):
     """The default paths of its configuration file, the most common first."""
     flags: tuple[str, ...]
     """The command-line flags that select another configuration."""
-    read: Callable[[Path], Iterator[LocalZone]]
+    read_zones: Callable[[Path], Iterator[LocalZone]]
     letters_with_value: str = ""
     """The letters of its short options that take a value."""
 
@@ -61,7 +61,7 @@ PROGRAMS = (
     NameServerProgram(
         "pdns_server",
         "PowerDNS",
-        tuple(f"{one}/pdns.conf" for one in CONFIG_DIRECTORIES),
+        tuple(f"{directory}/pdns.conf" for directory in CONFIG_DIRECTORIES),
         ("--config-dir",),
         _pdns_zones,
     ),
@@ -86,56 +86,56 @@ class LocalNameServers:
 
         Secondary copies of the zone are returned only if no local server is its primary.
         """
-        zone = longest_zone(name, {one.zone for one in self.zones})
-        found = [one for one in self.zones if one.zone == zone]
-        return [one for one in found if not one.copied_from] or found
+        zone = longest_zone(name, {entry.zone for entry in self.zones})
+        matches = [entry for entry in self.zones if entry.zone == zone]
+        return [entry for entry in matches if not entry.primaries] or matches
 
 
 def discover_local_servers(proc: Path = Path("/proc"), root: Path = Path("/")) -> LocalNameServers:
     """Discover the zones of the running name servers or, if none runs, of the installed ones."""
-    running = list(_running_installations(proc))
-    machine = _read_installations(running)
-    machine.is_serving = bool(running)
-    if not running:
-        installed = []
+    running_installs = list(_running_installations(proc))
+    servers = _read_installations(running_installs)
+    servers.is_serving = bool(running_installs)
+    if not running_installs:
+        installs = []
         for program in PROGRAMS:
             paths = (root / path.removeprefix("/") for path in program.config_paths)
-            installed += [_Installation(program, one) for one in paths if os.path.exists(one)][:1]
-        machine = _read_installations(installed)
-    return machine
+            installs += [_Installation(program, p) for p in paths if os.path.exists(p)][:1]
+        servers = _read_installations(installs)
+    return servers
 
 
-def _read_installations(found: list[_Installation]) -> LocalNameServers:
-    machine = LocalNameServers()
-    for program, path, chroot in dict.fromkeys(found):
+def _read_installations(installations: list[_Installation]) -> LocalNameServers:
+    servers = LocalNameServers()
+    for program, path, chroot in dict.fromkeys(installations):
         try:
-            zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
+            zones = program.read_zones(path) if chroot == NO_CHROOT else named_zones(path, chroot)
             # Use either all zones of a file or none. Zones that were parsed before an error may
             # lack their TSIG keys.
-            machine.zones += list(zones)
+            servers.zones += list(zones)
             if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
-                machine.databases.append(pdns)
+                servers.databases.append(pdns)
         except ConfigPermissionError as error:
             # Show the full path of dnslb, since it may not be on root's PATH.
-            machine.problems.append(f"{error}: run sudo {sys.argv[0]} init")
+            servers.problems.append(f"{error}: run sudo {sys.argv[0]} init")
         except DnslbError as error:
-            machine.problems.append(str(error))
-    return machine
+            servers.problems.append(str(error))
+    return servers
 
 
 def _running_installations(proc: Path) -> Iterator[_Installation]:
     """Yield the configuration of each name server that runs in our network namespace."""
-    ours = _network_namespace(proc / "self")
-    for entry in sorted(proc.glob("[0-9]*"), key=lambda one: int(one.name)):
+    own_namespace = _network_namespace(proc / "self")
+    for entry in sorted(proc.glob("[0-9]*"), key=lambda path: int(path.name)):
         try:
-            words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+            argv = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
         except OSError:
             continue  # the process has exited
-        program = next((one for one in PROGRAMS if Path(words[0]).name == one.name), None)
-        if program is None or _network_namespace(entry) not in (None, ours):
+        program = next((item for item in PROGRAMS if Path(argv[0]).name == item.name), None)
+        if program is None or _network_namespace(entry) not in (None, own_namespace):
             continue
-        if (found := _installation(program, words[1:], entry)) is not None:
-            yield found
+        if (installation := _installation(program, argv[1:], entry)) is not None:
+            yield installation
 
 
 def _network_namespace(process: Path) -> str | None:
@@ -147,10 +147,10 @@ def _network_namespace(process: Path) -> str | None:
 
 
 def _installation(
-    program: NameServerProgram, words: list[str], process: Path
+    program: NameServerProgram, arguments: list[str], process: Path
 ) -> _Installation | None:
     """Find the configuration of a running server from its arguments."""
-    options = dict(_options(words, program.letters_with_value))
+    options = dict(_options(arguments, program.letters_with_value))
     # Apply the chroot (-t) only for named. NSD has -t too, but the paths in its configuration
     # already include the chroot.
     chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
@@ -164,24 +164,24 @@ def _installation(
             return _Installation(
                 program, path / "pdns.conf" if flag == "--config-dir" else path, chroot
             )
-    paths = [Path(one) for one in program.config_paths]
-    found = [one for one in paths if os.path.lexists(chroot / one.relative_to("/"))]
+    paths = [Path(config_path) for config_path in program.config_paths]
+    existing_paths = [file for file in paths if os.path.lexists(chroot / file.relative_to("/"))]
     # This user may not be allowed to look into the chroot. Fall back to the default path, so that
     # the attempt to read it reports the permission error.
-    found += paths if chroot != NO_CHROOT else []
-    return _Installation(program, found[0], chroot) if found else None
+    existing_paths += paths if chroot != NO_CHROOT else []
+    return _Installation(program, existing_paths[0], chroot) if existing_paths else None
 
 
-def _options(words: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
+def _options(arguments: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
     """Yield options with their values as getopt reads them: ``-c F``, ``-cF`` or ``-fc F``."""
-    rest = list(words)
-    while rest:
-        word = rest.pop(0)
-        if word.startswith("--"):
-            flag, equals, value = word.partition("=")
-            yield flag, value if equals else "".join(rest[:1])
-        elif word.startswith("-"):
-            for at, letter in enumerate(word[1:], 2):
+    queue = list(arguments)
+    while queue:
+        argument = queue.pop(0)
+        if argument.startswith("--"):
+            flag, equals, value = argument.partition("=")
+            yield flag, value if equals else "".join(queue[:1])
+        elif argument.startswith("-"):
+            for value_start, letter in enumerate(argument[1:], 2):
                 if letter in letters_with_value:
-                    yield f"-{letter}", word[at:] or (rest.pop(0) if rest else "")
+                    yield f"-{letter}", argument[value_start:] or (queue.pop(0) if queue else "")
                     break

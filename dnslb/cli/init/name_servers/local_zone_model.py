@@ -19,7 +19,7 @@ from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
 BYTES_MAX = 16 * 1024 * 1024
 DNS_PORT = 53
-LINKS_MAX = 40
+SYMLINKS_MAX = 40
 NO_CHROOT = Path("/")
 
 
@@ -43,7 +43,7 @@ class LocalZone:
     """Whether the zone accepts dynamic updates, so that the server rewrites ``file`` itself."""
     reload: str = ""
     """The command that makes the server reload the zone."""
-    copied_from: tuple[str, ...] = ()
+    primaries: tuple[str, ...] = ()
     """The primaries, if the zone is a secondary."""
     view: str = ""
     """The BIND view that contains the zone; "" if there are no views."""
@@ -77,12 +77,12 @@ def expand_include(pattern: str, directory: Path, chroot: Path = NO_CHROOT) -> I
 
     ``pattern`` and ``directory`` are paths inside ``chroot``. Raises `DnslbError`.
     """
-    whole = resolve_in_chroot(chroot, directory / pattern)
+    full_pattern = resolve_in_chroot(chroot, directory / pattern)
     if not glob.has_magic(pattern):
-        yield whole
+        yield full_pattern
         return
-    for found in map(Path, sorted(glob.glob(str(whole)))):
-        yield found if chroot == NO_CHROOT else resolve_in_chroot(chroot, found.relative_to(chroot))
+    for match in map(Path, sorted(glob.glob(str(full_pattern)))):
+        yield match if chroot == NO_CHROOT else resolve_in_chroot(chroot, match.relative_to(chroot))
 
 
 def resolve_in_chroot(chroot: Path, path: Path) -> Path:
@@ -93,39 +93,39 @@ def resolve_in_chroot(chroot: Path, path: Path) -> Path:
     """
     if chroot == NO_CHROOT:
         return path
-    found, rest, links = chroot, str(path).split("/"), 0
-    while rest:
-        part = rest.pop(0)
+    result, pending_parts, link_count = chroot, str(path).split("/"), 0
+    while pending_parts:
+        part = pending_parts.pop(0)
         if part == "..":
-            found = found if found == chroot else found.parent
-        elif not os.path.islink(found / part):
-            found /= part
-        elif (links := links + 1) > LINKS_MAX:
-            raise DnslbError(f"{found / part} cannot be read: too many levels of symbolic links")
+            result = result if result == chroot else result.parent
+        elif not os.path.islink(result / part):
+            result /= part
+        elif (link_count := link_count + 1) > SYMLINKS_MAX:
+            raise DnslbError(f"{result / part} cannot be read: too many levels of symbolic links")
         else:
-            target = os.readlink(found / part)
-            rest = target.split("/") + rest
-            found = chroot if target.startswith("/") else found
-    return found
+            target = os.readlink(result / part)
+            pending_parts = target.split("/") + pending_parts
+            result = chroot if target.startswith("/") else result
+    return result
 
 
 def to_port(text: str, location: str) -> int:
     """Parse a port number. Raises a `DnslbError` whose message starts with ``location``."""
     if not re.fullmatch("[0-9]{1,5}", text) or int(text) > 65535:
         # Do not print a long value: it may include a continuation line that contains a secret.
-        shown = f" {text!r}" if len(text) <= 8 else ""
-        raise DnslbError(f"{location}: invalid port{shown}: expected a number up to 65535")
+        quoted_text = f" {text!r}" if len(text) <= 8 else ""
+        raise DnslbError(f"{location}: invalid port{quoted_text}: expected a number up to 65535")
     return int(text) or DNS_PORT
 
 
-def choose_query_address(listens: Sequence[tuple[str, int]], port: int) -> tuple[str, int]:
+def choose_query_address(listeners: Sequence[tuple[str, int]], port: int) -> tuple[str, int]:
     """Choose where to query a server that listens at these hosts and ports, preferring loopback.
 
     Interface names and socket paths are skipped. ``port`` is used if nothing else is left.
     """
-    usable = [(host, at) for host, at in listens if is_ip_address(host)]
-    for host, at in usable:
+    addrs = [(host, listen_port) for host, listen_port in listeners if is_ip_address(host)]
+    for host, listen_port in addrs:
         if host in ("127.0.0.1", "0.0.0.0"):
-            return "127.0.0.1", at
-    host, port = usable[0] if usable else ("127.0.0.1", listens[0][1] if listens else port)
+            return "127.0.0.1", listen_port
+    host, port = addrs[0] if addrs else ("127.0.0.1", listeners[0][1] if listeners else port)
     return "::1" if ip_address(host).is_unspecified else host, port

@@ -23,11 +23,11 @@ from dnslb.cli.init.name_servers.local_zone_model import (
 )
 from dnslb.errors import DnslbError
 
-INCLUDES_DEEP_MAX = 10
-BLOCKS_DEEP_MAX = 50
+INCLUDE_DEPTH_MAX = 10
+BLOCK_DEPTH_MAX = 50
 SESSION_KEY = Path("/run/named/session.key")
 SESSION_KEY_NAME = "local-ddns"
-_PRIMARY, _SECONDARY = ("primary", "master"), ("secondary", "slave")
+_PRIMARY_TYPES, _SECONDARY_TYPES = ("primary", "master"), ("secondary", "slave")
 _INCLUDES_LOOPBACK = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
 _END_WITH_BLOCK = ("acl", "key", "options", "view", "zone")
 _TOKEN = re.compile(
@@ -49,9 +49,9 @@ class Statement(NamedTuple):
     def location(self) -> str:
         return f"{self.file}:{self.line}"
 
-    def all(self, keyword: str) -> Iterator[Statement]:
+    def find_all(self, keyword: str) -> Iterator[Statement]:
         """Yield the nested statements that begin with ``keyword``."""
-        return (one for one in self.block if one.words[:1] == (keyword,))
+        return (child for child in self.block if child.words[:1] == (keyword,))
 
     def value(self, keyword: str) -> str | None:
         """Return the value of the last nested ``keyword`` statement.
@@ -59,36 +59,36 @@ class Statement(NamedTuple):
         Raises `DnslbError` if malformed.
         """
         value = None
-        for one in self.all(keyword):
-            if len(one.words) != 2:
-                raise DnslbError(f"{one.location}: expected one value and ';' after {keyword}")
-            value = one.words[1]
+        for child in self.find_all(keyword):
+            if len(child.words) != 2:
+                raise DnslbError(f"{child.location}: expected one value and ';' after {keyword}")
+            value = child.words[1]
         return value
 
 
 class _NamedConfToken(NamedTuple):
     text: str
-    is_mark: bool
+    is_punctuation: bool
     """Whether the token is a brace or a semicolon."""
     line: int
 
 
 def _tokens(text: str, path: Path) -> Iterator[_NamedConfToken]:
-    at, line = 0, 1
-    while at < len(text):
-        found = _TOKEN.match(text, at)
-        if found is None:
-            what = "quotation mark" if text[at] == '"' else "comment"
-            raise DnslbError(f"{path}:{line}: a {what} is never closed")
-        if found.lastindex is not None:
-            yield _NamedConfToken(found[found.lastindex], found[2] is not None, line)
-        at, line = found.end(), line + found[0].count("\n")
+    offset, line = 0, 1
+    while offset < len(text):
+        match = _TOKEN.match(text, offset)
+        if match is None:
+            construct = "quotation mark" if text[offset] == '"' else "comment"
+            raise DnslbError(f"{path}:{line}: a {construct} is never closed")
+        if match.lastindex is not None:
+            yield _NamedConfToken(match[match.lastindex], match[2] is not None, line)
+        offset, line = match.end(), line + match[0].count("\n")
 
 
-def _ends_with_block(words: list[str], outer: tuple[Statement, ...]) -> bool:
+def _ends_with_block(words: list[str], parents: tuple[Statement, ...]) -> bool:
     """Return whether only a semicolon may follow the block of the statement ``words``."""
-    is_top = all(one.words[:1] == ("view",) for one in outer)
-    return is_top and bool(words) and words[0] in _END_WITH_BLOCK
+    is_top_level = all(parent.words[:1] == ("view",) for parent in parents)
+    return is_top_level and bool(words) and words[0] in _END_WITH_BLOCK
 
 
 class _Parser:
@@ -100,68 +100,68 @@ class _Parser:
         self._chroot = chroot
         self._files: list[Path] = []
 
-    def read(self, path: Path, outer: tuple[Statement, ...] = ()) -> list[Statement]:
+    def read(self, path: Path, parents: tuple[Statement, ...] = ()) -> list[Statement]:
         """Parse a BIND configuration file into statements.
 
-        For an included file, ``outer`` lists the blocks that enclose the ``include`` statement.
+        For an included file, ``parents`` lists the blocks that enclose the ``include`` statement.
         """
-        if len(self._files) > INCLUDES_DEEP_MAX:
+        if len(self._files) > INCLUDE_DEPTH_MAX:
             raise DnslbError(f"{path} includes itself")
         self._files.append(path)
-        statements = self._block(_tokens(read_text(path), path), outer, None)
+        statements = self._parse_block(_tokens(read_text(path), path), parents, None)
         self._files.pop()
         return statements
 
-    def _block(
+    def _parse_block(
         self,
         tokens: Iterator[_NamedConfToken],
-        outer: tuple[Statement, ...],
-        opened: Statement | None,
+        parents: tuple[Statement, ...],
+        opener: Statement | None,
     ) -> list[Statement]:
-        """Parse statements up to the brace that closes the block ``opened``, or to the end of the
-        file if ``opened`` is None.
+        """Parse statements up to the brace that closes the block ``opener``, or to the end of the
+        file if ``opener`` is None.
         """
         path, statements = self._files[-1], list[Statement]()
         words: list[str] = []
         block: list[Statement] | None = None
         line = 0  # where the current statement starts; 0 between statements
         for token in tokens:
-            mark = token.text if token.is_mark else ""
+            mark = token.text if token.is_punctuation else ""
             if mark == ";":
                 if line:
-                    shown = words[:1] if words[:1] == ["secret"] else words
-                    statement = Statement(tuple(shown), tuple(block or ()), path, line)
-                    statements += self._expanded(statement, outer)
+                    safe_words = words[:1] if words[:1] == ["secret"] else words
+                    statement = Statement(tuple(safe_words), tuple(block or ()), path, line)
+                    statements += self._expanded(statement, parents)
                 words, block, line = [], None, 0
-            elif (mark == "}" and line) or (block is not None and _ends_with_block(words, outer)):
+            elif (mark == "}" and line) or (block is not None and _ends_with_block(words, parents)):
                 break
             elif mark == "}":
-                if opened is None:
+                if opener is None:
                     raise DnslbError(f"{path}:{token.line}: unexpected '}}'")
                 return statements
             elif mark == "{":
-                if len(outer) >= BLOCKS_DEEP_MAX:
+                if len(parents) >= BLOCK_DEPTH_MAX:
                     raise DnslbError(f"{path}:{token.line}: blocks are nested too deeply")
                 head = Statement(tuple(words), (), path, token.line)
-                block, line = self._block(tokens, (*outer, head), head), line or token.line
+                block, line = self._parse_block(tokens, (*parents, head), head), line or token.line
             else:
                 words.append(token.text if words else token.text.lower())
                 line = line or token.line
         if line:
             raise DnslbError(f"{path}:{line}: missing ';' after the statement that starts here")
-        if opened is not None:
-            raise DnslbError(f"{opened.location}: '{{' is never closed")
+        if opener is not None:
+            raise DnslbError(f"{opener.location}: '{{' is never closed")
         return statements
 
-    def _expanded(self, statement: Statement, outer: tuple[Statement, ...]) -> list[Statement]:
+    def _expanded(self, statement: Statement, parents: tuple[Statement, ...]) -> list[Statement]:
         """Return the statement itself or, for an include, the statements of the included files."""
         match statement.words:
             case ("include", pattern):
                 files = expand_include(pattern, self._directory, self._chroot)
-                return [one for file in files for one in self.read(file, outer)]
+                return [child for file in files for child in self.read(file, parents)]
             case ("include", *_):
                 raise DnslbError(f"{statement.location}: expected one file and ';' after include")
-            case ("directory", directory) if [one.words for one in outer] == [("options",)]:
+            case ("directory", directory) if [parent.words for parent in parents] == [("options",)]:
                 self._directory /= directory
         return [statement]
 
@@ -174,10 +174,10 @@ def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     outside it.
     """
     statements = _Parser(path.parent, chroot).read(resolve_in_chroot(chroot, path))
-    whole = Statement((), tuple(statements), path)
-    options = next(whole.all("options"), Statement((), (), path))
-    views = list(whole.all("view"))
-    keys = _key_files([whole, *views])
+    root = Statement((), tuple(statements), path)
+    options = next(root.find_all("options"), Statement((), (), path))
+    views = list(root.find_all("view"))
+    keys = _key_files([root, *views])
     directory = Path(options.value("directory") or ".")
     session_key = options.value("session-keyfile") or str(SESSION_KEY)
     if session_key.lower() != "none":
@@ -185,16 +185,16 @@ def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
         keys.setdefault(
             _normalize_key_name(name), resolve_in_chroot(chroot, directory / session_key)
         )
-    acls = {one.words[1].lower(): one.block for one in whole.all("acl") if one.words[1:]}
+    acls = {acl.words[1].lower(): acl.block for acl in root.find_all("acl") if acl.words[1:]}
     address = _query_address(options)
-    for scope in (whole, *views):
-        for zone in scope.all("zone"):
+    for scope in (root, *views):
+        for zone in scope.find_all("zone"):
             kind = (zone.value("type") or "").lower()
-            if len(zone.words) < 2 or kind not in (*_PRIMARY, *_SECONDARY):
+            if len(zone.words) < 2 or kind not in (*_PRIMARY_TYPES, *_SECONDARY_TYPES):
                 continue
             name = zone.words[1].lower().removesuffix(".")
-            allowed = _update_key_names(zone, (scope, options), acls, options)
-            files = tuple(dict.fromkeys(keys[key] for key in allowed or () if key in keys))
+            update_keys = _update_key_names(zone, (scope, options), acls, options)
+            files = tuple(dict.fromkeys(keys[key] for key in update_keys or () if key in keys))
             file = zone.value("file")
             yield LocalZone(
                 name,
@@ -202,9 +202,9 @@ def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
                 address,
                 None if file is None else resolve_in_chroot(chroot, directory / file),
                 keys=files,
-                is_dynamic=allowed is not None,
+                is_dynamic=update_keys is not None,
                 reload="rndc reload {zone}",
-                copied_from=_primaries(zone, whole) if kind in _SECONDARY else (),
+                primaries=_primaries(zone, root) if kind in _SECONDARY_TYPES else (),
                 view=scope.words[1] if scope.words[1:] else "",
             )
 
@@ -216,30 +216,30 @@ def _normalize_key_name(name: str) -> str:
 def _key_files(scopes: Iterable[Statement]) -> dict[str, Path]:
     """Return the file that defines each TSIG key, by key name."""
     return {
-        _normalize_key_name(one.words[1]): one.file
+        _normalize_key_name(key.words[1]): key.file
         for scope in scopes
-        for one in scope.all("key")
-        if one.words[1:] and one.block
+        for key in scope.find_all("key")
+        if key.words[1:] and key.block
     }
 
 
 def _update_key_names(
     zone: Statement,
-    outer: Iterable[Statement],
+    outer_scopes: Iterable[Statement],
     acls: Mapping[str, tuple[Statement, ...]],
     options: Statement,
 ) -> list[str] | None:
     """Return the names of the keys that may update the zone, or None if the zone is static."""
-    for policy in zone.all("update-policy"):
+    for policy in zone.find_all("update-policy"):
         if [word.lower() for word in policy.words[1:]] == ["local"]:
             return [_normalize_key_name(options.value("session-keyname") or SESSION_KEY_NAME)]
-        granted = [one.words[1] for one in policy.all("grant") if one.words[1:]]
-        return list(dict.fromkeys(map(_normalize_key_name, granted)))
-    for scope in (zone, *outer):
-        for allowed in scope.all("allow-update"):
-            if all(one.words == ("none",) for one in allowed.block):
+        granted_keys = [grant.words[1] for grant in policy.find_all("grant") if grant.words[1:]]
+        return list(dict.fromkeys(map(_normalize_key_name, granted_keys)))
+    for scope in (zone, *outer_scopes):
+        for allow_update in scope.find_all("allow-update"):
+            if all(element.words == ("none",) for element in allow_update.block):
                 return None
-            return list(dict.fromkeys(_keys_in(allowed.block, acls)))
+            return list(dict.fromkeys(_keys_in(allow_update.block, acls)))
     return None
 
 
@@ -247,40 +247,40 @@ def _keys_in(
     elements: Sequence[Statement], acls: Mapping[str, tuple[Statement, ...]]
 ) -> Iterator[str]:
     """Yield the keys in an address match list. Each ACL is visited once, since they may loop."""
-    rest, seen = list(reversed(elements)), set[str]()
-    while rest:
-        one = rest.pop()
-        if one.words[:1] == ("key",) and one.words[1:]:
-            yield _normalize_key_name(one.words[1])
-        elif one.block:
-            rest += reversed(one.block)
-        elif one.words and one.words[0] not in seen:
-            seen.add(one.words[0])
-            rest += reversed(acls.get(one.words[0], ()))
+    stack, seen_acls = list(reversed(elements)), set[str]()
+    while stack:
+        element = stack.pop()
+        if element.words[:1] == ("key",) and element.words[1:]:
+            yield _normalize_key_name(element.words[1])
+        elif element.block:
+            stack += reversed(element.block)
+        elif element.words and element.words[0] not in seen_acls:
+            seen_acls.add(element.words[0])
+            stack += reversed(acls.get(element.words[0], ()))
 
 
-def _primaries(zone: Statement, whole: Statement) -> tuple[str, ...]:
+def _primaries(zone: Statement, root: Statement) -> tuple[str, ...]:
     lists = {
-        one.words[1].lower(): one.block
+        statement.words[1].lower(): statement.block
         for keyword in ("primaries", "masters", "remote-servers")
-        for one in whole.all(keyword)
-        if one.words[1:]
+        for statement in root.find_all(keyword)
+        if statement.words[1:]
     }
-    given = [one for keyword in ("primaries", "masters") for one in zone.all(keyword)]
-    elements = [element.words[0] for one in given for element in one.block if element.words]
-    named = [[e.words[0] for e in lists.get(one, ()) if e.words] or [one] for one in elements]
-    return tuple(address for some in named for address in some)
+    clauses = [clause for keyword in ("primaries", "masters") for clause in zone.find_all(keyword)]
+    elements = [element.words[0] for clause in clauses for element in clause.block if element.words]
+    groups = [[e.words[0] for e in lists.get(name, ()) if e.words] or [name] for name in elements]
+    return tuple(address for group in groups for address in group)
 
 
 def _query_address(options: Statement) -> tuple[str, int]:
     """Return where to query the server, preferring loopback. Raises `DnslbError`."""
     default = DNS_PORT
-    for one in options.all("port"):
+    for one in options.find_all("port"):
         default = to_port(" ".join(one.words[1:]), one.location)
-    listens = []
-    for one in options.all("listen-on"):
+    listeners = []
+    for one in options.find_all("listen-on"):
         words = [*(word.lower() for word in one.words), ""]
         port = to_port(words[words.index("port") + 1], one.location) if "port" in words else default
         hosts = [element.words[0] for element in one.block if element.words]
-        listens += [("127.0.0.1" if host in _INCLUDES_LOOPBACK else host, port) for host in hosts]
-    return choose_query_address([one for one in listens if one[0] != "none"], default)
+        listeners += [("127.0.0.1" if host in _INCLUDES_LOOPBACK else host, port) for host in hosts]
+    return choose_query_address([pair for pair in listeners if pair[0] != "none"], default)

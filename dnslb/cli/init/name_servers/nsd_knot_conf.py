@@ -17,7 +17,7 @@ from dnslb.cli.init.name_servers.local_zone_model import (
 )
 from dnslb.errors import DnslbError
 
-INCLUDES_DEEP_MAX = 10
+INCLUDE_DEPTH_MAX = 10
 NSD_CONF, NSD_ZONES, NSD_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
 KNOT_CONF, KNOT_STORAGE, KNOT_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
 """The default paths in Debian's packages."""
@@ -49,12 +49,12 @@ class Clause:
     values: dict[str, list[str]] = field(default_factory=dict)
     """All values given for each key, in order."""
 
-    def all(self, key: str) -> list[str]:
+    def get_all(self, key: str) -> list[str]:
         return self.values.get(key, [])
 
     def value(self, key: str) -> str | None:
         """Return the last value of ``key``, or None."""
-        return self.all(key)[-1] if self.all(key) else None
+        return self.get_all(key)[-1] if self.get_all(key) else None
 
 
 def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Clause]:
@@ -63,12 +63,12 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
     ``by_name`` selects NSD's syntax, in which certain keywords start a new clause. In Knot's
     syntax, any unindented keyword or a hyphen starts one. Raises `DnslbError` for syntax errors.
     """
-    if depth > INCLUDES_DEEP_MAX:
+    if depth > INCLUDE_DEPTH_MAX:
         raise DnslbError(f"{path} includes itself")
     clause, kind, key, count = Clause("", path), "", "", 0
-    for location, word, is_bare, column in _words(path, by_name=by_name):
-        keyword = _KEYWORD.fullmatch(word) if is_bare else None
-        if word == "-" and is_bare and not by_name:
+    for location, word, is_unquoted, column in _words(path, by_name=by_name):
+        keyword = _KEYWORD.fullmatch(word) if is_unquoted else None
+        if word == "-" and is_unquoted and not by_name:
             yield clause
             clause, key = Clause(kind, path), ""
         elif keyword is None and key == "include":
@@ -80,8 +80,8 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
             clause.values.setdefault(key, []).append("" if key == "secret" else word)
         else:
             key, count = keyword[1].lower(), 0
-            is_head = key in _NSD_CLAUSES if by_name else column == 0
-            if is_head and key != "include":
+            starts_clause = key in _NSD_CLAUSES if by_name else column == 0
+            if starts_clause and key != "include":
                 yield clause
                 clause, kind = Clause(key, path), key
     yield clause
@@ -89,13 +89,13 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
 
 def _words(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]:
     """Yield each word's file and line, its text, whether it is unquoted, and its column."""
-    for number, line in enumerate(read_text(path).split("\n"), 1):
+    for line_number, line in enumerate(read_text(path).split("\n"), 1):
         text = line if by_name else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
-        for found in (_NSD_WORD if by_name else _KNOT_WORD).finditer(text):
-            if found[4]:
-                raise DnslbError(f"{path}:{number}: a quotation mark is never closed")
-            if found.lastindex is not None:
-                yield f"{path}:{number}", found[found.lastindex], bool(found[3]), found.start()
+        for match in (_NSD_WORD if by_name else _KNOT_WORD).finditer(text):
+            if match[4]:
+                raise DnslbError(f"{path}:{line_number}: a quotation mark is never closed")
+            if match.lastindex is not None:
+                yield f"{path}:{line_number}", match[match.lastindex], bool(match[3]), match.start()
 
 
 def _check_value(kind: str, key: str, word: str, count: int, location: str) -> None:
@@ -122,15 +122,15 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
     Raises `DnslbError` if it is unreadable or invalid.
     """
     clauses = list(read_clauses(path, by_name=True))
-    patterns = {one.value("name"): one for one in clauses if one.kind == "pattern"}
+    patterns = {clause.value("name"): clause for clause in clauses if clause.kind == "pattern"}
     server = _merge_clauses(clauses, "server")
     directory = Path(server.value("zonesdir") or NSD_ZONES)
     # nsd.conf(5) says that remote control is off by default, but since 4.0 it is on (see
     # nsd-checkconf -o).
-    enabled = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
-    is_controlled = enabled.lower() != "no"
-    control = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
-    zones = [one for one in clauses if one.kind == "zone"]
+    control_enable = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
+    is_controlled = control_enable.lower() != "no"
+    control_cmd = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
+    zones = [clause for clause in clauses if clause.kind == "zone"]
     zones += _added_zones(directory / (server.value("zonelistfile") or NSD_LIST), path)
     for zone in zones:
         name = (zone.value("name") or "").lower().removesuffix(".")
@@ -141,11 +141,11 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
             name,
             "NSD",
             _query_address(
-                server.all("ip-address") + server.all("interface"), server.value("port")
+                server.get_all("ip-address") + server.get_all("interface"), server.value("port")
             ),
             directory / _expand_nsd_placeholders(file[-1], name) if file else None,
-            reload=f"{control} reload {{zone}}" if is_controlled else "systemctl reload nsd",
-            copied_from=tuple(
+            reload=f"{control_cmd} reload {{zone}}" if is_controlled else "systemctl reload nsd",
+            primaries=tuple(
                 word.partition("@")[0]
                 for word in _inherited_values(zone, "request-xfr", patterns)
                 if word[:1].isdecimal() or ":" in word
@@ -171,32 +171,32 @@ def _is_missing(path: Path) -> bool:
 
 def _merge_clauses(clauses: list[Clause], kind: str) -> Clause:
     """Merge all clauses of one kind, such as ``server``, into a single clause."""
-    joined = Clause(kind, Path())
-    for one in clauses:
-        if one.kind == kind:
-            for key, values in one.values.items():
-                joined.values.setdefault(key, []).extend(values)
-    return joined
+    merged_clause = Clause(kind, Path())
+    for clause in clauses:
+        if clause.kind == kind:
+            for key, values in clause.values.items():
+                merged_clause.values.setdefault(key, []).extend(values)
+    return merged_clause
 
 
 def _inherited_values(
     clause: Clause, key: str, patterns: Mapping[str | None, Clause], depth: int = 0
 ) -> list[str]:
     """Return the values of ``key`` in a clause, or else in the NSD patterns that it includes."""
-    found = clause.all(key)
-    for name in () if found or depth > INCLUDES_DEEP_MAX else clause.all("include-pattern"):
+    values = clause.get_all(key)
+    for name in () if values or depth > INCLUDE_DEPTH_MAX else clause.get_all("include-pattern"):
         if name in patterns:
-            found = _inherited_values(patterns[name], key, patterns, depth + 1) or found
-    return found
+            values = _inherited_values(patterns[name], key, patterns, depth + 1) or values
+    return values
 
 
 def _expand_nsd_placeholders(file: str, zone: str) -> str:
     """Expand the placeholders in the name of an NSD zone file (nsd.conf(5))."""
     labels = zone.split(".")
-    for placeholder, number in (("%z", 1), ("%y", 2), ("%x", 3)):
-        file = file.replace(placeholder, labels[-number] if number <= len(labels) else ".")
-    for number in (1, 2, 3):
-        file = file.replace(f"%{number}", zone[number - 1 : number] or ".")
+    for placeholder, position in (("%z", 1), ("%y", 2), ("%x", 3)):
+        file = file.replace(placeholder, labels[-position] if position <= len(labels) else ".")
+    for position in (1, 2, 3):
+        file = file.replace(f"%{position}", zone[position - 1 : position] or ".")
     return file.replace("%s", zone)
 
 
@@ -207,63 +207,63 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
     """
     clauses = list(read_clauses(path, by_name=False))
     server = _merge_clauses(clauses, "server")
-    control = "knotc" if str(path) == KNOT_CONF else f"knotc -c {path}"
-    by_id = {(one.kind, one.value("id")): one for one in clauses if one.value("id")}
-    default = by_id.get(("template", "default"), Clause("template", path))
+    control_cmd = "knotc" if str(path) == KNOT_CONF else f"knotc -c {path}"
+    by_id = {(clause.kind, clause.value("id")): clause for clause in clauses if clause.value("id")}
+    default_template = by_id.get(("template", "default"), Clause("template", path))
     for zone in clauses:
         if zone.kind != "zone" or not (name := zone.value("domain")):
             continue
         name = name.lower().removesuffix(".")
-        template = by_id.get(("template", zone.value("template")), default)
-        given = {**template.values, **zone.values}
-        acls = [by_id[key] for one in given.get("acl", ()) if (key := ("acl", one)) in by_id]
-        updates = list(filter(_allows_updates, acls))
-        keys = [key for acl in updates for key in acl.all("key")]
+        template = by_id.get(("template", zone.value("template")), default_template)
+        settings = {**template.values, **zone.values}
+        acls = [by_id[key] for id_ in settings.get("acl", ()) if (key := ("acl", id_)) in by_id]
+        update_acls = list(filter(_allows_updates, acls))
+        keys = [key for acl in update_acls for key in acl.get_all("key")]
         files = [by_id["key", key].file for key in keys if ("key", key) in by_id]
-        storage = given.get("storage", [KNOT_STORAGE])[-1]
-        file = given.get("file", [KNOT_FILE])[-1]
-        primaries = [by_id.get(("remote", one)) for one in given.get("master", ())]
+        storage = settings.get("storage", [KNOT_STORAGE])[-1]
+        file = settings.get("file", [KNOT_FILE])[-1]
+        primaries = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
         yield LocalZone(
             name,
             "Knot",
-            _query_address(server.all("listen"), None),
+            _query_address(server.get_all("listen"), None),
             Path(storage) / _expand_knot_formatters(file, name),
             keys=tuple(dict.fromkeys(files)),
-            is_dynamic=bool(updates),
-            reload=f"{control} zone-reload {{zone}}",
-            copied_from=tuple(
+            is_dynamic=bool(update_acls),
+            reload=f"{control_cmd} zone-reload {{zone}}",
+            primaries=tuple(
                 address.partition("@")[0]
-                for one in primaries
-                if one
-                for address in one.all("address")
+                for primary in primaries
+                if primary
+                for address in primary.get_all("address")
             ),
         )
 
 
 def _allows_updates(acl: Clause) -> bool:
     is_denied = (acl.value("deny") or "").lower() in ("on", "true")
-    return "update" in map(str.lower, acl.all("action")) and not is_denied
+    return "update" in map(str.lower, acl.get_all("action")) and not is_denied
 
 
 def _expand_knot_formatters(file: str, zone: str) -> str:
     """Expand the formatters in the name of a zone file (knot.conf(5))."""
 
-    def expand(found: re.Match[str]) -> str:
-        simple, first, last, label = found.groups()
-        if simple:
-            return zone if simple == "s" else "%"
+    def expand(match: re.Match[str]) -> str:
+        specifier, first_index, last_index, label = match.groups()
+        if specifier:
+            return zone if specifier == "s" else "%"
         if label:
             return "".join(zone.split(".")[::-1][int(label) : int(label) + 1])
-        return f"{zone}."[int(first) : int(last or first) + 1]
+        return f"{zone}."[int(first_index) : int(last_index or first_index) + 1]
 
     return _KNOT_FORMATTER.sub(expand, file)
 
 
-def _query_address(listens: list[str], port: str | None) -> tuple[str, int]:
+def _query_address(listeners: list[str], port: str | None) -> tuple[str, int]:
     """Return the address and port at which to query the name server.
 
-    ``listens`` has the server's listen addresses, each with or without ``@PORT``.
+    ``listeners`` has the server's listen addresses, each with or without ``@PORT``.
     """
     default = int(port or 0) or DNS_PORT
-    parts = (one.partition("@") for one in listens if not one.startswith("/"))
+    parts = (listener.partition("@") for listener in listeners if not listener.startswith("/"))
     return choose_query_address([(host, int(at or 0) or default) for host, _, at in parts], default)

@@ -21,7 +21,7 @@ from dnslb.cli.init.name_servers.named_conf import named_zones
 CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
 """The configuration directories of the Debian and Fedora packages."""
 DEFAULT_API = ("127.0.0.1", 8081)
-_WITH_PORT = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
+_HOST_PORT_PATTERN = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
 _COMMENT = re.compile(r"(?<!\S)#.*")
 
 
@@ -34,7 +34,7 @@ class PowerDnsSettings:
     """The zones of the ``bind`` backend."""
     has_database: bool
     """Whether another backend is configured, which may serve more zones."""
-    takes_updates: bool
+    accepts_updates: bool
     has_api: bool
     api_address: tuple[str, int] | None
     """The loopback address of the API, even if it is disabled; None if it does not listen on
@@ -48,15 +48,15 @@ def read_powerdns(path: Path) -> PowerDnsSettings:
     directory = settings.get("include-dir")
     for file in expand_include("*.conf", Path(directory)) if directory else ():
         settings = _read(file, settings)
-    backends = {one.partition(":")[0] for one in _words(settings.get("launch", ""))}
+    backends = {entry.partition(":")[0] for entry in _split_list(settings.get("launch", ""))}
     port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
     address = choose_query_address(
         _parse_listen_addresses(settings.get("local-address", ""), port, str(path)), port
     )
     files = []
-    control = "pdns_control"
+    control_cmd = "pdns_control"
     if str(path.parent) not in CONFIG_DIRECTORIES:
-        control += f" --config-dir={path.parent}"
+        control_cmd += f" --config-dir={path.parent}"
     if "bind" in backends and (config := settings.get("bind-config")):
         files = [
             replace(
@@ -65,7 +65,7 @@ def read_powerdns(path: Path) -> PowerDnsSettings:
                 address=address,
                 keys=(),
                 is_dynamic=False,
-                reload=f"{control} bind-reload-now {{zone}}",
+                reload=f"{control_cmd} bind-reload-now {{zone}}",
             )
             for zone in named_zones(Path(config))
         ]
@@ -73,7 +73,7 @@ def read_powerdns(path: Path) -> PowerDnsSettings:
         address,
         tuple(files),
         has_database=bool(backends - {"bind"}),
-        takes_updates=_is_on(settings, "dnsupdate"),
+        accepts_updates=_is_on(settings, "dnsupdate"),
         has_api=_is_on(settings, "api"),
         api_address=_api_address(settings, str(path)),
     )
@@ -93,40 +93,40 @@ def _api_address(settings: dict[str, str], location: str) -> tuple[str, int] | N
     return (host, port) if ip_address(host).is_loopback else None
 
 
-def _words(text: str) -> list[str]:
+def _split_list(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 
 def _parse_listen_addresses(text: str, port: int, location: str) -> list[tuple[str, int]]:
     """Parse ``local-address``, whose addresses may have ports. Raises `DnslbError`."""
-    listens = []
-    for word in _words(text):
-        found = _WITH_PORT.fullmatch(word)
-        host, own = (found[1] or found[3] or "", found[2] or found[4]) if found else (word, None)
-        listens.append((host, to_port(own, location) if own else port))
-    return listens
+    listeners = []
+    for word in _split_list(text):
+        match = _HOST_PORT_PATTERN.fullmatch(word)
+        host, own = (match[1] or match[3] or "", match[2] or match[4]) if match else (word, None)
+        listeners.append((host, to_port(own, location) if own else port))
+    return listeners
 
 
-def _read(path: Path, known: dict[str, str] | None = None) -> dict[str, str]:
-    settings = dict(known or {})
-    for number, key, is_more, value in _lines(read_text(path)):
-        settings[key] = f"{settings[key]},{value}" if is_more and settings.get(key) else value
+def _read(path: Path, base_settings: dict[str, str] | None = None) -> dict[str, str]:
+    settings = dict(base_settings or {})
+    for line_number, key, is_append, value in _lines(read_text(path)):
+        settings[key] = f"{settings[key]},{value}" if is_append and settings.get(key) else value
         # Validate ports here, so that an error can name the file and line.
         if key in ("local-port", "webserver-port") and value:
-            to_port(settings[key], f"{path}:{number}")
+            to_port(settings[key], f"{path}:{line_number}")
         elif key == "local-address":
-            _parse_listen_addresses(value, DNS_PORT, f"{path}:{number}")
+            _parse_listen_addresses(value, DNS_PORT, f"{path}:{line_number}")
     return settings
 
 
 def _lines(text: str) -> Iterator[tuple[int, str, bool, str]]:
     """Yield each setting's line, its key, whether it appends (``launch+=bind``), and its value."""
-    continued = ""
-    for number, line in enumerate(text.split("\n"), 1):
+    continuation = ""
+    for line_number, line in enumerate(text.split("\n"), 1):
         if line.rstrip().endswith("\\"):
-            continued += line.rstrip()[:-1]
+            continuation += line.rstrip()[:-1]
             continue
-        key, equals, value = _COMMENT.sub("", continued + line).partition("=")
-        key, continued = key.strip().lower(), ""
+        key, equals, value = _COMMENT.sub("", continuation + line).partition("=")
+        key, continuation = key.strip().lower(), ""
         if equals and "password" not in key and key != "api-key":
-            yield number, key.removesuffix("+").strip(), key.endswith("+"), value.strip()
+            yield line_number, key.removesuffix("+").strip(), key.endswith("+"), value.strip()

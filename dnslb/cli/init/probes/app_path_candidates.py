@@ -19,7 +19,7 @@ _ATTRIBUTE = re.compile(
     r"""\s(?:href|src|action|data-[\w-]{1,40})\s{0,9}=\s{0,9}["']?([^\s"'<>]{1,200})""",
     re.IGNORECASE,
 )
-_REFRESH = re.compile(r"""\d;\s{0,9}url=['"]?([^\s"'<>]{1,200})""", re.IGNORECASE)
+_REFRESH_URL = re.compile(r"""\d;\s{0,9}url=['"]?([^\s"'<>]{1,200})""", re.IGNORECASE)
 # A string literal that starts like a URL, perhaps after a variable such as `${base}`.
 _LITERAL = re.compile(
     r"""["'`](?:\$\{[^}]{0,60}\})?"""
@@ -63,22 +63,22 @@ def same_origin_path(reference: str, host: str, base: str = "/") -> str | None:
         site = urlsplit(f"http://{host}")
         url = urlsplit(urljoin(f"http://{host}{base}", reference))
         ports = (site.port,) if site.port not in (None, 80, 443) else (None, 80, 443)
-        is_here = url.hostname == site.hostname and url.port in ports
+        is_same_origin = url.hostname == site.hostname and url.port in ports
     except ValueError:
         return None
     path = url.path or "/"
     is_valid = url.scheme in ("http", "https") and re.fullmatch(r"/[\x21-\x7e]{0,200}", path)
-    return path if is_here and is_valid else None
+    return path if is_same_origin and is_valid else None
 
 
 def referenced_paths(body: bytes, host: str, base: str) -> list[str]:
     """Return the paths on ``host`` that a page, script, manifest or robots.txt refers to."""
     text = body.decode(errors="replace").replace("\\/", "/")
-    references = [*_REFRESH.findall(text), *_LITERAL.findall(text), *_ROBOTS_RULE.findall(text)]
+    references = [*_REFRESH_URL.findall(text), *_LITERAL.findall(text), *_ROBOTS_RULE.findall(text)]
     if text.lstrip("\ufeff \t\r\n").startswith("<"):
         references = [*map(html.unescape, _ATTRIBUTE.findall(text)), *references]
-    unique = list(dict.fromkeys(references))[:REFERENCES_MAX]
-    return list(filter(None, (same_origin_path(one, host, base) for one in unique)))
+    unique_refs = list(dict.fromkeys(references))[:REFERENCES_MAX]
+    return list(filter(None, (same_origin_path(ref, host, base) for ref in unique_refs)))
 
 
 def named_files(body: bytes, host: str, bases: Iterable[str]) -> list[str]:
@@ -88,14 +88,14 @@ def named_files(body: bytes, host: str, bases: Iterable[str]) -> list[str]:
     either the page or the script that contains it.
     """
     names = _FILE_LITERAL.findall(body.decode(errors="replace").replace("\\/", "/"))
-    unique = list(dict.fromkeys(names))[:REFERENCES_MAX]
-    paths = (same_origin_path(name, host, base) for base in bases for name in unique)
+    unique_names = list(dict.fromkeys(names))[:REFERENCES_MAX]
+    paths = (same_origin_path(name, host, base) for base in bases for name in unique_names)
     return list(filter(is_read_only, dict.fromkeys(filter(None, paths))))
 
 
 def linked_files(paths: Sequence[str]) -> list[str]:
     """Return the browser scripts among ``paths``, followed by the HTML pages."""
-    return [*source_files(paths), *(one for one in paths if one.endswith((".html", ".htm")))]
+    return [*source_files(paths), *(path for path in paths if path.endswith((".html", ".htm")))]
 
 
 def query_scripts(paths: Iterable[str]) -> list[str]:
@@ -113,10 +113,10 @@ def query_scripts(paths: Iterable[str]) -> list[str]:
 
 def source_files(paths: Iterable[str]) -> list[str]:
     """Return the scripts and manifests among ``paths``, with third-party libraries last."""
-    files = [one for one in dict.fromkeys(paths) if _SOURCE_FILE.fullmatch(one)]
+    files = [path for path in dict.fromkeys(paths) if _SOURCE_FILE.fullmatch(path)]
     return sorted(
         filter(is_read_only, files),
-        key=lambda one: bool(re.search("vendor|polyfill|runtime|jquery|bootstrap", one)),
+        key=lambda path: bool(re.search("vendor|polyfill|runtime|jquery|bootstrap", path)),
     )
 
 
@@ -158,10 +158,10 @@ def ranked_prefixes(paths: Iterable[str]) -> list[str]:
     counts = Counter(prefix for path in paths for prefix in prefixes_of(path))
     return sorted(
         counts,
-        key=lambda one: (
-            not _API_SEGMENT.search(one),
-            bool(_ASSET_DIRECTORY.search(one)),
-            one.rstrip("/").count("/"),
-            -counts[one],
+        key=lambda prefix: (
+            not _API_SEGMENT.search(prefix),
+            bool(_ASSET_DIRECTORY.search(prefix)),
+            prefix.rstrip("/").count("/"),
+            -counts[prefix],
         ),
     )

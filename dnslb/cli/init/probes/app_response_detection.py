@@ -10,13 +10,13 @@ from dnslb.net.http.client import ClientResponse
 # HTTP statuses that do not prove that the application responded: proxies also generate them, often
 # with a page that does not identify the proxy.
 _INCONCLUSIVE = frozenset({301, 308, 400, 403, 421, 429})
-WRONG_REQUEST = frozenset({400, 405, 406, 415, 422, 426})
+BAD_REQUEST_CODES = frozenset({400, 405, 406, 415, 422, 426})
 """The statuses with which an RPC or WebSocket endpoint rejects a plain GET request."""
 SCRIPT_RESPONSE_BYTES_MAX = 16 * 1024
 _ORIGIN_HEADERS = ("etag", "last-modified", "server", "content-length", "content-type", "via")
 _NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
 _MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
-_PRIVATE = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
+_NO_CACHE_PATTERN = re.compile(r"no-store|no-cache|private", re.IGNORECASE)
 _APPLICATION_HEADER = re.compile(r"x-powered-by|x-runtime|dav|etag|content-language|.*-version")
 _FRONT_SERVER = re.compile(
     r"nginx|openresty|angie|tengine|caddy|apache(?!-)|lighttpd|litespeed|varnish|envoy|kong|apisix"
@@ -66,7 +66,7 @@ def is_cacheable(response: ClientResponse) -> bool:
 
 def forbids_caching(response: ClientResponse) -> bool:
     """Return whether a response tells shared caches not to reuse it."""
-    return bool(_PRIVATE.search(response.headers.get("cache-control", "")))
+    return bool(_NO_CACHE_PATTERN.search(response.headers.get("cache-control", "")))
 
 
 def has_application_headers(response: ClientResponse) -> bool:
@@ -88,7 +88,7 @@ def lacks_front_server_headers(response: ClientResponse) -> bool:
     return "date" in response.headers and not all(map(_FRONT_SERVER.search, servers))
 
 
-def asks_for_login(response: ClientResponse) -> bool:
+def requires_login(response: ClientResponse) -> bool:
     """Return whether a response demands credentials, or is or leads to a login page."""
     if 300 <= response.status < 400:
         return bool(_LOGIN_URL.search(response.headers.get("location", "")))
@@ -96,21 +96,21 @@ def asks_for_login(response: ClientResponse) -> bool:
     return response.status == 401 or is_login_page or bool(_PASSWORD_FIELD.search(response.body))
 
 
-def is_own_login(demand: ClientResponse, landing: ClientResponse) -> bool:
-    """Return whether a ``demand`` for a login looks like an application's, not like a gateway's.
+def is_own_login(challenge: ClientResponse, landing_page: ClientResponse) -> bool:
+    """Return whether a ``challenge`` for a login looks like an application's, not like a gateway's.
 
-    ``landing`` is the response at which redirects within the site end.
+    ``landing_page`` is the response at which redirects within the site end.
     """
-    if is_web_server(demand) or is_web_server(landing) or landing.status != 200:
+    if is_web_server(challenge) or is_web_server(landing_page) or landing_page.status != 200:
         return False
-    if demand.status == 200:
-        return has_application_headers(demand) or "set-cookie" in demand.headers
-    return not _SINGLE_SIGN_ON.search(demand.headers.get("location", ""))
+    if challenge.status == 200:
+        return has_application_headers(challenge) or "set-cookie" in challenge.headers
+    return not _SINGLE_SIGN_ON.search(challenge.headers.get("location", ""))
 
 
-def is_same(one: ClientResponse, other: ClientResponse | None) -> bool:
+def is_same(page: ClientResponse, baseline: ClientResponse | None) -> bool:
     """Return whether two responses have the same status and body."""
-    return other is not None and (one.status, one.body) == (other.status, other.body)
+    return baseline is not None and (page.status, page.body) == (baseline.status, baseline.body)
 
 
 def is_catch_all(
@@ -121,8 +121,8 @@ def is_catch_all(
     ``front`` is the server's front page, and ``control`` is its response for a path that does not
     exist.
     """
-    pages = [one for one in (front, control) if one is not None and one.status == response.status]
-    if any(one.body == response.body for one in pages):
+    pages = [p for p in (front, control) if p is not None and p.status == response.status]
+    if any(page.body == response.body for page in pages):
         return True
     # Different bodies do not prove different pages: an application's HTML often contains a token
     # that changes with each request.
@@ -130,16 +130,16 @@ def is_catch_all(
     return is_generated and "html" in response.headers.get("content-type", "")
 
 
-def is_script_output(response: ClientResponse, missing: ClientResponse | None) -> bool:
+def is_script_output(response: ClientResponse, missing_page: ClientResponse | None) -> bool:
     """Return whether a response to OPTIONS is the short output of a server-side script.
 
-    ``missing`` is the response to OPTIONS for a script that does not exist.
+    ``missing_page`` is the response to OPTIONS for a script that does not exist.
     """
     # Web servers respond to OPTIONS for a static file with an Allow header or an empty 405.
     is_file = not response.body and ("allow" in response.headers or response.status == 405)
     return (
         is_from_application(response)
-        and not (is_file or response.status == 404 or is_same(response, missing))
+        and not (is_file or response.status == 404 or is_same(response, missing_page))
         and len(response.body) <= SCRIPT_RESPONSE_BYTES_MAX
     )
 

@@ -30,8 +30,7 @@ from dnslb.cli.init.probes.app_path_candidates import (
     source_files,
 )
 from dnslb.cli.init.probes.app_response_detection import (
-    WRONG_REQUEST,
-    asks_for_login,
+    BAD_REQUEST_CODES,
     forbids_caching,
     has_application_headers,
     is_cache_hit,
@@ -44,6 +43,7 @@ from dnslb.cli.init.probes.app_response_detection import (
     is_script_output,
     is_web_server,
     lacks_front_server_headers,
+    requires_login,
     software_of,
 )
 from dnslb.cli.init.probes.proxied_paths import NO_PROXY, LocalProxy, unchecked_paths
@@ -160,7 +160,7 @@ class ApplicationCheck:
     """
     obstacle: Obstacle | None = None
     """Why no suitable GET or OPTIONS request was found, if the reason is known."""
-    down: tuple[str, ...] = ()
+    down_servers: tuple[str, ...] = ()
     """The servers whose web server responds while their application does not."""
     limits_rate: bool = False
     """Whether a server returns 503 if requests follow each other too closely."""
@@ -170,7 +170,7 @@ class ApplicationCheck:
     """Whether the front page, or the given path, evidently comes from the web server itself."""
     front_status: int = 0
     """The status of the front page; 0 if there was no response."""
-    front: ClientResponse | None = field(default=None, compare=False)
+    front_page: ClientResponse | None = field(default=None, compare=False)
     is_options_only: bool = False
     """Whether the check sends no GET request, not even for the front page."""
     login: Login | None = None
@@ -186,16 +186,16 @@ class ApplicationCheck:
     @property
     def is_behind_login(self) -> bool:
         """Whether the site asks for a login, and no health endpoint is known to be exempt."""
-        health = self.health
-        if health is None or health.may_be_fixed or self.given_path:
+        get_check = self.health
+        if get_check is None or get_check.may_be_fixed or self.given_path:
             return self.login is not None
         # A health endpoint under a prefix may be that of the login service.
-        return self.login is not None and health.path.partition("?")[0] not in HEALTH_PATHS
+        return self.login is not None and get_check.path.partition("?")[0] not in HEALTH_PATHS
 
     @property
-    def unchecked(self) -> tuple[str, ...]:
+    def unchecked_routes(self) -> tuple[str, ...]:
         """The forwarded paths whose upstream may receive no check."""
-        paths = [one.path for one in self.requests]
+        paths = [request.path for request in self.requests]
         if self.health is None and not self.is_options_only:
             paths.append(self.given_path or "/")
         return unchecked_paths(_API_ROUTES if self.has_other_api else self.proxy.routes, paths)
@@ -207,8 +207,8 @@ class ApplicationCheck:
         page = self.health
         if page is None and self.given_path:
             return replace(self, options=None)
-        if page is None and self.front is not None and self.options.path == "/":
-            page = Evidence("GET", "/", self.front, self.options.may_be_fixed)
+        if page is None and self.front_page is not None and self.options.path == "/":
+            page = Evidence("GET", "/", self.front_page, self.options.may_be_fixed)
         needs_sign = bool(self.given_path) or (
             self.is_static and page is not None and page.path in HEALTH_PATHS
         )
@@ -224,11 +224,11 @@ class ApplicationCheck:
         return replace(self, health=page, options=None)
 
     @property
-    def expect(self) -> tuple[int, ...]:
-        """The status ranges for the ``expect`` key; empty if the default is sufficient."""
+    def expected_statuses(self) -> tuple[int, ...]:
+        """The status ranges for the ``expected_statuses`` key; empty if the default is sufficient."""
         if self.health and self.health.path != "/":
             status = self.health.response.status
-            is_needed = status == 404 or status in WRONG_REQUEST
+            is_needed = status == 404 or status in BAD_REQUEST_CODES
         else:
             # For the front page, auto-detection accepts the other client errors by itself.
             status = self.front_status
@@ -241,8 +241,8 @@ class ApplicationCheck:
         keys: dict[str, object] = {}
         if self.health and self.health.path != "/":
             keys["path"] = self.health.path
-        if self.expect:
-            keys["expect"] = list(self.expect)
+        if self.expected_statuses:
+            keys["expect"] = list(self.expected_statuses)
         if self.options:
             keys["options-path"] = self.options.path
         return keys | self.rate_limit_keys
@@ -277,12 +277,12 @@ async def find_application_check(
     search = _Search(client, path, host, proxy)
     with trio.move_on_after(SEARCH_S_MAX):
         for server in servers[:SEARCHED_SERVERS_MAX]:
-            found = await search.search_on(server)
+            app_check = await search.search_on(server)
             # Try the next server only if this one gave no usable check and its application seems to
             # be down. Otherwise the next server would respond in the same way.
-            if found.health or found.options or server not in client.failing:
+            if app_check.health or app_check.options or server not in client.failing_servers:
                 break
-        return found
+        return app_check
     return search.result(None, search.fallback, "unfinished")
 
 
@@ -295,22 +295,22 @@ class _Client:
         self._responses: dict[tuple[str, Method, str], ClientResponse | Failure] = {}
         self._timeouts: Counter[str] = Counter()
         self._pauses: Counter[str] = Counter()
-        self.requests: Counter[str] = Counter()
+        self.request_counts: Counter[str] = Counter()
         # Whether `probe` has skipped a request because of `REQUESTS_MAX`.
         self.is_budget_spent = False
         # Whether a server has returned 503 only because requests came too fast.
         self.limits_rate = False
         # The servers that have returned a gateway error or timed out.
-        self.failing: set[str] = set()
+        self.failing_servers: set[str] = set()
 
     def is_rejection(self, server: str, response: ClientResponse) -> bool:
         """Return whether ``response`` is an application's rejection of the kind of request.
 
         A server that has returned nothing but 400 may be rejecting the host name instead.
         """
-        statuses = (_status(one) for key, one in self._responses.items() if key[0] == server)
+        statuses = (_status(reply) for key, reply in self._responses.items() if key[0] == server)
         knows_host = any(0 < status < 500 and status not in UNKNOWN_HERE for status in statuses)
-        return response.status in WRONG_REQUEST and knows_host and not is_web_server(response)
+        return response.status in BAD_REQUEST_CODES and knows_host and not is_web_server(response)
 
     async def repeat_cache_miss(self, server: str, evidence: Evidence) -> ClientResponse | None:
         """Return the response in ``evidence``, or a second response if that was a cache miss."""
@@ -324,7 +324,7 @@ class _Client:
 
     async def compare_servers(self, evidence: Evidence) -> tuple[set[str], set[str]]:
         """Return the servers that respond differently to a request, and those that are down."""
-        differing: set[str] = set()
+        differing_servers: set[str] = set()
         down: set[str] = set()
 
         async def compare(server: str) -> None:
@@ -336,14 +336,14 @@ class _Client:
                 # running but reports itself unhealthy still responds to one of the two.
                 get = await self._request(server, "GET", evidence.path)
                 options = await self._request(server, "OPTIONS", evidence.path)
-                (down if _is_outage(get) and _is_outage(options) else differing).add(server)
+                (down if _is_outage(get) and _is_outage(options) else differing_servers).add(server)
             except _BudgetSpent:
-                differing.add(server)
+                differing_servers.add(server)
 
         async with trio.open_nursery() as nursery:
             for server in self._servers:
                 nursery.start_soon(compare, server)
-        return differing, down
+        return differing_servers, down
 
     async def probe(self, server: str, method: Method, path: str) -> ClientResponse | None:
         """Send one request while searching for a check, and return the response; None if the
@@ -360,8 +360,8 @@ class _Client:
 
     async def _request(self, server: str, method: Method, path: str) -> ClientResponse | Failure:
         """Return the response to a request, retrying once if it may have hit a rate limit."""
-        if (known := self._responses.get((server, method, path))) is not None:
-            return known
+        if (cached_response := self._responses.get((server, method, path))) is not None:
+            return cached_response
         response = await self._send_counted(server, method, path)
         if (status := _status(response)) in (429, 503) and self._pauses[server] < PAUSES_MAX:
             self._pauses[server] += 1
@@ -371,7 +371,7 @@ class _Client:
                 self._pauses[server] = 0
                 self.limits_rate |= status == 503
         if _is_outage(response):
-            self.failing.add(server)
+            self.failing_servers.add(server)
         self._timeouts[server] += response == "timeout"
         self._responses[server, method, path] = response
         return response
@@ -379,9 +379,9 @@ class _Client:
     async def _send_counted(
         self, server: str, method: Method, path: str
     ) -> ClientResponse | Failure:
-        if self.requests[server] >= REQUESTS_MAX:
+        if self.request_counts[server] >= REQUESTS_MAX:
             raise _BudgetSpent
-        self.requests[server] += 1
+        self.request_counts[server] += 1
         return await self._send(server, method, request_target(path))
 
 
@@ -403,12 +403,12 @@ class _Search:
         self._is_static = False
         self._login: Login | None = None
         self._has_other_api = False
-        self._front: ClientResponse | None = None
+        self._front_page: ClientResponse | None = None
         # The first health path whose response may be a fixed one of the web server.
         self._fallback_health: Evidence | None = None
         # The prefixes at which an application responded to GET, but not to OPTIONS.
-        self._reached: dict[str, None] = {}
-        self._down: set[str] = set()
+        self._reached_prefixes: dict[str, None] = {}
+        self._down_servers: set[str] = set()
         # The best OPTIONS request so far that gets the same response as GET.
         self.fallback: Evidence | None = None
 
@@ -416,64 +416,64 @@ class _Search:
         """Search ``server`` for requests that reach the application, and verify them on the other
         servers.
         """
-        front = self._front = await self._probe(server, "GET", "/")
+        front = self._front_page = await self._probe(server, "GET", "/")
         is_bare = front is not None and await self._is_web_server(server, "/", front)
-        pages = await self._follow(server, self._given_path or "/")
+        pages = await self._follow_redirects(server, self._given_path or "/")
         self._is_static = bool(pages) and all(
             [await self._is_web_server(server, *p) for p in pages]
         )
         self._login = await self._find_login(server, pages)
         self._has_other_api = not self._proxy.routes and await self._is_api_separate(server)
         if self._given_path:
-            health = await self._try_given_path(server, pages)
+            get_check = await self._try_given_path(server, pages)
         else:
-            health = await self._find_health_path(server, HEALTH_PATHS)
-        if health is not None and is_bare and not is_cacheable(health.response):
-            needs_options = self._proxy.has_cache or _may_be_stored(health.response)
-            paths = [health.path] if needs_options else []
-            return self.result(health, await self._find_options_path(server, paths, health))
-        if health is None and is_bare and front and front.status == 401 and not self._proxied:
+            get_check = await self._find_health_path(server, HEALTH_PATHS)
+        if get_check is not None and is_bare and not is_cacheable(get_check.response):
+            needs_options = self._proxy.has_cache or _may_be_stored(get_check.response)
+            paths = [get_check.path] if needs_options else []
+            return self.result(get_check, await self._find_options_path(server, paths, get_check))
+        if get_check is None and is_bare and front and front.status == 401 and not self._proxied:
             return self.result(self._fallback_health, None)  # The login covers the whole site.
-        options = await self._find_options_path(server, self._options_paths(health), health)
-        if health is None and options is None and not self._given_path:
-            health, options = await self._search_prefixes(server, pages)
-        return await self._best_check(server, health, options)
+        options = await self._find_options_path(server, self._options_paths(get_check), get_check)
+        if get_check is None and options is None and not self._given_path:
+            get_check, options = await self._search_prefixes(server, pages)
+        return await self._best_check(server, get_check, options)
 
     async def _best_check(
-        self, server: str, health: Evidence | None, options: Evidence | None
+        self, server: str, get_check: Evidence | None, options: Evidence | None
     ) -> ApplicationCheck:
         """Build the check from the GET and OPTIONS requests found, or from weaker substitutes."""
         if options is not None and self._client.limits_rate:
             # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
             # once, and would count the resulting 503 as a failure.
             options, self._obstacle = None, "rate-limit"
-        if options is None and health is not None and is_cacheable(health.response):
-            health = await self._find_uncached_get(server, health.path) or health
-        if options is None and health is None and not self._given_path:
-            health = await self._find_last_resort(server)
-        is_reached = health is not None and not _may_be_cached(health)
+        if options is None and get_check is not None and is_cacheable(get_check.response):
+            get_check = await self._find_uncached_get(server, get_check.path) or get_check
+        if options is None and get_check is None and not self._given_path:
+            get_check = await self._find_last_resort(server)
+        is_reached = get_check is not None and not _may_be_cached(get_check)
         options = options or (None if is_reached or self._client.limits_rate else self.fallback)
         # A response that may be fixed is still a better check than the web server's own page.
         keeps_health = options is None or (options is self.fallback and options.path == "/")
-        found = self.result(health or (self._fallback_health if keeps_health else None), options)
-        return replace(found, may_be_cached=health is not None and not (options or is_reached))
+        check = self.result(get_check or (self._fallback_health if keeps_health else None), options)
+        return replace(check, may_be_cached=get_check is not None and not (options or is_reached))
 
     def result(
-        self, health: Evidence | None, options: Evidence | None, obstacle: Obstacle | None = None
+        self, get_check: Evidence | None, options: Evidence | None, obstacle: Obstacle | None = None
     ) -> ApplicationCheck:
         """Return the chosen requests together with what the search has learned about the site."""
         options = None if self._client.limits_rate else options
-        recorded = self._obstacle or ("unfinished" if self._client.is_budget_spent else None)
+        known_obstacle = self._obstacle or ("unfinished" if self._client.is_budget_spent else None)
         return ApplicationCheck(
-            health,
+            get_check,
             options,
-            obstacle=obstacle or (recorded if options is None or self._given_path else None),
-            down=tuple(sorted(self._down)),
+            obstacle=obstacle or (known_obstacle if options is None or self._given_path else None),
+            down_servers=tuple(sorted(self._down_servers)),
             limits_rate=self._client.limits_rate,
             given_path=self._given_path,
             is_static=self._is_static,
-            front_status=self._front.status if self._front else 0,
-            front=self._front,
+            front_status=self._front_page.status if self._front_page else 0,
+            front_page=self._front_page,
             login=self._login,
             proxy=self._proxy,
             has_other_api=self._has_other_api,
@@ -485,12 +485,12 @@ class _Search:
         A gateway does not know which pages exist, so it also demands a login for a missing one.
         """
         for path, page in pages:
-            if not asks_for_login(page):
+            if not requires_login(page):
                 continue
             if self._proxy.has_gateway or (page.status == 401 and is_web_server(page)):
                 return "gateway"
             missing = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}")
-            if missing is None or (missing.status != 404 and asks_for_login(missing)):
+            if missing is None or (missing.status != 404 and requires_login(missing)):
                 if is_own_login(page, pages[-1][1]):
                     return "page"
                 if page.status != 200 or not is_web_server(page):  # A static form blocks nothing.
@@ -522,23 +522,23 @@ class _Search:
         page = await self._probe(server, "GET", path)
         return None if page is None or await self._is_web_server(server, path, page) else page
 
-    def _options_paths(self, health: Evidence | None) -> Sequence[str]:
+    def _options_paths(self, get_check: Evidence | None) -> Sequence[str]:
         """Return the paths at which to try OPTIONS, the best first.
 
         The pages and the API of a site are often two processes. Unless a cache evidently needs
         bypassing, OPTIONS therefore goes to the one that GET does not reach.
         """
-        paths = (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS
-        page = health.response if health else self._front
+        paths = (get_check.path, *OPTIONS_PATHS) if get_check else OPTIONS_PATHS
+        page = get_check.response if get_check else self._front_page
         if self._given_path or self._is_static or page is None or is_cacheable(page):
             return paths
-        if health is not None and health.path.startswith(_API):
+        if get_check is not None and get_check.path.startswith(_API):
             return "/", *paths
         routes = _API_ROUTES if self._has_other_api else self._proxy.routes
-        others = unchecked_paths(routes, [health.path if health else "/"])
-        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(others) else paths
+        other_paths = unchecked_paths(routes, [get_check.path if get_check else "/"])
+        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(other_paths) else paths
 
-    async def _follow(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
+    async def _follow_redirects(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
         """Request ``path``, follow redirects within the site, and return each path and response."""
         pages: list[tuple[str, ClientResponse]] = []
         while len(pages) <= REDIRECTS_MAX and (page := await self._probe(server, "GET", path)):
@@ -558,7 +558,7 @@ class _Search:
             if not await self._is_web_server(server, path, page):
                 is_constant = await self._is_constant(server, path, page)
                 is_constant = is_constant and not await self._is_forwarded(server, path, page)
-                if page.status in WRONG_REQUEST:
+                if page.status in BAD_REQUEST_CODES:
                     evidence = Evidence("GET", self._given_path, page, may_be_fixed=is_constant)
                     return evidence if self._client.is_rejection(server, page) else None
                 if is_constant and not is_cache_hit(page):
@@ -571,14 +571,14 @@ class _Search:
     async def _find_health_path(
         self, server: str, paths: Sequence[str], prefix: str = "/"
     ) -> Evidence | None:
-        front = await self._probe(server, "GET", prefix)
+        front_page = await self._probe(server, "GET", prefix)
         control_path = self._control_path if prefix == "/" else prefix + UNKNOWN_PAGE
-        control = await self._get_from_application(server, control_path)
+        control_page = await self._get_from_application(server, control_path)
         for path in paths:
             response = await self._probe(server, "GET", path)
             if response is None or not 200 <= response.status < 300:
                 continue
-            if is_catch_all(response, front, control) or await self._is_web_server(
+            if is_catch_all(response, front_page, control_page) or await self._is_web_server(
                 server, path, response
             ):
                 continue
@@ -611,7 +611,7 @@ class _Search:
         return is_same(page, options)
 
     async def _find_options_path(
-        self, server: str, paths: Sequence[str], health: Evidence | None
+        self, server: str, paths: Sequence[str], get_check: Evidence | None
     ) -> Evidence | None:
         for path in paths:
             # Send GET first, to skip static files: Apache's response to GET identifies it as the
@@ -629,7 +629,7 @@ class _Search:
             evidence = Evidence("OPTIONS", path, response)
             if not await self._rule_out_cache(server, evidence):
                 continue
-            is_health = health is not None and path == health.path
+            is_health = get_check is not None and path == get_check.path
             if not is_health and await self._is_constant(server, path, page):
                 is_forwarded = await self._keep_as_fallback(server, evidence, page)
                 if is_forwarded and self._has_other_api:
@@ -655,10 +655,10 @@ class _Search:
 
     async def _is_forwarded(self, server: str, path: str, page: ClientResponse) -> bool:
         """Return whether a page that ignores the method shows that it came from an upstream."""
-        front = self._front
-        if front is None or (asks_for_login(front) and self._given_path):
+        front = self._front_page
+        if front is None or (requires_login(front) and self._given_path):
             return False  # The path may be the health endpoint of a login gateway.
-        if self._login == "page" and asks_for_login(page):
+        if self._login == "page" and requires_login(page):
             return True
         if self._proxy.forwards(path) and _media_type(page):  # Caddy's own errors have no type.
             return True
@@ -674,18 +674,18 @@ class _Search:
             return False
         if self._is_static and is_same(page, await self._probe(server, "GET", self._control_path)):
             return False  # An error_page keeps its Content-Type, whatever the URL.
-        other = await self._probe(server, "GET", path + _IMAGE_SUFFIX)
-        if other is None or is_web_server(other) or _media_type(other) != _media_type(page):
+        reply = await self._probe(server, "GET", path + _IMAGE_SUFFIX)
+        if reply is None or is_web_server(reply) or _media_type(reply) != _media_type(page):
             return False
-        return is_same(page, other) or other.status == page.status >= 400  # It may quote the URL.
+        return is_same(page, reply) or reply.status == page.status >= 400  # It may quote the URL.
 
     async def _is_fixed(self, server: str, path: str, page: ClientResponse) -> bool:
         """Return whether a page that ignores the method is too likely to be the web server's."""
         if page.status == 200:
             return True
-        other = await self._probe(server, "GET", path + _IMAGE_SUFFIX)
+        reply = await self._probe(server, "GET", path + _IMAGE_SUFFIX)
         return (
-            other is not None and is_same(page, other) and _media_type(other) != _media_type(page)
+            reply is not None and is_same(page, reply) and _media_type(reply) != _media_type(page)
         )
 
     async def _rule_out_cache(self, server: str, evidence: Evidence) -> bool:
@@ -703,27 +703,27 @@ class _Search:
         references, files = await self._references(server, pages) if self._is_static else ([], [])
         if script := await self._find_script(server, query_scripts(files)):
             return None, script
-        referenced = ranked_prefixes(references)[:PREFIXES_MAX]
-        landing = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
-        prefixes = [*landing, *self._proxied, *referenced, *CONVENTIONAL_PREFIXES]
+        linked_prefixes = ranked_prefixes(references)[:PREFIXES_MAX]
+        landing_prefixes = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
+        prefixes = [*landing_prefixes, *self._proxied, *linked_prefixes, *CONVENTIONAL_PREFIXES]
         control = await self._get_from_application(server, self._control_path)
         if control:
-            self._reached["/"] = None
+            self._reached_prefixes["/"] = None
         for prefix in dict.fromkeys(prefixes):
-            if self._client.requests[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
+            if self._client.request_counts[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
                 break
             # A web server redirects /api to /api/, and a well-known URI to the application.
-            followed = await self._follow(server, prefix)
-            reached = [one for one in followed if not await self._is_web_server(server, *one)]
+            redirects = await self._follow_redirects(server, prefix)
+            app_pages = [hop for hop in redirects if not await self._is_web_server(server, *hop)]
             # Skip what the application at the top level returns for any unknown path.
-            if not reached or (control and reached[0][1].status == control.status):
+            if not app_pages or (control and app_pages[0][1].status == control.status):
                 continue
-            path = reached[0][0]
+            path = app_pages[0][0]
             root = path if path == prefix else next(prefixes_of(path), prefix)
-            health, options = await self._search_prefix(server, root)
-            if health or options:
-                return health, options
-            self._reached[root] = None
+            get_check, options = await self._search_prefix(server, root)
+            if get_check or options:
+                return get_check, options
+            self._reached_prefixes[root] = None
             if self.fallback is not None and self.fallback.path.startswith(root):
                 break
         return None, None
@@ -733,20 +733,20 @@ class _Search:
         if _is_page(root):
             return None, await self._find_options_path(server, [root], None)
         directory = f"{root.rstrip('/')}/"
-        below = [directory + one for one in PREFIXED_HEALTH_PATHS]
-        health = await self._find_health_path(server, below, directory)
-        paths = [*([health.path] if health else []), root, directory + UNKNOWN_PAGE]
-        return health, await self._find_options_path(server, paths, health)
+        health_paths = [directory + suffix for suffix in PREFIXED_HEALTH_PATHS]
+        get_check = await self._find_health_path(server, health_paths, directory)
+        paths = [*([get_check.path] if get_check else []), root, directory + UNKNOWN_PAGE]
+        return get_check, await self._find_options_path(server, paths, get_check)
 
     async def _references(self, server: str, pages: _Pages) -> tuple[list[str], list[str]]:
         """Return the paths, and the files, that the site's static files refer to."""
         base, page = pages[-1]
         paths = referenced_paths(page.body, self._host, base)
         files = named_files(page.body, self._host, [base])
-        first = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
+        seeds = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
         read = {base}
-        for _ in range(len(first) + LINKED_FILES_MAX):
-            file = next((one for one in (*first, *linked_files(files)) if one not in read), None)
+        for _ in range(len(seeds) + LINKED_FILES_MAX):
+            file = next((name for name in (*seeds, *linked_files(files)) if name not in read), None)
             if file is None:
                 break
             read.add(file)
@@ -762,10 +762,10 @@ class _Search:
             response = await self._probe(server, "OPTIONS", path)
             if response is None or not is_script_output(response, None):
                 continue
-            missing = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
+            missing_path = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
             evidence = Evidence("OPTIONS", path, response)
             if (
-                is_script_output(response, await self._probe(server, "OPTIONS", missing))
+                is_script_output(response, await self._probe(server, "OPTIONS", missing_path))
                 and await self._rule_out_cache(server, evidence)
                 and await self._try_on_all_servers(evidence)
             ):
@@ -775,20 +775,20 @@ class _Search:
     async def _find_last_resort(self, server: str) -> Evidence | None:
         """Return a GET request that reaches the application although no OPTIONS request does."""
         paths = ["/"]
-        for root in self._reached:
+        for root in self._reached_prefixes:
             page = await self._probe(server, "GET", root)
             if root != "/" and page is not None and self._client.is_rejection(server, page):
                 paths.append(root)
         # Under a prefix, request a page that never exists, since any real page may be removed.
         paths += (
             root if _is_page(root) else f"{root.rstrip('/')}/{UNKNOWN_PAGE}"
-            for root in self._reached
+            for root in self._reached_prefixes
         )
         for path in paths:
             if path != "/" and self.fallback is not None:
                 break
-            if found := await self._find_uncached_get(server, path):
-                return found
+            if evidence := await self._find_uncached_get(server, path):
+                return evidence
         return None
 
     async def _find_uncached_get(self, server: str, path: str) -> Evidence | None:
@@ -804,20 +804,20 @@ class _Search:
         if page.status == 404 and await self._is_fixed(server, path, page):
             return None
         for target in (path, with_unique_query(path))[not forbids_caching(page) :]:
-            pages = await self._follow(server, target)
-            if not pages or is_web_server(first := pages[0][1]):
+            pages = await self._follow_redirects(server, target)
+            if not pages or is_web_server(first_page := pages[0][1]):
                 continue
             status = pages[-1][1].status
-            is_missing = status == first.status == 404 and UNKNOWN_PAGE in path
-            is_rejection = self._client.is_rejection(server, first)
+            is_missing = status == first_page.status == 404 and UNKNOWN_PAGE in path
+            is_rejection = self._client.is_rejection(server, first_page)
             if not (200 <= status < 300 or status == 401 or is_missing or is_rejection):
                 continue
-            if not await self._rule_out_cache(server, Evidence("GET", target, first)):
+            if not await self._rule_out_cache(server, Evidence("GET", target, first_page)):
                 continue
             may_be_fixed = is_missing and not (
-                has_application_headers(first) or await self._is_forwarded(server, path, page)
+                has_application_headers(first_page) or await self._is_forwarded(server, path, page)
             )
-            evidence = Evidence("GET", target, first, may_be_fixed)
+            evidence = Evidence("GET", target, first_page, may_be_fixed)
             if await self._try_on_all_servers(evidence):
                 return evidence
         return None
@@ -827,12 +827,12 @@ class _Search:
 
         Records the servers that are down if it does, and the obstacle if it does not.
         """
-        differing, down = await self._client.compare_servers(evidence)
-        if differing:
+        differing_servers, down_servers = await self._client.compare_servers(evidence)
+        if differing_servers:
             self._obstacle = "servers-differ"
         else:
-            self._down |= down
-        return not differing
+            self._down_servers |= down_servers
+        return not differing_servers
 
 
 def _status(response: ClientResponse | Failure) -> int:
@@ -843,9 +843,9 @@ def _is_outage(response: ClientResponse | Failure) -> bool:
     return response == "timeout" or _status(response) in _GATEWAY_ERRORS
 
 
-def _may_be_cached(health: Evidence) -> bool:
-    is_safe = has_unique_query(health.path) or forbids_caching(health.response)
-    return is_cache_hit(health.response) or not is_safe
+def _may_be_cached(evidence: Evidence) -> bool:
+    is_safe = has_unique_query(evidence.path) or forbids_caching(evidence.response)
+    return is_cache_hit(evidence.response) or not is_safe
 
 
 def _may_be_stored(page: ClientResponse, *, needs_sign: bool = False) -> bool:

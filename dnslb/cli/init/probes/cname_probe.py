@@ -40,24 +40,24 @@ async def probe_target(name: str, alias: str, port: int, path: str) -> TargetChe
 
     ``port`` is 0 for a website, which is tried with https and then with http.
     """
-    trust = TrustStore()
-    await trust.prepare()
+    trust_store = TrustStore()
+    await trust_store.prepare()
 
-    async def check(scheme: str, number: int, page: str) -> CheckResult:
+    async def check(scheme: str, target_port: int, page: str) -> CheckResult:
         target = to_target(alias)
-        url = read_url(f"{scheme}://{target}:{number}{page}")
+        url = read_url(f"{scheme}://{target}:{target_port}{page}")
         monitor = Monitor.from_url(url, may_resolve=True, timeout_s=TIMEOUT_S)
         endpoint = cname_endpoint(name, Endpoint(monitor, target), target)
-        return await check_once(endpoint.monitor, CheckContext(trust, (name,)))
+        return await check_once(endpoint.monitor, CheckContext(trust_store, (name,)))
 
-    schemes = [one for one in ("https", "http") if port in (0, HTTP_PORTS[one])]
+    schemes = [candidate for candidate in ("https", "http") if port in (0, HTTP_PORTS[candidate])]
     is_other_port = not schemes
     schemes = schemes or (["https", "http"] if path else [])
     if not schemes:
         service, result = check_for_port(port), await check("tcp", port, "")
         failure = "" if result.healthy else result.message
         return TargetCheck(service.url(alias, port), service.keys, failure, service.coverage)
-    failed = []
+    failures = []
     for scheme in schemes:
         url = f"{scheme}://{alias}{f':{port}' if is_other_port else ''}{path or '/'}"
         result = await check(scheme, port or HTTP_PORTS[scheme], path or "/")
@@ -66,10 +66,10 @@ async def probe_target(name: str, alias: str, port: int, path: str) -> TargetChe
         if (status := result.reason.status) in _ACCEPTED_STATUSES:
             warning = f"{url} returns {status}, which a proxy may send by itself; {_ADVICE}"
             return TargetCheck(url, {"expect": [200, 299, status, status]}, warning=warning)
-        failed.append(TargetCheck(url, {}, result.message))
+        failures.append(TargetCheck(url, {}, result.message))
         if result.reason.kind not in ("refused", "timeout") and not is_other_port:
             break  # Do not fall back to http: the site has https, and that is what its clients use.
-    return failed[0]
+    return failures[0]
 
 
 def _origin_warning(url: str, result: CheckResult) -> str:

@@ -37,10 +37,10 @@ _APACHE_LOCAL_BLOCK = re.compile(
     r"<Location(?:(?!proxy|cgi|wsgi|jk|passenger)[^<])*</Location", re.IGNORECASE
 )
 _HAPROXY_PATHS = re.compile(r"\bpath(?:_beg|_dir|_reg)?(?:[ \t]+-(?:i|m \w+))*((?:[ \t]+\^?/\S*)+)")
-_CACHE = re.compile(
+_CACHE_DIRECTIVE = re.compile(
     r"\b(?:proxy|fastcgi|uwsgi|scgi)_cache\s+(?!off\b)|\bCacheEnable\s|\bcache-use\s"
 )
-_GATEWAY = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
+_AUTH_DIRECTIVE = re.compile(r"\b(?:auth_request|forward_auth)\s+(?!off\b)")
 _HIDDEN_ERROR = re.compile(r"\berror_page\s[\d\s]*\b502\s[\d\s]*=(?:[23]\d\d|\s+/\S+\.html)")
 _FIXED_RESPONSE = re.compile(
     r"\breturn\s+(?:2\d\d|[45]\d\d\s+[^\s;])|\b(?:respond|redir|js_content|monitor-uri)\b"
@@ -93,7 +93,7 @@ def _nginx_sites(text: str) -> Iterator[_Site]:
                 words.append(token.strip("\"'"))
                 continue
             elif len(words) > 1 and words[0].endswith("_pass") and any(blocks):
-                location = [one for one in blocks if one][-1]
+                location = [block for block in blocks if block][-1]
                 upstream = _URL_PATH.sub(r"\1", words[1])
                 # These locations usually receive whatever is not a file, through try_files.
                 if location.startswith("@") or _ANY_PHP_SCRIPT.match(location):
@@ -115,14 +115,14 @@ def _caddy_routes(site: str) -> dict[str, str]:
     blocks = [["/"]]  # the paths to which each open block applies
     for directive, *words in filter(None, map(str.split, site.splitlines())):
         matcher = words.pop(0) if words and words[0][0] in "/@*" else ""
-        own = [matcher] if matcher.startswith("/") else matchers.get(matcher, "").split()
-        paths = own or blocks[-1]
+        own_paths = [matcher] if matcher.startswith("/") else matchers.get(matcher, "").split()
+        paths = own_paths or blocks[-1]
         if directive in ("reverse_proxy", "php_fastcgi"):
             routes |= dict.fromkeys(paths, " ".join(words).removesuffix("{").strip())
         elif directive in ("handle", "handle_path", "route"):
-            routes |= {path: routes.get(path, "") for path in own}  # It may import a proxy.
+            routes |= {path: routes.get(path, "") for path in own_paths}  # It may import a proxy.
         elif directive in ("file_server", "respond", "redir", "error", "abort"):
-            routes = {path: to for path, to in routes.items() if to or path not in paths}
+            routes = {path: dest for path, dest in routes.items() if dest or path not in paths}
         if words[-1:] == ["{"]:
             blocks.append(paths)
         elif directive == "}" and blocks[1:]:
@@ -133,8 +133,8 @@ def _caddy_routes(site: str) -> dict[str, str]:
 def _apache_sites(text: str) -> Iterator[_Site]:
     for site in re.split(r"</VirtualHost>", text, flags=re.IGNORECASE):
         # Debian's stock configuration has a ScriptAlias in an <IfDefine> that is usually false.
-        active = re.sub(r"(?s)<IfDefine ENABLE_USR_LIB_CGI_BIN>.*?</IfDefine>", "", site)
-        yield _Site(site, dict(_APACHE_ROUTES.findall(_APACHE_LOCAL_BLOCK.sub("", active))), site)
+        config = re.sub(r"(?s)<IfDefine ENABLE_USR_LIB_CGI_BIN>.*?</IfDefine>", "", site)
+        yield _Site(site, dict(_APACHE_ROUTES.findall(_APACHE_LOCAL_BLOCK.sub("", config))), site)
 
 
 def _haproxy_sites(text: str) -> Iterator[_Site]:
@@ -181,7 +181,7 @@ _WEB_SERVERS = (
 def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
     """Return what local web servers do for ``host``, or for any name if none mentions ``host``."""
     sites: list[_Site] = []
-    seen: set[str] = set()
+    seen_configs: set[str] = set()
     for process in sorted(proc.glob("[0-9]*")):
         try:
             command = os.fsdecode((process / "cmdline").read_bytes()).replace("\0", " ")
@@ -189,14 +189,14 @@ def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
             continue  # the process has exited
         for server in _WEB_SERVERS:
             if re.match(server.command, command):
-                given = re.findall(rf" (?:{server.flag})[ =](\S+)", command)
-                for name in given or server.defaults:
-                    if (text := _read_configuration(process, name)) not in seen:
-                        seen.add(text)
+                config_args = re.findall(rf" (?:{server.flag})[ =](\S+)", command)
+                for name in config_args or server.defaults:
+                    if (text := _read_configuration(process, name)) not in seen_configs:
+                        seen_configs.add(text)
                         sites += server.sites(text)
-    mention = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", re.IGNORECASE)
-    named = [site for site in sites if mention.search(site.names)]
-    sites = named or sites
+    host_pattern = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w.-])", re.IGNORECASE)
+    matching_sites = [site for site in sites if host_pattern.search(site.names)]
+    sites = matching_sites or sites
     routes: dict[str, str] = {}
     for pattern, upstream in (route for site in sites for route in site.routes.items()):
         for path in _literal_paths(pattern):
@@ -204,16 +204,16 @@ def read_local_proxy(host: str, proc: Path = Path("/proc")) -> LocalProxy:
     text = "\n".join(site.text for site in sites)
     return LocalProxy(
         routes,
-        has_cache=bool(_CACHE.search(text)),
-        has_gateway=bool(_GATEWAY.search(text)),
+        has_cache=bool(_CACHE_DIRECTIVE.search(text)),
+        has_gateway=bool(_AUTH_DIRECTIVE.search(text)),
         hides_errors=bool(_HIDDEN_ERROR.search(text)),
-        may_respond=not named or bool(_FIXED_RESPONSE.search(text)),
+        may_respond=not matching_sites or bool(_FIXED_RESPONSE.search(text)),
     )
 
 
-def unchecked_paths(routes: Mapping[str, str], checked: Iterable[str]) -> tuple[str, ...]:
-    """Return the forwarded paths whose upstream may receive none of the ``checked`` requests."""
-    used = {_route_of(routes, path) for path in checked}
+def unchecked_paths(routes: Mapping[str, str], checked_paths: Iterable[str]) -> tuple[str, ...]:
+    """Return the forwarded paths whose upstream may receive none of the ``checked_paths`` requests."""
+    used = {_route_of(routes, path) for path in checked_paths}
     upstreams = {routes.get(path) for path in used} - {""}
     return tuple(path for path in routes if path not in used and routes[path] not in upstreams)
 
@@ -252,8 +252,8 @@ def _read_configuration(process: Path, name: str) -> str:
             return ""
         files_left -= 1
         try:
-            with open(file, encoding="utf-8", errors="replace") as opened:
-                text = _COMMENT.sub("", opened.read(FILE_BYTES_MAX))
+            with open(file, encoding="utf-8", errors="replace") as stream:
+                text = _COMMENT.sub("", stream.read(FILE_BYTES_MAX))
         except OSError:
             return ""
         return _INCLUDE.sub(lambda match: include(match, (*parents, file)), text)

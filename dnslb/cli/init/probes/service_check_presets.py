@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER
+from dnslb.advice.service_checks import MYSQL_ACCOUNT, POSTGRES_POOLER_ADVICE
 from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.model.checks.monitor import END_OF_INPUT
 from dnslb.sources.prober.checks.diagnosis.service_detection import Sample
@@ -22,14 +22,14 @@ It allows for servers that look up the client's host name before they send their
 DNS_PORT = 53
 EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"'
 UDP_ADVICE = f"For a UDP service other than DNS, {EXEC_ADVICE}"
-LOGGED = "the server logs each check"
-MAY_BE_LOGGED = "the server may log each check"
+LOGGED_NOTE = "the server logs each check"
+MAY_LOG_NOTE = "the server may log each check"
 _PROXY_GREETING = re.compile(rb"(220 \S+ ESMTP|\* OK IMAP4|\+OK POP3) ready( <\S+>)?\r\n")
-_MAIL_PROXY = (
+_MAIL_PROXY_WARNING = (
     "The greeting matches that of nginx's mail proxy, which also sends it while the mail server "
     "behind it is down; to detect that, use an exec check that logs in"
 )
-_SET_EXCHANGE = "to detect that, set send and expect-text, or use an exec check"
+_EXCHANGE_ADVICE = "to detect that, set send and expect-text, or use an exec check"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class ServiceCheck:
     scheme: str
     method: str
     """What the check does, as a phrase that follows "checking port 25"."""
-    why_slow: str = ""
+    slow_reason: str = ""
     """The reason for a longer interval, as a clause; "" keeps the default interval."""
     send: str = ""
     expect_text: str = ""
@@ -62,40 +62,40 @@ class ServiceCheck:
     @property
     def keys(self) -> dict[str, object]:
         """The keys that the load balancer needs besides its endpoints."""
-        found = self.application or ApplicationCheck()
+        app_check = self.application or ApplicationCheck()
         keys = {
-            "interval": self.why_slow and QUIET_INTERVAL_S,
+            "interval": self.slow_reason and QUIET_INTERVAL_S,
             # Without a timeout, an SMTP check waits for a greeting that is delayed on purpose.
-            "timeout": self.why_slow and self.scheme != "smtp" and QUIET_TIMEOUT_S,
+            "timeout": self.slow_reason and self.scheme != "smtp" and QUIET_TIMEOUT_S,
             "send": self.send,
             "expect-text": self.expect_text,
             "server-name": self.server_name,
             "host-header": self.host_header,
-            "method": found.options and "OPTIONS",
+            "method": app_check.options and "OPTIONS",
             "expect": list(self.expect),
         }
-        return {key: value for key, value in keys.items() if value} | found.rate_limit_keys
+        return {key: value for key, value in keys.items() if value} | app_check.rate_limit_keys
 
     def url(self, address: str, port: int) -> str:
         return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}{self.path}"
 
-    def describe(self, port: int, why_port: str) -> str:
-        """Return what is checked, or why nothing is. ``why_port`` says how the port was chosen."""
+    def describe(self, port: int, port_reason: str) -> str:
+        """Return what is checked, or why nothing is. ``port_reason`` says how the port was chosen."""
         if not self.is_usable:
             return self.coverage
-        every = f" every {QUIET_INTERVAL_S} s" if self.why_slow else ""
-        unknown = ", because its protocol was not detected" if self.is_generic else ""
-        checking = f"checking port {port}{every} {self.method}{unknown}"
-        return ". ".join(filter(None, (checking, why_port)))
+        interval_note = f" every {QUIET_INTERVAL_S} s" if self.slow_reason else ""
+        generic_note = ", because its protocol was not detected" if self.is_generic else ""
+        summary = f"checking port {port}{interval_note} {self.method}{generic_note}"
+        return ". ".join(filter(None, (summary, port_reason)))
 
 
 CONNECT = ServiceCheck(
     "tcp",
     "by connecting",
     coverage="Only the port is checked, so a hung server, or a failed one behind a proxy, would "
-    f"stay in DNS; {_SET_EXCHANGE}",
+    f"stay in DNS; {_EXCHANGE_ADVICE}",
 )
-UNRESPONSIVE = ServiceCheck(
+UNRESPONSIVE_CHECK = ServiceCheck(
     "tcp",
     "by connecting",
     coverage="the servers accept connections but never respond, so they may be hung: restart the "
@@ -106,20 +106,20 @@ UNRESPONSIVE = ServiceCheck(
 """The result for silent servers. A hung MySQL server looks the same, and after its recovery it
 would block this host for a check that only connects.
 """
-HALF_CLOSE = ServiceCheck(
+HALF_CLOSE_CHECK = ServiceCheck(
     "tcp",
     "by half-closing a connection and waiting for the server to close its side",
-    MAY_BE_LOGGED,
+    MAY_LOG_NOTE,
     send=END_OF_INPUT,
     coverage="dnslb recognized no response from the service, so a failed server behind a proxy "
-    f"would stay in DNS; {_SET_EXCHANGE}",
+    f"would stay in DNS; {_EXCHANGE_ADVICE}",
 )
 TLS = ServiceCheck(
     "tls",
     "with a TLS handshake",
-    MAY_BE_LOGGED,
+    MAY_LOG_NOTE,
     coverage="dnslb recognized no response inside TLS. If this is a TLS proxy, a failed service "
-    f"behind it would stay in DNS; {_SET_EXCHANGE}",
+    f"behind it would stay in DNS; {_EXCHANGE_ADVICE}",
 )
 DNS = ServiceCheck(
     "dns",
@@ -136,8 +136,8 @@ DNS_BY_NAME = ServiceCheck(
 POSTGRES = ServiceCheck("postgres", "with a PostgreSQL startup message")
 POOLED_POSTGRES = replace(
     POSTGRES,
-    why_slow="the pooler logs each check",
-    coverage=POSTGRES_POOLER[0].upper() + POSTGRES_POOLER[1:],
+    slow_reason="the pooler logs each check",
+    coverage=POSTGRES_POOLER_ADVICE[0].upper() + POSTGRES_POOLER_ADVICE[1:],
 )
 _MYSQL = ServiceCheck("mysql", "with a MySQL login")
 _REFUSED_MYSQL = replace(
@@ -162,9 +162,9 @@ _TUNNELED_MYSQL = replace(
     f"{EXEC_ADVICE}",
     is_usable=False,
 )
-_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED)
-_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED)
-_SSH = ServiceCheck("ssh", "by its SSH greeting", LOGGED)
+_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED_NOTE)
+_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED_NOTE)
+_SSH = ServiceCheck("ssh", "by its SSH greeting", LOGGED_NOTE)
 SERVER_FIRST: Mapping[int, ServiceCheck] = {
     22: _SSH,
     25: _SMTP,
@@ -238,7 +238,7 @@ REQUESTS = (
     Request(
         mqtt.CONNECT.decode(),
         re.compile(rb"( \x02)[\0\x01]"),
-        ServiceCheck("mqtt", "with an MQTT CONNECT", LOGGED),
+        ServiceCheck("mqtt", "with an MQTT CONNECT", LOGGED_NOTE),
         (1883,),
         (8883,),
     ),
@@ -257,12 +257,12 @@ REQUESTS = (
 ANY_RESPONSE = ServiceCheck(
     "tcp",
     "with a generic request",
-    MAY_BE_LOGGED,
+    MAY_LOG_NOTE,
     VERSION.text,
     coverage="Any response counts as healthy; for a web server, use http:// or https:// endpoints",
     is_generic=True,
 )
-HTTP = ServiceCheck("http", "over HTTP", MAY_BE_LOGGED, path="/", tip="")
+HTTP = ServiceCheck("http", "over HTTP", MAY_LOG_NOTE, path="/", tip="")
 TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
 _FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
 
@@ -282,7 +282,7 @@ def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceChe
     greeting = sample.data
     if mysql.is_greeting(greeting):
         return _TUNNELED_MYSQL if is_tls else _check_for_mysql(sample)
-    coverage = _MAIL_PROXY if _PROXY_GREETING.match(greeting) else ""
+    coverage = _MAIL_PROXY_WARNING if _PROXY_GREETING.match(greeting) else ""
     if not is_tls:
         if greeting.startswith(b"SSH-"):
             return _SSH
@@ -290,8 +290,8 @@ def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceChe
             return replace(_IMAP, coverage=coverage)
         if greeting.startswith(b"220") and (b"SMTP" in greeting or SERVER_FIRST.get(port) is _SMTP):
             return replace(_SMTP, coverage=coverage)
-    if word := _FIRST_WORD.match(greeting):
-        check = ServiceCheck("tcp", "by its greeting", MAY_BE_LOGGED, expect_text=word[0].decode())
+    if match := _FIRST_WORD.match(greeting):
+        check = ServiceCheck("tcp", "by its greeting", MAY_LOG_NOTE, expect_text=match[0].decode())
         return replace(check, coverage=coverage)
     return None
 
@@ -299,9 +299,9 @@ def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceChe
 def _check_for_mysql(sample: Sample) -> ServiceCheck:
     if re.search(rb"(?i)proxysql|maxscale", sample.data + sample.login_error):
         return _POOLED_MYSQL
-    if sample.login is None or sample.login == mysql.REFUSED:
+    if sample.login is None or sample.login == mysql.LOGIN_REFUSED_RESULT:
         return _REFUSED_MYSQL
     if sample.login.reason.kind == "service-error":
         return _MYSQL_WITH_ERROR
     # If no account may connect from this host, MySQL sends an error instead of its greeting.
-    return replace(_MYSQL, why_slow=LOGGED) if sample.login_error else _MYSQL
+    return replace(_MYSQL, slow_reason=LOGGED_NOTE) if sample.login_error else _MYSQL

@@ -29,7 +29,7 @@ from dnslb.net.concurrency import gather
 from dnslb.sources.prober.checks import dns
 from dnslb.sources.prober.checks.diagnosis.service_detection import (
     Sample,
-    ask_server,
+    query_server,
     sample_response,
 )
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
@@ -37,7 +37,7 @@ from dnslb.sources.prober.checks.services import postgres
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 
-GREETING_S = 2.0
+GREETING_WAIT_S = 2.0
 LATE_GREETING_S = 7.0
 """The last wait for a greeting. It outlasts a server's reverse lookup that times out after 5 s."""
 RESPONSE_S = 1.5
@@ -51,7 +51,7 @@ _HTTP_PROBE = "HEAD / HTTP/1.0\r\n\r\n"
 
 
 async def choose_check(
-    name: str, addresses: Sequence[str], port: int, path: str, web: WebProber
+    name: str, addresses: Sequence[str], port: int, path: str, prober: WebProber
 ) -> ServiceCheck:
     """Probe the servers of ``name`` on ``port``, and return the best check that works.
 
@@ -60,22 +60,22 @@ async def choose_check(
     servers = _Servers(name, addresses[:SERVERS_MAX], port)
     check = await _detect_protocol(servers)
     if check.scheme in HTTP_PORTS:
-        return await servers.find_application(check, path, web)
+        return await servers.find_application(check, path, prober)
     if path and check.is_usable:
-        why = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
+        reason = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
         return replace(
-            check, coverage=". ".join(filter(None, (why, check.coverage))), is_usable=False
+            check, coverage=". ".join(filter(None, (reason, check.coverage))), is_usable=False
         )
     return check
 
 
 async def _detect_protocol(servers: _Servers) -> ServiceCheck:
     port = servers.port
-    if port == DNS_PORT and (found := await servers.find_dns()):
-        return found
+    if port == DNS_PORT and (check := await servers.find_dns()):
+        return check
     for_port = catalog.check_for_port(port)
     is_client_first = for_port is not CONNECT and port not in catalog.SERVER_FIRST
-    wait_s = 0.0 if is_client_first or port in catalog.TLS_PORTS else GREETING_S
+    wait_s = 0.0 if is_client_first or port in catalog.TLS_PORTS else GREETING_WAIT_S
     greetings = await servers.sample("", wait_s)
     if not greetings:
         if for_port is not CONNECT or port in catalog.TLS_PORTS:
@@ -90,12 +90,12 @@ async def _detect_protocol(servers: _Servers) -> ServiceCheck:
             f"dnslb init again. {catalog.UDP_ADVICE}"
         )
         return await servers.find_dns() or replace(CONNECT, coverage=coverage, is_usable=False)
-    if found := await servers.find_by_greeting(greetings):
-        return found
+    if check := await servers.find_by_greeting(greetings):
+        return check
     if port in catalog.SERVER_FIRST:
         return for_port  # Trust the well-known port: the greeting may just be slow.
-    if any(one.data for one in greetings):
-        return await servers.confirm(catalog.HALF_CLOSE) or CONNECT
+    if any(greeting.data for greeting in greetings):
+        return await servers.confirm(catalog.HALF_CLOSE_CHECK) or CONNECT
     return await _check_for_silent_servers(servers)
 
 
@@ -107,34 +107,34 @@ async def responds_to_dns(addresses: Sequence[str]) -> bool:
 
 async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
     """Return the check for servers that accept connections but have sent no greeting."""
-    for_port = [one for one in catalog.REQUESTS if servers.port in one.ports]
-    if found := await servers.find_by_request(for_port):
-        return found
-    encrypted = replace(servers, is_tls=True)
-    handshakes = await encrypted.run(encrypted.adapt(catalog.TLS))
+    for_port = [request for request in catalog.REQUESTS if servers.port in request.ports]
+    if check := await servers.find_by_request(for_port):
+        return check
+    tls_servers = replace(servers, is_tls=True)
+    handshakes = await tls_servers.run(tls_servers.adapt_to_tls(catalog.TLS))
     # A TLS check would withdraw every server whose certificate this machine does not trust.
-    if rejected := list(filter(_is_certificate_error, handshakes)):
-        plain = await servers.confirm(catalog.HALF_CLOSE) or CONNECT
+    if cert_errors := list(filter(_is_certificate_error, handshakes)):
+        tcp_check = await servers.confirm(catalog.HALF_CLOSE_CHECK) or CONNECT
         coverage = (
-            f"{plain.coverage.partition('; ')[0]}. The TLS handshake failed "
-            f"({rejected[0].message}); to check the service inside TLS, use tls:// and set ca, "
+            f"{tcp_check.coverage.partition('; ')[0]}. The TLS handshake failed "
+            f"({cert_errors[0].message}); to check the service inside TLS, use tls:// and set ca, "
             "server-name, and send or expect-text"
         )
-        return replace(plain, coverage=coverage, why_slow=catalog.MAY_BE_LOGGED)
+        return replace(tcp_check, coverage=coverage, slow_reason=catalog.MAY_LOG_NOTE)
     if SUCCESS in handshakes:
-        for_port = [one for one in catalog.REQUESTS if servers.port in one.ports + one.tls_ports]
+        for_port = [r for r in catalog.REQUESTS if servers.port in r.ports + r.tls_ports]
         return (
-            await encrypted.find_by_request(for_port)
-            or await encrypted.find_by_greeting(await encrypted.sample("", GREETING_S))
-            or await encrypted.find_any_exchange()
-            or encrypted.adapt(catalog.TLS)
+            await tls_servers.find_by_request(for_port)
+            or await tls_servers.find_by_greeting(await tls_servers.sample("", GREETING_WAIT_S))
+            or await tls_servers.find_any_exchange()
+            or tls_servers.adapt_to_tls(catalog.TLS)
         )
     return (
         await servers.find_any_exchange()
         # Rule out a slow MySQL server, which would block this host for either check below.
         or await servers.find_by_greeting(await servers.sample("", LATE_GREETING_S))
-        or await servers.confirm(catalog.HALF_CLOSE)
-        or catalog.UNRESPONSIVE
+        or await servers.confirm(catalog.HALF_CLOSE_CHECK)
+        or catalog.UNRESPONSIVE_CHECK
     )
 
 
@@ -151,7 +151,7 @@ class _Servers:
     port: int
     is_tls: bool = False
     """Whether the probes run inside TLS."""
-    trust: TrustStore = field(default_factory=TrustStore)
+    trust_store: TrustStore = field(default_factory=TrustStore)
 
     async def find_dns(self) -> ServiceCheck | None:
         results = await self.run(DNS)
@@ -161,9 +161,9 @@ class _Servers:
 
     async def find_by_greeting(self, samples: Sequence[Sample]) -> ServiceCheck | None:
         """Return the check for the servers' greetings; None if they have no text in common."""
-        found = (catalog.check_for_greeting(one, self.port, is_tls=self.is_tls) for one in samples)
+        found = (catalog.check_for_greeting(s, self.port, is_tls=self.is_tls) for s in samples)
         checks = list(filter(None, found))
-        if len({one.expect_text for one in checks}) != 1:
+        if len({check.expect_text for check in checks}) != 1:
             return None
         return await self.confirm(checks[0]) if checks[0].expect_text else checks[0]
 
@@ -176,36 +176,40 @@ class _Servers:
                     return await self._refine(check, request)
                 # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
                 if _HTTP_STATUS.match(sample.data):
-                    return self._http()
+                    return self._http_check()
             # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
-            if any(_HTML.match(one.data) for one in samples) and await self._responds_to_http():
-                return self._http()
-            if late := await self.find_by_greeting([one for one in samples if one.login]):
+            if any(_HTML.match(reply.data) for reply in samples) and await self._responds_to_http():
+                return self._http_check()
+            if late := await self.find_by_greeting([reply for reply in samples if reply.login]):
                 return late
         return None
 
     async def find_any_exchange(self) -> ServiceCheck | None:
         """Try all known protocols, and then whether the servers respond to text at all."""
-        if found := await self.find_by_request(catalog.REQUESTS):
-            return found
+        if check := await self.find_by_request(catalog.REQUESTS):
+            return check
         # A web server may ignore a malformed request, or reject it without a status line.
         if await self._responds_to_http():
-            return self._http()
+            return self._http_check()
         return await self.confirm(catalog.ANY_RESPONSE)
 
     async def _responds_to_http(self) -> bool:
         samples = await self.sample(_HTTP_PROBE, RESPONSE_S)
-        return any(_HTTP_STATUS.match(one.data) for one in samples)
+        return any(_HTTP_STATUS.match(sample.data) for sample in samples)
 
     async def _refine(self, check: ServiceCheck, request: Request) -> ServiceCheck:
         """Return the check for a recognized protocol, given what else the servers reveal."""
         if check is catalog.POSTGRES:
             monitors = self._monitors(CONNECT)
-            if any(await gather(monitors, lambda m: ask_server(m, postgres.is_pooler, TIMEOUT_S))):
+            if any(
+                await gather(monitors, lambda m: query_server(m, postgres.is_pooler, TIMEOUT_S))
+            ):
                 return catalog.POOLED_POSTGRES
-            asks = postgres.asks_for_password
-            if False in await gather(monitors, lambda m: ask_server(m, asks, TIMEOUT_S)):
-                return replace(check, why_slow=catalog.LOGGED)
+            password_probe = postgres.requires_password
+            if False in await gather(
+                monitors, lambda m: query_server(m, password_probe, TIMEOUT_S)
+            ):
+                return replace(check, slow_reason=catalog.LOGGED_NOTE)
         elif request.check is catalog.POSTGRES:
             coverage = (
                 "The port expects TLS, inside which dnslb does not detect a pooler such as "
@@ -214,9 +218,9 @@ class _Servers:
             check = replace(check, coverage=coverage)
         elif request is catalog.DNS_OVER_TCP and not self.is_tls:
             return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP
-        return self.adapt(check)
+        return self.adapt_to_tls(check)
 
-    def _http(self) -> ServiceCheck:
+    def _http_check(self) -> ServiceCheck:
         scheme = "https" if self.is_tls else "http"
         host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
         host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
@@ -225,36 +229,36 @@ class _Servers:
         )
 
     async def find_application(
-        self, check: ServiceCheck, path: str, web: WebProber
+        self, check: ServiceCheck, path: str, prober: WebProber
     ) -> ServiceCheck:
         """Return the HTTP check ``check`` with the request that best reaches the application."""
         results = await self.run(CONNECT)
-        responding = [one for one, got in zip(self.addresses, results, strict=True) if got.healthy]
-        detected = AutoCheck("https" if check.scheme == "https" else "http", self.port)
-        found = await web.find_application(
-            check.host_header, detected, responding or self.addresses, path
+        up_servers = [ip for ip, r in zip(self.addresses, results, strict=True) if r.healthy]
+        auto_check = AutoCheck("https" if check.scheme == "https" else "http", self.port)
+        result = await prober.find_application(
+            check.host_header, auto_check, up_servers or self.addresses, path
         )
-        found = found.as_single_request()
-        if found.options is not None:
-            return replace(check, path=found.options.path, expect=ANY_RESPONSE, application=found)
+        result = result.as_single_request()
+        if result.options is not None:
+            return replace(check, path=result.options.path, expect=ANY_RESPONSE, application=result)
         check = replace(
-            check, path=found.health.path if found.health else path or "/", application=found
+            check, path=result.health.path if result.health else path or "/", application=result
         )
         results = await self.run(check)
-        if any(one.healthy for one in results):
+        if any(result.healthy for result in results):
             return check
         # A missing page is healthy only if dnslb chose it, not if the operator mistyped a path.
-        statuses = {one.reason.status for one in results} - ({403, 404} if path else set())
-        if status := min((one for one in statuses if 300 <= one < 500), default=0):
+        statuses = {result.reason.status for result in results} - ({403, 404} if path else set())
+        if status := min((code for code in statuses if 300 <= code < 500), default=0):
             return replace(check, expect=(200, 299, status, status))
-        why = f"GET {check.path} fails on every server ({results[0].message})"
+        reason = f"GET {check.path} fails on every server ({results[0].message})"
         return replace(
             check,
-            coverage=f"{why}; give a path that works, as in {self.name}:{self.port}/PATH",
+            coverage=f"{reason}; give a path that works, as in {self.name}:{self.port}/PATH",
             is_usable=False,
         )
 
-    def adapt(self, check: ServiceCheck) -> ServiceCheck:
+    def adapt_to_tls(self, check: ServiceCheck) -> ServiceCheck:
         """Return ``check`` as a ``tls`` check if the probes run inside TLS."""
         if not self.is_tls:
             return check
@@ -262,27 +266,27 @@ class _Servers:
             check,
             scheme="tls",
             method=check.method if check is catalog.TLS else f"{check.method} inside TLS",
-            why_slow=check.why_slow or catalog.MAY_BE_LOGGED,
+            slow_reason=check.slow_reason or catalog.MAY_LOG_NOTE,
             server_name=self.name,
         )
 
     async def confirm(self, check: ServiceCheck) -> ServiceCheck | None:
         """Return ``check``, adapted to TLS if necessary, if any server passes it."""
-        check = self.adapt(check)
+        check = self.adapt_to_tls(check)
         return check if SUCCESS in await self.run(check) else None
 
     async def run(self, check: ServiceCheck) -> list[CheckResult]:
-        context = CheckContext(self.trust, (self.name,))
-        return await gather(self._monitors(check), lambda one: check_once(one, context))
+        context = CheckContext(self.trust_store, (self.name,))
+        return await gather(self._monitors(check), lambda monitor: check_once(monitor, context))
 
     async def sample(self, request: str, wait_s: float) -> list[Sample]:
         """Send ``request``, and return the first data from each server that is reachable."""
-        trust = self.trust if self.is_tls else None
+        trust_store = self.trust_store if self.is_tls else None
         samples = await gather(
-            self._monitors(self.adapt(CONNECT)),
-            lambda one: sample_response(one, request.encode(), wait_s, trust),
+            self._monitors(self.adapt_to_tls(CONNECT)),
+            lambda monitor: sample_response(monitor, request.encode(), wait_s, trust_store),
         )
-        return [one for one in samples if one is not None]
+        return [sample for sample in samples if sample is not None]
 
     def _monitors(self, check: ServiceCheck) -> list[Monitor]:
         return [

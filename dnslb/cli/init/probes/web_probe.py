@@ -10,7 +10,7 @@ from functools import partial
 
 import trio
 
-from dnslb.cli.init.probes.app_response_detection import WRONG_REQUEST
+from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
 from dnslb.cli.init.probes.application_check import (
     ApplicationCheck,
     Failure,
@@ -18,7 +18,7 @@ from dnslb.cli.init.probes.application_check import (
 )
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import (
-    FIRST_PAGE,
+    DEFAULT_PAGE_PATTERN,
     LIVING,
     NO_SITE,
     PAGE,
@@ -50,7 +50,7 @@ from dnslb.sources.prober.checks.web.codec import HUNG_UP
 from dnslb.sources.prober.checks.web.http import TrustStore, first_target, send_request, server_name
 from dnslb.sources.prober.result import CheckFailed
 
-AT_ONCE_MAX = 200
+CONCURRENCY_MAX = 200
 REQUEST_S_MAX = 5.0
 """The timeout of each request that looks for an application's health check.
 
@@ -65,7 +65,7 @@ COMMON_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25, 143, 587)
 NONEXISTENT_HOST = "dnslb-asks-for-nobody.invalid"
 """A host name that no server can legitimately serve (RFC 6761 6.4)."""
 
-_FIRST_PAGE = re.compile(FIRST_PAGE.encode())
+_FIRST_PAGE = re.compile(DEFAULT_PAGE_PATTERN.encode())
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class WebProbeResult:
     """The result of probing the servers of one name."""
 
     seen: tuple[DetectionResult, ...]
-    detected: AutoCheck | None
+    auto_check: AutoCheck | None
     """The auto-detected check; None if no server responded."""
     lost: tuple[str, ...] = ()
     """Servers that return the same page for any Host header, and so probably no longer serve this
@@ -92,21 +92,21 @@ class WebProbeResult:
         keys = self.application.keys if self.application else {}
         return keys | ({"proxy-protocol": True} if self.proxy_protocol else {})
 
-    def without(self, servers: Collection[str]) -> WebProbeResult:
-        seen = tuple(one for one in self.seen if one.host not in servers)
-        return replace(self, seen=seen, lost=())
+    def without_servers(self, servers: Collection[str]) -> WebProbeResult:
+        detections = tuple(result for result in self.seen if result.host not in servers)
+        return replace(self, seen=detections, lost=())
 
 
 class WebProber:
-    """Probes servers over HTTP, HTTPS and TCP, with at most `AT_ONCE_MAX` open connections.
+    """Probes servers over HTTP, HTTPS and TCP, with at most `CONCURRENCY_MAX` open connections.
 
-    ``published`` maps each address to its DNS names, which are the allowed targets of redirects.
+    ``names_by_address`` maps each address to its DNS names, which are the allowed targets of redirects.
     """
 
-    def __init__(self, published: Mapping[str, Collection[str]]) -> None:
-        self._published = published
+    def __init__(self, names_by_address: Mapping[str, Collection[str]]) -> None:
+        self._names_by_address = names_by_address
         self._trust = TrustStore()
-        self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
+        self._limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
         # One lock per server, so that the searches for its names do not all hit it at once.
         self._server_locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
@@ -119,80 +119,80 @@ class WebProber:
         servers = [template_endpoint(name, address, path or "/") for address in addresses]
         result = await self._probe_servers(servers, path)
         # Without the header, nginx and HAProxy close the connection, and Caddy may return 400.
-        rejected = [
-            one for one in result.seen if one.problem == HUNG_UP.reason or one.status == 400
+        rejections = [
+            item for item in result.seen if item.problem == HUNG_UP.reason or item.status == 400
         ]
-        if result.detected is None and rejected and await self._expect_proxy(servers):
+        if result.auto_check is None and rejections and await self._expect_proxy(servers):
             proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
-            if (retried := await self._probe_servers(proxied, path)).detected is not None:
-                return replace(retried, proxy_protocol="v2")
+            if (retry_result := await self._probe_servers(proxied, path)).auto_check is not None:
+                return replace(retry_result, proxy_protocol="v2")
         return result
 
     async def _expect_proxy(self, servers: Sequence[Endpoint]) -> bool:
         """Return whether any server responds to a request that has a PROXY protocol header."""
 
-        async def look(one: Endpoint) -> bool:
-            async with self._limit:
-                return await expects_proxy_protocol(replace(one.monitor, timeout_s=PORT_S_MAX))
+        async def probe_server(server: Endpoint) -> bool:
+            async with self._limiter:
+                return await expects_proxy_protocol(replace(server.monitor, timeout_s=PORT_S_MAX))
 
-        return any(await gather(detection_checks(servers), look))
+        return any(await gather(detection_checks(servers), probe_server))
 
     async def _detect(self, servers: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
-        probed = detection_checks(servers)
-        return tuple(map(detection_result, probed, await gather(probed, self._check)))
+        checks = detection_checks(servers)
+        return tuple(map(detection_result, checks, await gather(checks, self._check)))
 
     async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
-        found = await self._detect(servers)
-        detected = detect_check(found)
-        if detected is None or detected.protocol == "tcp":
-            searched = await self._probe_rejecting_servers(servers, path, found)
-            return searched or WebProbeResult(found, detected)
-        lost = await self._servers_with_default_page(servers, found, detected)
-        responding = [one.host for one in healthy_results(detected.protocol, found)]
-        healthy = [host for host in responding if host not in lost]
-        application = await self._search(servers[0].monitor, detected, healthy or responding, path)
-        if not healthy and (application.health or application.options):
-            lost = ()  # The default page was merely left in place beside the application.
-        return WebProbeResult(found, detected, lost, application)
+        detections = await self._detect(servers)
+        auto_check = detect_check(detections)
+        if auto_check is None or auto_check.protocol == "tcp":
+            search_result = await self._probe_rejecting_servers(servers, path, detections)
+            return search_result or WebProbeResult(detections, auto_check)
+        stale_hosts = await self._servers_with_default_page(servers, detections, auto_check)
+        up_hosts = [result.host for result in healthy_results(auto_check.protocol, detections)]
+        hosts = [host for host in up_hosts if host not in stale_hosts]
+        application = await self._search(servers[0].monitor, auto_check, hosts or up_hosts, path)
+        if not hosts and (application.health or application.options):
+            stale_hosts = ()  # The default page was merely left in place beside the application.
+        return WebProbeResult(detections, auto_check, stale_hosts, application)
 
     async def _probe_rejecting_servers(
-        self, servers: Sequence[Endpoint], path: str, seen: Sequence[DetectionResult]
+        self, servers: Sequence[Endpoint], path: str, detections: Sequence[DetectionResult]
     ) -> WebProbeResult | None:
         """Search servers that reject the requested page with a status such as 400.
 
         Returns None unless the search finds keys with which auto-detection succeeds.
         """
-        rejecting = [
-            one
-            for one in seen
-            if (one.problem or one).status in WRONG_REQUEST and one.cause is None
+        rejections = [
+            result
+            for result in detections
+            if (result.problem or result).status in BAD_REQUEST_CODES and result.cause is None
         ]
-        if not rejecting:
+        if not rejections:
             return None
-        counts = Counter(one.protocol for one in rejecting)
-        protocol = max(counts, key=lambda one: (counts[one], one == "https"))
-        hosts = [one.host for one in rejecting if one.protocol == protocol]
-        assumed = AutoCheck(protocol, HTTP_PORTS[protocol])
-        application = await self._search(servers[0].monitor, assumed, hosts, path)
+        counts = Counter(result.protocol for result in rejections)
+        protocol = max(counts, key=lambda candidate: (counts[candidate], candidate == "https"))
+        hosts = [result.host for result in rejections if result.protocol == protocol]
+        assumed_check = AutoCheck(protocol, HTTP_PORTS[protocol])
+        application = await self._search(servers[0].monitor, assumed_check, hosts, path)
         path = application.health.path if application.health else path or "/"
-        expect = application.expect or LIVING
-        found = await self._detect(
+        expect = application.expected_statuses or LIVING
+        retry_results = await self._detect(
             [replace(s, monitor=replace(s.monitor, path=path, expect=expect)) for s in servers]
         )
-        if (detected := detect_check(found)) is None or detected.protocol == "tcp":
+        if (auto_check := detect_check(retry_results)) is None or auto_check.protocol == "tcp":
             return None
-        return WebProbeResult(found, detected, application=application, path=path)
+        return WebProbeResult(retry_results, auto_check, application=application, path=path)
 
     async def _search(
-        self, page: Monitor, detected: AutoCheck, addresses: Sequence[str], path: str
+        self, page: Monitor, auto_check: AutoCheck, addresses: Sequence[str], path: str
     ) -> ApplicationCheck:
         host = page.host_header or page.host
-        return await self.find_application(host, detected, addresses, path, page.proxy_protocol)
+        return await self.find_application(host, auto_check, addresses, path, page.proxy_protocol)
 
     async def find_application(
         self,
         host: str,
-        detected: AutoCheck,
+        auto_check: AutoCheck,
         addresses: Sequence[str],
         path: str = "",
         proxy_protocol: ProxyVersion = "",
@@ -202,47 +202,47 @@ class WebProber:
         ``host`` is the Host header, which may include a port.
         """
         send = partial(
-            self._send_with_proxy_header if proxy_protocol else self._send, detected, host
+            self._send_with_proxy_header if proxy_protocol else self._send, auto_check, host
         )
         proxy = await trio.to_thread.run_sync(read_local_proxy, host.partition(":")[0])
         return await find_application_check(send, addresses, path, host, proxy)
 
     async def _send_with_proxy_header(
-        self, detected: AutoCheck, host: str, address: str, method: Method, path: str
+        self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
     ) -> ClientResponse | Failure:
         """Send one request with the prober's own client, which supports the PROXY protocol."""
         # The prober reads the body only if the status is expected and the check has a body text.
         monitor = Monitor(
-            detected.protocol,
+            auto_check.protocol,
             address,
-            detected.port,
+            auto_check.port,
             path,
             host_header=host,
             expect=(200, 599),
             http=HttpOptions(method, body="x"),
             proxy_protocol="v2",
         )
-        async with self._server_locks[address], self._limit:
+        async with self._server_locks[address], self._limiter:
             with trio.move_on_after(REQUEST_S_MAX):
                 try:
-                    answer = await send_request(monitor, first_target(monitor), self._trust, None)
+                    response = await send_request(monitor, first_target(monitor), self._trust, None)
                 except CheckFailed:
                     return "error"
-                return ClientResponse(answer.status, answer.headers, answer.body)
+                return ClientResponse(response.status, response.headers, response.body)
         return "timeout"
 
     async def _send(
-        self, detected: AutoCheck, host: str, address: str, method: Method, path: str
+        self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
     ) -> ClientResponse | Failure:
         """Send one request for ``host`` to ``address``, over a new connection as a check does."""
-        client = HttpClient(self._trust.context() if detected.protocol == "https" else None)
-        url = f"{detected.protocol}://{Monitor('tcp', address, detected.port).host_port}{path}"
+        client = HttpClient(self._trust.context() if auto_check.protocol == "https" else None)
+        url = f"{auto_check.protocol}://{Monitor('tcp', address, auto_check.port).host_port}{path}"
         headers = {"Host": host, "Accept": "*/*", "Connection": "close"}
         bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
             name = host.partition(":")[0]
             request = client.build_request(method, url, headers=headers, server_name=name)
-            async with self._server_locks[address], self._limit:
+            async with self._server_locks[address], self._limiter:
                 return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.partial or "error"
@@ -251,65 +251,65 @@ class WebProber:
         finally:
             await client.aclose()
 
-    async def _check(self, one: Endpoint) -> Reason | None:
-        context = CheckContext(self._trust, self._published[one.address])
-        async with self._limit:
-            return (await check_once(one.monitor, context)).failure
+    async def _check(self, endpoint: Endpoint) -> Reason | None:
+        context = CheckContext(self._trust, self._names_by_address[endpoint.address])
+        async with self._limiter:
+            return (await check_once(endpoint.monitor, context)).failure
 
     async def _servers_with_default_page(
-        self, servers: Sequence[Endpoint], seen: Sequence[DetectionResult], detected: AutoCheck
+        self, servers: Sequence[Endpoint], seen: Sequence[DetectionResult], check: AutoCheck
     ) -> tuple[str, ...]:
         """Return the servers that appear to serve a default page instead of this site.
 
         If all servers ignore the Host header, they may simply host a single site. In that case only
         a web server's stock welcome page counts.
         """
-        healthy = {one.host for one in seen if one.protocol == detected.protocol and one.shows_page}
+        healthy = {r.host for r in seen if r.protocol == check.protocol and r.shows_page}
         pages: dict[str, bytes | None] = {}
 
-        async def look(monitor: Monitor) -> None:
+        async def fetch_page(monitor: Monitor) -> None:
             pages[monitor.host] = await self._catch_all_page(monitor)
 
         async with trio.open_nursery() as nursery:
             for server in servers:
                 if server.address in healthy:
-                    nursery.start_soon(look, endpoints_of(server, detected)[0].monitor)
+                    nursery.start_soon(fetch_page, endpoints_of(server, check)[0].monitor)
         same = {host: page for host, page in pages.items() if page is not None}
         if len(same) == len(pages):
             same = {host: page for host, page in same.items() if _FIRST_PAGE.search(page)}
-        new = {
-            one.host for one in seen if one.protocol == detected.protocol and one.problem == NO_SITE
+        no_site_hosts = {
+            r.host for r in seen if r.protocol == check.protocol and r.problem == NO_SITE
         }
-        return tuple(sorted(new.union(same)))
+        return tuple(sorted(no_site_hosts.union(same)))
 
     async def _catch_all_page(self, monitor: Monitor) -> bytes | None:
         """Return a server's page if it also serves that page for a nonexistent host, else None."""
         http = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
         pages = []
         for host in (monitor.host_header, NONEXISTENT_HOST):
-            probed = replace(monitor, host_header=host, http=http, expect=PAGE)
-            async with self._limit:
+            probe = replace(monitor, host_header=host, http=http, expect=PAGE)
+            async with self._limiter:
                 try:
                     with trio.fail_after(monitor.timeout_s):
-                        answer = await send_request(probed, first_target(probed), self._trust, None)
+                        reply = await send_request(probe, first_target(probe), self._trust, None)
                 except (CheckFailed, trio.TooSlowError):
                     return None
-            pages.append((answer.status, answer.body))
+            pages.append((reply.status, reply.body))
         return pages[0][1] if pages[0] == pages[1] and pages[0][0] == 200 else None
 
     async def find_port(self, addresses: Sequence[str]) -> int:
         """Return the port in `COMMON_PORTS` that is open on the most servers, or 0 if none is."""
-        open_at = dict.fromkeys(COMMON_PORTS, 0)
+        counts = dict.fromkeys(COMMON_PORTS, 0)
 
         async def try_port(address: str, port: int) -> None:
-            async with self._limit:
+            async with self._limiter:
                 with trio.move_on_after(PORT_S_MAX):
                     if (await check_tcp(Monitor("tcp", address, port))).healthy:
-                        open_at[port] += 1
+                        counts[port] += 1
 
         async with trio.open_nursery() as nursery:
             for address in addresses:
                 for port in COMMON_PORTS:
                     nursery.start_soon(try_port, address, port)
-        best = max(COMMON_PORTS, key=lambda port: open_at[port])  # ties go to the earlier port
-        return best if open_at[best] else 0
+        best_port = max(COMMON_PORTS, key=lambda port: counts[port])  # ties go to the earlier port
+        return best_port if counts[best_port] else 0

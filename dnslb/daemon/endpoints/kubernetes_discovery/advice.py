@@ -76,47 +76,47 @@ def _permission_step(source: KubernetesSource) -> str:
     if source.name:
         role = f"role dnslb-{source.resource}-{source.name} -n {source.namespace}"
         rule += f" --resource-name={source.name}"
-        chart = f"add {source.namespace}/{source.name} to discovery.{source.resource}"
+        chart_hint = f"add {source.namespace}/{source.name} to discovery.{source.resource}"
     elif source.declares_names:
         role = f"role dnslb-{source.resource} -n {source.namespace}"
         if source.namespace == ALL_NAMESPACES:
             role = f"clusterrole dnslb-{source.resource}"
-        chart = f"add {source.namespace} to discovery.{source.resource}"
+        chart_hint = f"add {source.namespace} to discovery.{source.resource}"
         if source.resource == "gateways":
-            chart = "add the namespace of the routes to discovery.httproutes"
+            chart_hint = "add the namespace of the routes to discovery.httproutes"
     else:
-        role, chart = "clusterrole dnslb-nodes", "set discovery.nodes=true"
+        role, chart_hint = "clusterrole dnslb-nodes", "set discovery.nodes=true"
     step = (
         f"grant list and watch on {resource}: run `kubectl create {role} {rule}` and bind that "
         "role to the user named in the error message"
     )
-    return step if source.kubeconfig else f"{step}, or {chart} in the Helm chart's values"
+    return step if source.kubeconfig else f"{step}, or {chart_hint} in the Helm chart's values"
 
 
 def listing_problem(
-    url: str, source: KubernetesSource, listing: Listing, objects: int
+    url: str, source: KubernetesSource, listing: Listing, object_count: int
 ) -> SourceProblem:
     """Describe why a discovery source yields no endpoints, or skips some nodes or addresses.
 
-    ``objects`` is the number of Kubernetes objects that the source matched.
+    ``object_count`` is the number of Kubernetes objects that the source matched.
     """
-    if listing.skipped:
-        first, more = listing.skipped[0], len(listing.skipped) - 1
-        text = f"{first} (and {plural(more, 'more warning')})" if more else first
+    if listing.skip_reasons:
+        first_reason, extra = listing.skip_reasons[0], len(listing.skip_reasons) - 1
+        text = f"{first_reason} (and {plural(extra, 'more warning')})" if extra else first_reason
     elif not source.name:
         text = "no node matches the selector" if source.selector else "the cluster has no nodes"
-    elif objects:
+    elif object_count:
         text = f"{describe_objects(source)} has no load balancer address in its status"
     else:
         text = f"{describe_objects(source)} does not exist"
     step = f"run `{_kubectl_get(source)}` to check what Kubernetes reports"
-    if listing.skipped and not (source.name or source.publish or source.checks_external):
+    if listing.skip_reasons and not (source.name or source.publish or source.checks_external):
         step = (
             "change the source's selector to exclude nodes that have no external address. To "
             "publish the internal addresses of all nodes instead, add publish=internal to the "
             "source"
         )
-    elif listing.skipped and source.name and not listing.rows:
+    elif listing.skip_reasons and source.name and not listing.rows:
         step += ", and list the load balancer's own address in endpoints if the status lacks it"
     return SourceProblem(f"{url}: {text}", step, "info" if listing.rows else "warning")
 
@@ -125,20 +125,20 @@ def status_warnings(
     source: KubernetesSource, listing: Listing, cnames: Sequence[str]
 ) -> Iterator[SourceProblem]:
     """Yield the doubts about the entries of a status. ``cnames`` use the source for a CNAME."""
-    addresses = [row.target.host for row in listing.rows if source.name and not row.name]
-    private = list(filter(is_private, addresses))
-    if 0 < len(private) < len(addresses):
+    addresses = [entry.target.host for entry in listing.rows if source.name and not entry.name]
+    private_addresses = list(filter(is_private, addresses))
+    if 0 < len(private_addresses) < len(addresses):
         yield SourceProblem(
             f"{source.place}: the status has both public and private addresses, so DNS may list "
-            f"{join_limited(private, 3)}, which clients on the internet cannot reach",
+            f"{join_limited(private_addresses, 3)}, which clients on the internet cannot reach",
             "add publish=external or publish=internal to the source",
         )
-    if cnames and (unnamed := [row.target.host for row in listing.rows if not row.target.name]):
+    if cnames and (bare_ips := [item.target.host for item in listing.rows if not item.target.name]):
         yield SourceProblem(
-            f"{source.place}: {join_limited(unnamed, 3)} cannot be used for "
+            f"{source.place}: {join_limited(bare_ips, 3)} cannot be used for "
             f"{join_limited(cnames, 3)}, because a CNAME needs a host name",
             'to publish addresses, remove record = "CNAME"',
-            "warning" if len(unnamed) == len(listing.rows) else "info",
+            "warning" if len(bare_ips) == len(listing.rows) else "info",
         )
 
 
@@ -147,11 +147,11 @@ def shared_address_warning(
 ) -> Iterator[SourceProblem]:
     """Yield a warning if another source checks one of this source's addresses for another node."""
     own = nodes_by_source[url]
-    for other, nodes in nodes_by_source.items():
+    for peer, nodes in nodes_by_source.items():
         if shared := sorted(host for host in own.keys() & nodes.keys() if own[host] != nodes[host]):
             yield SourceProblem(
                 f"{url}: node {own[shared[0]].name} is checked at {shared[0]}, but so is another "
-                f"node, {nodes[shared[0]].name} of {other}, so a failure of one of them is missed",
+                f"node, {nodes[shared[0]].name} of {peer}, so a failure of one of them is missed",
                 "add check-address=external to the source whose internal network the agents are "
                 "not in",
             )
@@ -169,13 +169,13 @@ def resolution_step(source: KubernetesSource) -> str:
 
 
 def _kubectl_get(source: KubernetesSource) -> str:
-    words = ["kubectl", "get", source.resource]
+    argv = ["kubectl", "get", source.resource]
     if source.name:
-        words += [source.name, "-n", source.namespace]
+        argv += [source.name, "-n", source.namespace]
     if source.selector:
-        words += ["-l", source.selector]
+        argv += ["-l", source.selector]
     if source.kubeconfig:
-        words += ["--kubeconfig", source.kubeconfig]
+        argv += ["--kubeconfig", source.kubeconfig]
     if source.context:
-        words += ["--context", source.context]
-    return shlex.join([*words, "-o", "wide"])
+        argv += ["--context", source.context]
+    return shlex.join([*argv, "-o", "wide"])

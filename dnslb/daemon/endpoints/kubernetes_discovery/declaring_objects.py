@@ -96,7 +96,7 @@ class _Declaring(Fields, frozen=True):
 class DecodedObject(NamedTuple):
     """An Ingress, an HTTPRoute or a Gateway."""
 
-    declares: DeclaringObject
+    declaration: DeclaringObject
     """What it declares, still without targets."""
     addresses: Listing = Listing()
     gateways: tuple[str, ...] = ()
@@ -110,57 +110,57 @@ def read_object(request: SourceRequest, raw: msgspec.Raw) -> tuple[Metadata, Dec
     try:
         return metadata, _decode(request.source, raw, metadata.namespace, label)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidValue) as error:
-        malformed = DeclaringObject(
+        invalid_object = DeclaringObject(
             metadata.namespace, label, (), (), error=f"it is malformed ({error})"
         )
-        return metadata, DecodedObject(malformed)
+        return metadata, DecodedObject(invalid_object)
 
 
 def _decode(
     source: KubernetesSource, raw: msgspec.Raw, namespace: str, label: str
 ) -> DecodedObject:
-    decoded = msgspec.json.decode(raw, type=_Declaring)
+    resource = msgspec.json.decode(raw, type=_Declaring)
     # Without host names, a route would inherit those of a listener, which are not its team's.
-    hosts = decoded.spec.hostnames or tuple(
-        filter(None, (r.host for r in decoded.spec.rules or ()))
+    hosts = resource.spec.hostnames or tuple(
+        filter(None, (r.host for r in resource.spec.rules or ()))
     )
     if len(hosts := tuple(dict.fromkeys(hosts))) > HOSTS_MAX:
         raise InvalidValue(f"it has {len(hosts)} hosts, more than {HOSTS_MAX}")
-    path = decoded.metadata.annotations.path if hosts and decoded.metadata.annotations else ""
-    created, error = decoded.metadata.creation_timestamp or "", _path_error(path)
-    declares = DeclaringObject(namespace, label, hosts, (), "" if error else path, created, error)
+    path = resource.metadata.annotations.path if hosts and resource.metadata.annotations else ""
+    timestamp, error = resource.metadata.creation_timestamp or "", _path_error(path)
+    declares = DeclaringObject(namespace, label, hosts, (), "" if error else path, timestamp, error)
     addresses = listing_of(source, msgspec.json.decode(raw, type=ApiObject))
-    return DecodedObject(declares, addresses, _accepted_by(decoded, namespace))
+    return DecodedObject(declares, addresses, _accepting_gateways(resource, namespace))
 
 
 def with_targets(
     objects: Mapping[str, DecodedObject], gateways: Mapping[str, DecodedObject]
 ) -> Iterator[DeclaringObject]:
     """Yield each object with the addresses in its own status, or in those of its Gateways."""
-    for one in objects.values():
-        if not (one.declares.hosts or one.declares.error):
+    for obj in objects.values():
+        if not (obj.declaration.hosts or obj.declaration.error):
             continue
-        listings = [one.addresses, *(gateways[k].addresses for k in one.gateways if k in gateways)]
-        rows = dict.fromkeys(row for listing in listings for row in listing.rows)
-        skipped = (text for listing in listings for text in listing.skipped if not rows)
-        error = one.declares.error or next(skipped, "")
-        yield one.declares._replace(targets=tuple(map(with_name_to_resolve, rows)), error=error)
+        listings = [obj.addresses, *(gateways[k].addresses for k in obj.gateways if k in gateways)]
+        items = dict.fromkeys(entry for listing in listings for entry in listing.rows)
+        skip_reasons = (text for listing in listings for text in listing.skip_reasons if not items)
+        error = obj.declaration.error or next(skip_reasons, "")
+        yield obj.declaration._replace(targets=tuple(map(with_name_to_resolve, items)), error=error)
 
 
-def _accepted_by(route: _Declaring, namespace: str) -> tuple[str, ...]:
+def _accepting_gateways(route: _Declaring, namespace: str) -> tuple[str, ...]:
     """Return the Gateways that have accepted a route, and to which it still refers.
 
     An acceptance of an earlier generation counts: otherwise each edit of the route would withdraw
     a Gateway's addresses until its controller has caught up.
     """
-    wanted = {one.gateway(namespace) for one in route.spec.parent_refs or ()}
-    accepted = {
-        one.parent_ref.gateway(namespace)
-        for one in route.status.parents or ()
-        if _Condition("Accepted", "True") in (one.conditions or ())
+    parents = {parent.gateway(namespace) for parent in route.spec.parent_refs or ()}
+    accepting_gateways = {
+        parent.parent_ref.gateway(namespace)
+        for parent in route.status.parents or ()
+        if _Condition("Accepted", "True") in (parent.conditions or ())
     }
     takes_any = route.spec.use_default_gateways == "All"
-    return tuple(sorted(one for one in accepted if one and (takes_any or one in wanted)))
+    return tuple(sorted(key for key in accepting_gateways if key and (takes_any or key in parents)))
 
 
 def _path_error(path: str) -> str:

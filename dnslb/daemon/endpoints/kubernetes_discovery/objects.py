@@ -98,7 +98,7 @@ class CheckedNode(NamedTuple):
 
     host: str
     name: str
-    external: tuple[str, ...]
+    external_addresses: tuple[str, ...]
     """The node's external addresses. Names alone may be equal in two clusters."""
 
 
@@ -106,7 +106,7 @@ class Listing(NamedTuple):
     """The endpoints of one object, or of all objects of a source."""
 
     rows: tuple[ListedTarget, ...] = ()
-    skipped: tuple[str, ...] = ()
+    skip_reasons: tuple[str, ...] = ()
     """The reason for each node or status entry that yields no endpoint."""
     nodes: tuple[CheckedNode, ...] = ()
 
@@ -125,21 +125,21 @@ def listing_of(source: KubernetesSource, api_object: ApiObject) -> Listing:
     """Return the endpoints of one object."""
     if source.resource == "nodes":
         return _node_listing(source, api_object)
-    rows, skipped = [], []
+    entries, reasons = [], []
     for ip, hostname, text in _status_entries(source, api_object.status):
         address, name = _usable_address(ip), _usable_name(hostname)
         if address and not is_published(source, address):
-            skipped.append(f"the address {address} is skipped, because of publish={source.publish}")
+            reasons.append(f"the address {address} is skipped, because of publish={source.publish}")
         elif address or name:
             # The final dot keeps a pod's search domains from being tried first.
             to_resolve = "" if address else f"{name}."
-            rows.append(ListedTarget(to_resolve, Target(address, name=name, site=source.site)))
+            entries.append(ListedTarget(to_resolve, Target(address, name=name, site=source.site)))
         else:
-            skipped.append(
+            reasons.append(
                 f"the status entry {text[:80]!r} is skipped, because it is neither a usable IP "
                 "address nor a host name"
             )
-    return Listing(tuple(rows), tuple(skipped))
+    return Listing(tuple(entries), tuple(reasons))
 
 
 def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = ()) -> Listing:
@@ -152,20 +152,20 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
     has moved to that node, and must not be drained or checked at the old one.
     """
     listings = [by_name[name] for name in sorted(by_name)]
-    rows = [row for listing in listings for row in listing.rows]
-    own = [row for row in rows if row.name and row.target.name in own_names]
-    rows = [row for row in rows if row not in own]
-    skipped = [
-        f"the host name {row.target.name} is skipped, because dnslb publishes that name from this "
+    rows = [entry for listing in listings for entry in listing.rows]
+    own_entries = [entry for entry in rows if entry.name and entry.target.name in own_names]
+    rows = [entry for entry in rows if entry not in own_entries]
+    skip_reasons = [
+        f"the host name {item.target.name} is skipped, because dnslb publishes that name from this "
         "source"
-        for row in own
+        for item in own_entries
     ]
-    active = {row.target.published for row in rows if not row.target.cordoned_node}
+    active = {entry.target.published for entry in rows if not entry.target.cordoned_node}
     return Listing(
         tuple(
             row for row in rows if not (row.target.cordoned_node and row.target.published in active)
         ),
-        (*skipped, *(warning for listing in listings for warning in listing.skipped)),
+        (*skip_reasons, *(warning for listing in listings for warning in listing.skip_reasons)),
         tuple(node for listing in listings for node in listing.nodes),
     )
 
@@ -173,29 +173,29 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
 def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
     """Return a node's endpoints: one for each IP version of its published addresses."""
     name, addresses = node.metadata.name, node.status.addresses or ()
-    internal = _first_of_each_version(addresses, "InternalIP")
-    external = _first_of_each_version(addresses, "ExternalIP")
-    published = internal if source.publish == "internal" else external
-    if not published or (source.checks_external and not external):
-        kind = "InternalIP" if source.publish and not internal else "ExternalIP"
+    internal_ips = _first_of_each_version(addresses, "InternalIP")
+    external_ips = _first_of_each_version(addresses, "ExternalIP")
+    published_ips = internal_ips if source.publish == "internal" else external_ips
+    if not published_ips or (source.checks_external and not external_ips):
+        kind = "InternalIP" if source.publish and not internal_ips else "ExternalIP"
         text = f"node {name} is skipped, because it has no {kind} address that clients can use"
-        return Listing(skipped=(text,))
-    checked = external if source.checks_external else internal
+        return Listing(skip_reasons=(text,))
+    checked_ips = external_ips if source.checks_external else internal_ips
     site = source.site
     if not site and node.metadata.labels is not None:
         # Any non-empty label value is a valid site name.
         with suppress(InvalidValue):
             site = to_site(node.metadata.labels.zone)
-    rows = []
-    for rtype, address in published.items():
-        host = checked.get(rtype) or next(iter(checked.values()), address)
+    entries = []
+    for rtype, address in published_ips.items():
+        host = checked_ips.get(rtype) or next(iter(checked_ips.values()), address)
         target = Target(host, address="" if host == address else address, site=site)
-        rows.append(ListedTarget("", target.cordoned(name) if _is_cordoned(node) else target))
+        entries.append(ListedTarget("", target.as_cordoned(name) if _is_cordoned(node) else target))
     hosts = dict.fromkeys(
-        row.target.host for row in rows if row.target.host not in external.values()
+        entry.target.host for entry in entries if entry.target.host not in external_ips.values()
     )
-    nodes = tuple(CheckedNode(host, name, tuple(external.values())) for host in hosts)
-    return Listing(tuple(rows), nodes=nodes)
+    nodes = tuple(CheckedNode(host, name, tuple(external_ips.values())) for host in hosts)
+    return Listing(tuple(entries), nodes=nodes)
 
 
 def _is_cordoned(node: ApiObject) -> bool:
@@ -209,11 +209,11 @@ def _first_of_each_version(addresses: Iterable[_Address], kind: str) -> dict[str
 
     Later addresses belong to secondary network interfaces.
     """
-    first: dict[str, str] = {}
-    for one in addresses:
-        if one.type == kind and (address := _usable_address(one.address)):
-            first.setdefault(rtype_of(address), address)
-    return first
+    by_rtype: dict[str, str] = {}
+    for entry in addresses:
+        if entry.type == kind and (address := _usable_address(entry.address)):
+            by_rtype.setdefault(rtype_of(address), address)
+    return by_rtype
 
 
 def _status_entries(source: KubernetesSource, status: _Status) -> Iterator[tuple[str, str, str]]:
@@ -222,9 +222,9 @@ def _status_entries(source: KubernetesSource, status: _Status) -> Iterator[tuple
         for point in status.load_balancer.ingress or ():
             yield point.ip, point.hostname, point.ip or point.hostname
         return
-    for one in status.addresses or ():
-        by_type = {one.type: one.value}
-        yield by_type.get("IPAddress", ""), by_type.get("Hostname", ""), one.value
+    for entry in status.addresses or ():
+        by_type = {entry.type: entry.value}
+        yield by_type.get("IPAddress", ""), by_type.get("Hostname", ""), entry.value
 
 
 def _usable_name(text: str) -> str:

@@ -146,8 +146,8 @@ class SourceRequest:
 def describe_objects(source: KubernetesSource) -> str:
     """Name a source's objects in a message, as "nodes" or "Service shop/front"."""
     if source.declares_names:
-        is_all = source.namespace == ALL_NAMESPACES
-        return f"{source.resource} in {'all namespaces' if is_all else source.namespace}"
+        is_all_namespaces = source.namespace == ALL_NAMESPACES
+        return f"{source.resource} in {'all namespaces' if is_all_namespaces else source.namespace}"
     if not source.name:
         return source.resource
     return f"{RESOURCES[source.resource].kind} {source.namespace}/{source.name}"

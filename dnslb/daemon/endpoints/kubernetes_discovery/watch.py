@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("dnslb.daemon.discovery")
 
-RETRY = Backoff(first_s=0.25, max_s=15.0)
+BACKOFF = Backoff(first_s=0.25, max_s=15.0)
 _RETRY_AFTER_S_MAX = 60.0
 _REQUEST_S_MAX = 2 * CALL_S_MAX
 """The time limit of a request, including a credential plugin."""
@@ -75,14 +75,14 @@ T = TypeVar("T")
 V = TypeVar("V")
 
 
-class _ShortWatches(KubernetesTemporary):
+class _ShortWatchesError(KubernetesTemporary):
     """Watches keep ending early, so only the repeated lists keep the objects up to date."""
 
 
 class ObjectWatch(Generic[V]):
     """The Kubernetes objects of one kind, kept up to date by `run`.
 
-    ``read`` decodes an object into its metadata and the value to keep. ``url`` is the configured
+    ``decode_object`` decodes an object into its metadata and the value to keep. ``url`` is the configured
     URL, for messages. ``on_change`` is called when `objects` or `failure` has changed.
     """
 
@@ -90,16 +90,16 @@ class ObjectWatch(Generic[V]):
         self,
         source: KubernetesSource,
         kubeconfigs: KubeconfigChoice,
-        read: Callable[[SourceRequest, msgspec.Raw], tuple[Metadata, V]],
+        decode_object: Callable[[SourceRequest, msgspec.Raw], tuple[Metadata, V]],
         url: str,
         on_change: Callable[[], None],
     ) -> None:
         self.source = source
-        self._read, self._url, self._on_change = read, url, on_change
+        self._decode_object, self._url, self._on_change = decode_object, url, on_change
         self._kubeconfigs = kubeconfigs
         self._session = ApiSession(self._connect)
         # The source with the kubeconfig and the context that are in use, for messages.
-        self.effective = source
+        self.effective_source = source
         # The value of each object, by "NAMESPACE/NAME"; None until the first complete list.
         self.objects: dict[str, V] | None = None
         self.failure: SourceProblem | None = None
@@ -110,7 +110,7 @@ class ObjectWatch(Generic[V]):
         self._short_watches = 0
 
     @property
-    def current(self) -> dict[str, V] | None:
+    def current_objects(self) -> dict[str, V] | None:
         """The `objects`, or None while a request for them fails."""
         return self.objects if self.failure is None or self._is_late else None
 
@@ -128,7 +128,7 @@ class ObjectWatch(Generic[V]):
                     # The kubeconfig may have a new server or CA by the next attempt.
                     self._session.disconnect()
                 if self._attempts:
-                    wait_s = max(wait_s, RETRY.delay_s(self._attempts, random.random()))
+                    wait_s = max(wait_s, BACKOFF.delay_s(self._attempts, random.random()))
                 await trio.sleep(wait_s)
                 self._attempts += 1
         finally:
@@ -153,9 +153,9 @@ class ObjectWatch(Generic[V]):
         from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
 
         path, context = self._kubeconfigs.choose(self.source.kubeconfig, self.source.context)
-        self.effective = self.source._replace(kubeconfig=str(path or ""), context=context)
+        self.effective_source = self.source._replace(kubeconfig=str(path or ""), context=context)
         # The advice for a missing service account is the alert's next step, not part of the error.
-        return ApiServerConnection(path, outside_pod="", context=context)
+        return ApiServerConnection(path, outside_pod_advice="", context=context)
 
     async def _list(self) -> str:
         """Replace the known objects with a complete list, and return its resource version."""
@@ -170,15 +170,15 @@ class ObjectWatch(Generic[V]):
                 # A few huge objects can make a page too large. Later pages grow again.
                 request = replace(request, limit=1)
                 continue
-            read = (self._read(request, one) for one in page.items or ())
-            objects |= {metadata.key: value for metadata, value in read}
+            decoded_items = (self._decode_object(request, item) for item in page.items or ())
+            objects |= {metadata.key: value for metadata, value in decoded_items}
             if not page.metadata.next_page:
-                if self.objects is None and (used := self.effective).context:
+                if self.objects is None and (source := self.effective_source).context:
                     log.info(
                         "%s uses the context %r of %s",
                         self._url,
-                        used.context,
-                        used.kubeconfig,
+                        source.context,
+                        source.kubeconfig,
                     )
                 if objects != self.objects:
                     self.objects = objects
@@ -198,16 +198,16 @@ class ObjectWatch(Generic[V]):
 
     async def _send(self, request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
         """Send a request, and repeat it while the API server throttles it."""
-        for repeats in range(_REPEATS_MAX):
+        for retry_count in range(_REPEATS_MAX):
             try:
-                return await _in_time(request, send)
+                return await _with_timeout(request, send)
             except KubernetesThrottled as error:
-                if repeats >= _QUIET_REPEATS_MAX:
+                if retry_count >= _QUIET_REPEATS_MAX:
                     self._fail(error)
                 await trio.sleep(
-                    max(_retry_after_s(error), RETRY.delay_s(repeats + 1, random.random()))
+                    max(_retry_after_s(error), BACKOFF.delay_s(retry_count + 1, random.random()))
                 )
-        return await _in_time(request, send)
+        return await _with_timeout(request, send)
 
     async def _watch(self, version: str) -> str:
         """Apply the events of one watch; return the version to resume from, or "" to list again."""
@@ -234,7 +234,7 @@ class ObjectWatch(Generic[V]):
             raise failure
         if self._short_watches >= _SHORT_WATCHES_MAX:
             request = SourceRequest("watch", self.source)
-            raise _ShortWatches(
+            raise _ShortWatchesError(
                 f"Endpoint changes are detected late, because the {request} "
                 "keeps being closed within seconds."
             )
@@ -251,7 +251,7 @@ class ObjectWatch(Generic[V]):
             if line is None:
                 return version
             event, raw = request.decode_event(line)
-            metadata, value = self._read(request, raw)
+            metadata, value = self._decode_object(request, raw)
             self._apply(event, metadata.key, value)
             version = metadata.resource_version
 
@@ -270,8 +270,8 @@ class ObjectWatch(Generic[V]):
             self._on_change()
 
     def _fail(self, error: KubernetesError) -> None:
-        self._is_late = isinstance(error, _ShortWatches)
-        self._set_failure(advice.request_problem(self._url, self.effective, error))
+        self._is_late = isinstance(error, _ShortWatchesError)
+        self._set_failure(advice.request_problem(self._url, self.effective_source, error))
 
     def _set_failure(self, failure: SourceProblem | None) -> None:
         if failure != self.failure:
@@ -290,21 +290,21 @@ class SourceWatch(ObjectWatch[Listing]):
         self._nodes: dict[str, CheckedNode] = {}
         # Set whenever `listing` or `problem` may have changed, but not for other object changes.
         self.changes: Watchable[None] = Watchable(None)
-        self._merged: Listing | None = None
+        self._merged_listing: Listing | None = None
 
-    def set_users(self, lbs: Iterable[LoadBalancer]) -> None:
+    def set_loadbalancers(self, lbs: Iterable[LoadBalancer]) -> None:
         """Tell the watch which of the configured load balancers use its source."""
-        users = [lb for lb in lbs if self.source.place in lb.places]
-        self.own_names = frozenset(plain_name(lb.name) for lb in users)
-        self._cnames = [lb.name for lb in users if lb.policy.is_cname]
+        source_lbs = [lb for lb in lbs if self.source.place in lb.places]
+        self.own_names = frozenset(plain_name(lb.name) for lb in source_lbs)
+        self._cnames = [lb.name for lb in source_lbs if lb.policy.is_cname]
         self._note_change()
 
     @property
     def listing(self) -> Listing:
         """The endpoints as last known; empty before the first complete list."""
-        if self._merged is None:
-            self._merged = merge_listings(self.objects or {}, self.own_names)
-        return self._merged
+        if self._merged_listing is None:
+            self._merged_listing = merge_listings(self.objects or {}, self.own_names)
+        return self._merged_listing
 
     @property
     def nodes(self) -> Mapping[str, CheckedNode]:
@@ -317,7 +317,7 @@ class SourceWatch(ObjectWatch[Listing]):
         """The reason that `listing` is empty or may be stale; None if it is usable or pending."""
         if self.failure is None and self.objects is not None and not self.listing.rows:
             return advice.listing_problem(
-                self.source.place, self.effective, self.listing, len(self.objects)
+                self.source.place, self.effective_source, self.listing, len(self.objects)
             )
         return self.failure
 
@@ -327,14 +327,14 @@ class SourceWatch(ObjectWatch[Listing]):
         if self.nodes:
             nodes = {url: watch.nodes for url, watch in watches.items()}
             warnings += advice.shared_address_warning(self.source.place, nodes)
-        if self.listing.skipped:
+        if self.listing.skip_reasons:
             warnings.append(
-                advice.listing_problem(self.source.place, self.effective, self.listing, 0)
+                advice.listing_problem(self.source.place, self.effective_source, self.listing, 0)
             )
-        return sorted(warnings, key=lambda one: one.severity == "info")
+        return sorted(warnings, key=lambda warning: warning.severity == "info")
 
     def _note_change(self) -> None:
-        self._merged, self._nodes = None, {}
+        self._merged_listing, self._nodes = None, {}
         self.changes.set(None)
 
 
@@ -348,7 +348,7 @@ def _retry_after_s(error: KubernetesError) -> float:
     return min(wait_s or 0.0, _RETRY_AFTER_S_MAX)
 
 
-async def _in_time(request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
+async def _with_timeout(request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
     with trio.move_on_after(_REQUEST_S_MAX):
         return await send()
     raise KubernetesTemporary(f"The {request} timed out after {_REQUEST_S_MAX:g} s.")

@@ -43,7 +43,7 @@ def agent_alerts(
 
 
 def _describe_no_quorum(
-    agents: Sequence[AgentView], fresh: int, settings: Settings
+    agents: Sequence[AgentView], fresh_count: int, settings: Settings
 ) -> tuple[str, str]:
     """Return why too few agents can vote, as the start of a sentence, and the next step."""
     if name := settings.unlisted:
@@ -55,21 +55,21 @@ def _describe_no_quorum(
             "remove `agents` from the configuration so that this instance votes alone, or set "
             "healthd-listen to accept reports from other agents"
         )
-    if fresh + sum(map(_reaches_no_anchor, agents)) >= settings.quorum:
+    if fresh_count + sum(map(_reaches_no_anchor, agents)) >= settings.quorum:
         state, problem = "reach an anchor", "cannot reach any anchor"
         step = "check that the anchors are up, and check the agents' network"
         step += _ping_advice(settings)
     else:
         state, problem = "reporting", "is not reporting"
-        missing = join_limited([one.name for one in agents if not one.fresh], 3)
+        stale_names = join_limited([agent.name for agent in agents if not agent.fresh], 3)
         step = (
-            f"start the missing agents ({missing}); if they are running, check their logs and "
+            f"start the missing agents ({stale_names}); if they are running, check their logs and "
             "network"
         )
         if len(agents) == 1:
             step = _agent_next_step(agents[0], is_anchor_seen=False)
     if len(agents) > 1:
-        return f"{fresh} of {len(agents)} agents {state} (quorum {settings.quorum}), so", step
+        return f"{fresh_count} of {len(agents)} agents {state} (quorum {settings.quorum}), so", step
     problem = "has a skewed clock" if _is_skewed(agents[0]) else problem
     return f"the only agent, {agents[0].name}, {problem}, so", step
 
@@ -90,10 +90,10 @@ def startup_gate_alerts(
 
     This happens when the agents have not finished their first round of health checks.
     """
-    fresh = [agent for agent in agents if agent.fresh]
-    if len(fresh) < settings.quorum:
+    fresh_agents = [agent for agent in agents if agent.fresh]
+    if len(fresh_agents) < settings.quorum:
         return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
-    late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
+    late = [agent.name for agent in fresh_agents if agent.report and not agent.report.complete]
     step = (
         "the first round of health checks has not finished; check the log and CPU load of "
         f"{join_limited(late, 3) if late else 'the agents'}"
@@ -113,9 +113,9 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
     """
     # A report that arrives through etcd gets its timestamp from the Go healthd process, so
     # healthd's clock may be the wrong one.
-    is_dated = agent.report is not None and agent.report.via == "etcd"
+    via_etcd = agent.report is not None and agent.report.via == "etcd"
     if _is_skewed(agent):
-        clocks = f"the clock of agent {agent.name}{' and of its healthd' * is_dated}"
+        clocks = f"the clock of agent {agent.name}{' and of its healthd' * via_etcd}"
         return f"synchronize {clocks} and this host's clock with NTP"
     if agent.suspect:
         return (
@@ -127,7 +127,7 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
         return step if is_anchor_seen else f"check that the anchors are up; if so, {step}"
     step = f"check the process, log, network, certificate and clock of agent {agent.name}"
     return (
-        f"{step}; also check the clock of the healthd that relays its reports" if is_dated else step
+        f"{step}; also check the clock of the healthd that relays its reports" if via_etcd else step
     )
 
 
@@ -151,9 +151,9 @@ def _describe_no_vote(agent: AgentView) -> tuple[str, str]:
     """Describe an agent without votes, with its most frequent reason; add the next step."""
     text, report = f"all health checks of agent {agent.name} are inconclusive", agent.report
     given = report.reasons.items() if report is not None else ()
-    reasons = Counter(one for i, one in given if report and report.votes[i] == UNKNOWN)
-    for one, _ in reasons.most_common(1):
-        if reason := one.detail if one.kind == "not-checked" else str(one):
+    reasons = Counter(cause for i, cause in given if report and report.votes[i] == UNKNOWN)
+    for top_reason, _ in reasons.most_common(1):
+        if reason := top_reason.detail if top_reason.kind == "not-checked" else str(top_reason):
             step = f"fix the reported problem on the host of agent {agent.name}"
             return f"{text}: {reason}", step
     return text, f"check the network on the host of agent {agent.name}"

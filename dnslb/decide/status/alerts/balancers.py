@@ -23,8 +23,8 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
             step = "fix the configuration, then run dnslbctl reload"
         text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
         return [StatusAlert.new("critical", Kind.FROZEN, view.name, text, step)]
-    advice = _configuration_alerts(lb, view, settings) if lb and settings.providers else ()
-    return [*advice, *_health_alerts(view, settings), *_override_alerts(view, settings)]
+    config_alerts = _configuration_alerts(lb, view, settings) if lb and settings.providers else ()
+    return [*config_alerts, *_health_alerts(view, settings), *_override_alerts(view, settings)]
 
 
 def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
@@ -37,13 +37,13 @@ def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Sta
         step = "before you stop a drained server, repair or add another endpoint"
         yield StatusAlert.new("warning", Kind.DRAIN_IGNORED, view.name, text, step)
     for first in view.returned[:1]:
-        earlier = "an earlier endpoint" if first.endpoint == first.target else first.endpoint
+        endpoint_text = "an earlier endpoint" if first.endpoint == first.target else first.endpoint
         text = (
             f"{view.name}: {first.target} may now be another server, but is still "
-            f"{explanations.describe_override(first)}; that override was set for {earlier}"
+            f"{explanations.describe_override(first)}; that override was set for {endpoint_text}"
         )
-        if others := [one.target for one in view.returned[1:]]:
-            text += f"; the same applies to {join_limited(others, 3)}"
+        if other_targets := [entry.target for entry in view.returned[1:]]:
+            text += f"; the same applies to {join_limited(other_targets, 3)}"
         step = (
             f"if it is the same server, repeat the {first.kind} of {first.target}; otherwise run "
             f"{explanations.clear_command(first, settings)}"
@@ -68,25 +68,25 @@ def _configuration_alerts(
 
 def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
     """Yield the alert for the load balancer's overall state, then those for parts of it."""
-    name, why = view.name, f"dnslbctl why {view.name}"
+    name, why_command = view.name, f"dnslbctl why {view.name}"
     if view.state == "down":
         text = f"{name} is down: {_describe_all_down(view)}"
-        yield StatusAlert.new("critical", Kind.ALL_DOWN, name, text, why)
+        yield StatusAlert.new("critical", Kind.ALL_DOWN, name, text, why_command)
     elif view.unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
         severity: Severity = "info" if view.is_new else "warning"
-        yield StatusAlert.new(severity, Kind.UNKNOWN, name, f"{name}: {view.sentence}", why)
+        yield StatusAlert.new(severity, Kind.UNKNOWN, name, f"{name}: {view.sentence}", why_command)
     elif view.state == "degraded":
         text = f"{name} is degraded: {view.living} of {view.total} endpoints healthy"
         if isinstance(minimum := settings.warn_below, float):
             minimum = share_of(minimum, view.total)
-        severity = "warning" if 0 < view.dead > view.total - minimum else "info"
-        yield StatusAlert.new(severity, Kind.DEGRADED, name, text, why)
+        severity = "warning" if 0 < view.down_count > view.total - minimum else "info"
+        yield StatusAlert.new(severity, Kind.DEGRADED, name, text, why_command)
     if family := " and ".join(view.families_lost):
         effect = "" if view.published is None else f", so it has no {family} record in DNS"
         text = f"{name}: all {family} addresses are down{effect}"
-        yield StatusAlert.new("warning", Kind.FAMILY_DOWN, name, text, why)
+        yield StatusAlert.new("warning", Kind.FAMILY_DOWN, name, text, why_command)
     if view.ignored_cordons:
         step = "before you evict pods or shut down the node, uncordon or add another node"
         text = f"{name}: {view.ignored_cordons}"
@@ -103,7 +103,7 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
             f"{name}: the agents disagree on the health of {join_limited(view.disputed, 3)} (no "
             "majority), so DNS is unchanged"
         )
-        yield StatusAlert.new("info", Kind.DISAGREEMENT, name, text, why)
+        yield StatusAlert.new("info", Kind.DISAGREEMENT, name, text, why_command)
 
 
 def _describe_all_down(view: LoadBalancerView) -> str:
@@ -116,9 +116,9 @@ def _describe_all_down(view: LoadBalancerView) -> str:
         return view.sentence
     if view.rule == "keep" and view.published and published < desired:
         # The sentence describes a write that is still pending.
-        shown = join_limited(view.published, 3)
-        stay = "stays" if len(published) == 1 else "stay"
-        return f"no endpoint is healthy; {shown} {stay} in DNS as a last resort"
+        address_list = join_limited(view.published, 3)
+        stay_verb = "stays" if len(published) == 1 else "stay"
+        return f"no endpoint is healthy; {address_list} {stay_verb} in DNS as a last resort"
     return view.sentence + published_suffix(view)
 
 
@@ -128,10 +128,10 @@ def published_suffix(view: LoadBalancerView) -> str:
         return ""
     if not view.published:
         return "; the name has no record of its own in DNS"
-    shown = join_limited(view.published)
+    address_list = join_limited(view.published)
     if set(view.published) != set(view.desired):
-        return f"; until the update is written, DNS has {shown}"
-    return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {shown}"
+        return f"; until the update is written, DNS has {address_list}"
+    return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {address_list}"
 
 
 def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:

@@ -31,20 +31,20 @@ SINGLE_NAME_KINDS = frozenset({Kind.CNAME, Kind.DRIFT, Kind.RIVAL_WRITER, Kind.W
 _REVERT_ALERT_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
 _IS_CNAME = "is a CNAME to {} and cannot have address records"
-_REPLACE_CNAME = "replace the CNAME with address records, or remove the name from dnslb"
-_REPLACE_ADDRESSES = (
+_REPLACE_CNAME_ADVICE = "replace the CNAME with address records, or remove the name from dnslb"
+_REPLACE_ADDRESSES_ADVICE = (
     'replace the address records with a CNAME to one of the targets, or remove record = "CNAME"'
 )
 _TYPE_CONFLICTS = {
     "cname": (
         _IS_CNAME,
-        f'{_REPLACE_CNAME}; to fail over between host names instead, set record = "CNAME"',
+        f'{_REPLACE_CNAME_ADVICE}; to fail over between host names instead, set record = "CNAME"',
     ),
-    "unusual-cname": (_IS_CNAME, _REPLACE_CNAME),
+    "unusual-cname": (_IS_CNAME, _REPLACE_CNAME_ADVICE),
     "apex": ("is the apex of its zone, where a CNAME is not allowed", APEX_ADVICE),
     "addresses": (
         "is configured as a CNAME but has address records",
-        _REPLACE_ADDRESSES,
+        _REPLACE_ADDRESSES_ADVICE,
     ),
     "alias": (
         "is a provider-specific alias for {}, not a plain CNAME record",
@@ -54,44 +54,44 @@ _TYPE_CONFLICTS = {
 """The description and the next step for each kind of `TypeConflict` that raises an alert."""
 
 
-def held_change_alerts(held: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
+def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
     """Return one alert for each held change.
 
     Addresses that await manual failback share one alert per site or, without a site, per name.
     """
     alerts = []
     failbacks: dict[str, set[str]] = {}
-    for one in held:
-        id_, change = one.id, one.change
-        facts = AlertFacts(held=(id_,), shown_subject=one.lb)
-        if one.dropped_by is not None:
+    for held_change in held_changes:
+        id_, change = held_change.id, held_change.change
+        facts = AlertFacts(held=(id_,), shown_subject=held_change.lb)
+        if held_change.dropped_by is not None:
             text = (
-                f"{one.dropped_by} rejected change {id_} to {change.key}, which would have "
+                f"{held_change.dropped_by} rejected change {id_} to {change.key}, which would have "
                 f"{_describe_effect(change)}"
             )
             step = f"to apply it after all, run {legacy_text.approve_step([id_])}"
             alerts.append(StatusAlert.new("info", Kind.DROPPED, id_, text, step, facts))
             continue
-        if one.kind == "return":
-            for address in one.addresses:
-                site = settings.site_of((one.lb, address))
-                subject = to_subject(site) if site else one.lb
+        if held_change.kind == "return":
+            for address in held_change.addresses:
+                site = settings.site_of((held_change.lb, address))
+                subject = to_subject(site) if site else held_change.lb
                 failbacks.setdefault(subject, set()).add(address)
             continue
-        severity: Severity = "critical" if one.kind == "withdrawal" else "warning"
+        severity: Severity = "critical" if held_change.kind == "withdrawal" else "warning"
         step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
-        if one.kind == "configuration":
-            lb = settings.by_name.get(one.lb)
-            also = f", and any others that [{lb.table}] causes" if lb and lb.table else ""
+        if held_change.kind == "configuration":
+            lb = settings.by_name.get(held_change.lb)
+            table_suffix = f", and any others that [{lb.table}] causes" if lb and lb.table else ""
             step = (
                 "give all Raft voters the same configuration and reload them; to apply this "
-                f"change anyway{also}, run {step}"
+                f"change anyway{table_suffix}, run {step}"
             )
-        elif one.kind == "wildcard":
+        elif held_change.kind == "wildcard":
             step = (
                 f"add explicit records for anything that still needs the wildcard, then run {step}"
             )
-        kind = Kind(f"held-{one.kind}")
+        kind = Kind(f"held-{held_change.kind}")
         alerts.append(StatusAlert.new(severity, kind, id_, change.reason, step, facts))
     for subject, addresses in failbacks.items():
         text = f"{subject}: {describe_pending_failback(sorted(addresses))}"
@@ -103,10 +103,10 @@ def held_change_alerts(held: Iterable[HeldChange], settings: Settings) -> list[S
 
 def _describe_effect(change: ChangeView) -> str:
     """Describe what a change does, with past participles, e.g. ``withdrawn 192.0.2.1``."""
-    before, after = set(change.before), set(change.after)
+    old_values, after = set(change.before), set(change.after)
     parts = [
-        f"{verb} {join_limited(sorted(addresses))}"
-        for verb, addresses in (("added", after - before), ("withdrawn", before - after))
+        f"{action} {join_limited(sorted(addresses))}"
+        for action, addresses in (("added", after - old_values), ("withdrawn", old_values - after))
         if addresses
     ]
     return " and ".join(parts) or f"set the TTL to {change.ttl}"
@@ -115,11 +115,11 @@ def _describe_effect(change: ChangeView) -> str:
 def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
     """Return the alert for names and tables of the active configuration that the leader lacks."""
     tables = [name for name in names if name != template_name(name)]
-    whose = f" for the names that {'it covers' if len(tables) == 1 else 'they cover'}"
+    scope_text = f" for the names that {'it covers' if len(tables) == 1 else 'they cover'}"
     text = (
         f"{join_limited(names)} {is_or_are(names)} in the cluster's active configuration but not "
         "in the leader's, so healthy addresses are not published and failed ones stay in DNS"
-        f"{whose if len(tables) == len(names) else ''}"
+        f"{scope_text if len(tables) == len(names) else ''}"
     )
     step = (
         "give all Raft voters the same configuration and reload them; if the removal is intended "
@@ -132,13 +132,13 @@ def released_name_alerts(
     names: Iterable[str],
     operator: OperatorState,
     zones: ZoneRegistry,
-    undeclared: Mapping[str, DeletionState],
+    deletion_states: Mapping[str, DeletionState],
 ) -> list[StatusAlert]:
     """Return an alert for each name that has records of ours but is no longer configured."""
     alerts = []
     for name in names:
-        state = None if name in operator.deletions else undeclared.get(name)
-        if state and (state.tombstone or zones.published(name) != ()):
+        state = None if name in operator.deletions else deletion_states.get(name)
+        if state and (state.tombstone or zones.published_addresses(name) != ()):
             alerts.append(undeclared_name_alert(name, state))
             continue
         # Another instance with the same owner id may manage this name, because the ownership marker
@@ -153,7 +153,7 @@ def released_name_alerts(
             f"dnslbctl release {name} to give up ownership and keep the records; if no other "
             "dnslb manages them, you can add --delete to remove them"
         )
-        if zones.published(name) == ():
+        if zones.published_addresses(name) == ():
             text = (
                 f"{name} is not in the configuration, but dnslb still owns the name; it has no "
                 "addresses in DNS"
@@ -173,7 +173,7 @@ def released_name_alerts(
 
 
 def reverted_drift_alerts(
-    restored: Iterable[ChangeView], held: Mapping[str, HeldChange], settings: Settings, now: Now
+    reverts: Iterable[ChangeView], held: Mapping[str, HeldChange], settings: Settings, now: Now
 ) -> list[StatusAlert]:
     """Return an alert for each RRset where dnslb reverted an external change recently.
 
@@ -181,7 +181,7 @@ def reverted_drift_alerts(
     ``held`` has the held changes by id.
     """
     alerts: dict[str, StatusAlert] = {}
-    for change in restored:
+    for change in reverts:
         assert change.applied_wall is not None
         if (
             now.wall - change.applied_wall < _REVERT_ALERT_S
@@ -190,10 +190,10 @@ def reverted_drift_alerts(
             edit = describe_external_edit(change.before, change.after, is_past=True)
             at = format_time(change.applied_wall)
             text = f"{key} was changed outside dnslb{edit}; dnslb restored it at {at}"
-            if left := _foreign_addresses_left(change, held.values(), settings):
+            if foreign_addresses := _foreign_addresses_left(change, held.values(), settings):
                 text = (
                     f"{key} was changed outside dnslb{edit}; dnslb partly restored it at {at}, but "
-                    f"does not remove {join_limited(left)} without approval"
+                    f"does not remove {join_limited(foreign_addresses)} without approval"
                 )
             lb = settings.by_name.get(change.key.name)
             where = "where the name is declared" if lb and lb.table else "in dnslb's configuration"
@@ -207,7 +207,7 @@ def _foreign_addresses_left(
 ) -> list[str]:
     """Return the externally added addresses that a restore kept because their removal is held."""
     lb = settings.by_name.get(change.key.name)
-    configured = {one.address for one in lb.endpoints} if lb is not None else set()
+    configured = {endpoint.address for endpoint in lb.endpoints} if lb is not None else set()
     if not (kept := set(change.before).intersection(change.after) - configured):
         return []
     return sorted({a for one in held if one.change.key == change.key for a in one.addresses & kept})
@@ -221,26 +221,26 @@ def problem_alert(problem: reasons.Problem) -> StatusAlert:
             text = f"{key.name} {text.format(target)}, so dnslb does not update it"
             return StatusAlert.new("critical", Kind.CNAME, key.name, text, step)
         case reasons.UpgradeWait(key, members):
-            kind, subject, older = Kind.CNAME, key.name, join_limited(members)
+            kind, subject, older_members = Kind.CNAME, key.name, join_limited(members)
             text = (
                 f"dnslb does not update {key.name} until all members support CNAME targets (dnslb "
-                f"0.4.0 or newer). These members are older or unreachable: {older}"
+                f"0.4.0 or newer). These members are older or unreachable: {older_members}"
             )
-            step = f"upgrade or start dnslb on {older}; dnslbctl members shows each version"
-        case reasons.ReportedEdit(key, found, wanted):
+            step = f"upgrade or start dnslb on {older_members}; dnslbctl members shows each version"
+        case reasons.ReportedEdit(key, actual, desired):
             kind, subject = Kind.DRIFT, str(key)
             text = (
-                f"{key} was changed outside dnslb{describe_external_edit(found, wanted)}. It "
-                f"should be {join_limited(wanted)}, but dnslb does not restore it (drift = report)"
+                f"{key} was changed outside dnslb{describe_external_edit(actual, desired)}. It "
+                f"should be {join_limited(desired)}, but dnslb does not restore it (drift = report)"
             )
             step = (
                 "fix the record manually, or set drift = restore so that dnslb reverts such changes"
             )
         case reasons.CompetingWriter(key):
-            kind, subject, (how, then) = Kind.RIVAL_WRITER, str(key), _describe_repairs(problem)
+            kind, subject, (how, advice) = Kind.RIVAL_WRITER, str(key), _describe_repairs(problem)
             text = f"another writer keeps changing {key}; dnslb {how}"
             step = (
-                f"find and stop the other writer, then {then}; if both must keep running, remove "
+                f"find and stop the other writer, then {advice}; if both must keep running, remove "
                 "the name from one of them"
             )
         case reasons.WouldEmpty(key):
@@ -248,11 +248,11 @@ def problem_alert(problem: reasons.Problem) -> StatusAlert:
             text = (
                 f"dnslb did not update {key}, because that would leave the name without any address"
             )
-        case reasons.NotDeleted(key, found):
+        case reasons.NotDeleted(key, actual):
             kind, subject = Kind.DRIFT, str(key)
             text = (
                 f"{key} was not deleted, because it was changed outside dnslb "
-                f"and now contains {join_limited(found)}"
+                f"and now contains {join_limited(actual)}"
             )
             step = f"delete it manually, or run dnslbctl release {key.name} to keep it"
         case reasons.UnsafePlan(zone, error):
@@ -269,7 +269,7 @@ def _describe_repairs(problem: reasons.CompetingWriter) -> tuple[str, str]:
     if problem.is_dry_run:
         return "does not restore it in a dry run", "restart without --dry-run"
     if (pause := problem.pause) is not None:
-        how = f"does not restore it while updates are {describe_pause(pause)}"
-        return how, f"run dnslbctl resume {pause.scope}".strip()
-    how = "restores it each time, but waits up to 5 minutes between attempts"
-    return f"{how}, which can delay failover", "run dnslbctl sync"
+        action = f"does not restore it while updates are {describe_pause(pause)}"
+        return action, f"run dnslbctl resume {pause.scope}".strip()
+    action = "restores it each time, but waits up to 5 minutes between attempts"
+    return f"{action}, which can delay failover", "run dnslbctl sync"

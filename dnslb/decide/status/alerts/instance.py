@@ -20,9 +20,9 @@ def read_only_alerts(settings: Settings) -> list[StatusAlert]:
     return []
 
 
-def fenced_out_alert(why: str) -> StatusAlert:
+def fenced_out_alert(reason: str) -> StatusAlert:
     """Return the alert for an instance that stopped writing because it was fenced out."""
-    text = f"this instance was fenced out and has stopped writing to DNS: {why}"
+    text = f"this instance was fenced out and has stopped writing to DNS: {reason}"
     step = (
         "stop either this instance or the other writer. If the other writer is permanently "
         "gone, run dnslb fence reset ZONE --config FILE, then restart this instance"

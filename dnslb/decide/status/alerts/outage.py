@@ -61,18 +61,18 @@ class Outage:
     down: dict[str, None] = field(default_factory=dict)
     """The affected load balancers that have no healthy endpoint left, as an ordered set."""
 
-    def put(self, name: str, losses: list[AddressStatus], *, down: bool) -> None:
+    def put(self, name: str, failures: list[AddressStatus], *, down: bool) -> None:
         """Replace the failed addresses of the load balancer ``name``, and update the totals."""
         self._count(self.names.pop(name, ()), -1)
-        self._count(losses, 1)
+        self._count(failures, 1)
         self.down.pop(name, None)
-        if losses:
-            self.names[name] = losses
+        if failures:
+            self.names[name] = failures
             if down:
                 self.down[name] = None
 
-    def _count(self, losses: Iterable[AddressStatus], sign: int) -> None:
-        for status, site, address, endpoints in losses:
+    def _count(self, failures: Iterable[AddressStatus], sign: int) -> None:
+        for status, site, address, endpoints in failures:
             _add_count(self.statuses, status, sign * endpoints)
             _add_count(self.sites, site, sign * endpoints)
             _add_count(self.addresses, address, sign * endpoints)
@@ -83,21 +83,21 @@ class Outage:
 
     def restricted_to(self, names: Iterable[str]) -> Outage:
         """Return a copy that has only the failed addresses of the load balancers ``names``."""
-        part = Outage(self.subject, self.first_mono, self.newest_mono)
+        partial_outage = Outage(self.subject, self.first_mono, self.newest_mono)
         for name in names:
-            part.put(name, self.names[name], down=name in self.down)
-        return part
+            partial_outage.put(name, self.names[name], down=name in self.down)
+        return partial_outage
 
     def covers_time(self, mono: float) -> bool:
         """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
-        latest = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
-        return self.first_mono - OUTAGE_GAP_S <= mono <= latest
+        latest_mono = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
+        return self.first_mono - OUTAGE_GAP_S <= mono <= latest_mono
 
 
-def _add_count(counts: dict[str, int], key: str, number: int) -> None:
+def _add_count(counts: dict[str, int], key: str, delta: int) -> None:
     """Add to a counter, deleting it at zero so that ``len(counts)`` counts only present keys."""
-    if left := counts.get(key, 0) + number:
-        counts[key] = left
+    if new_count := counts.get(key, 0) + delta:
+        counts[key] = new_count
     else:
         del counts[key]
 

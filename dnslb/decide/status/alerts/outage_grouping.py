@@ -38,7 +38,7 @@ _OUTAGE_ALERTS_MAX = 100
 
 Older outages appear only as the alerts of the load balancers that they affect.
 """
-_first = attrgetter("first_mono")
+_by_first_failure = attrgetter("first_mono")
 
 _KEPT_BY_RULE: Mapping[str, DnsStatus] = {
     "keep": "all-down",
@@ -72,70 +72,70 @@ class OutageGrouper:
         self._outages: list[Outage] = []
         """The current outages, sorted by the time of their first failure."""
         self._subjects: set[str] = set()
-        self._served: dict[str, dict[str, set[str]]] = {}
+        self._served_addresses: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses that name servers return while one of them lags."""
-        self._unconfirmed: dict[str, dict[str, set[str]]] = {}
+        self._unconfirmed_addresses: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses of the writes whose outcome is not known."""
 
-    def put_served(self, zone: str, answered: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
+    def put_served(self, zone: str, responses: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
         """Record what a zone's name servers return for the RRsets on which one of them lags."""
-        served: dict[str, set[str]] = {}
-        for key, addresses in answered:
-            served.setdefault(key.name, set()).update(addresses)
-        self._replace_zone(self._served, zone, served)
+        served_by_name: dict[str, set[str]] = {}
+        for key, addresses in responses:
+            served_by_name.setdefault(key.name, set()).update(addresses)
+        self._replace_zone(self._served_addresses, zone, served_by_name)
 
     def put_unconfirmed(self, zone: str, addresses: dict[str, set[str]]) -> None:
         """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
-        self._replace_zone(self._unconfirmed, zone, addresses)
+        self._replace_zone(self._unconfirmed_addresses, zone, addresses)
 
     def _replace_zone(
         self, by_zone: dict[str, dict[str, set[str]]], zone: str, addresses: dict[str, set[str]]
     ) -> None:
         """Replace a zone's entry in ``by_zone``, and regroup the names that this affects."""
-        before = by_zone.pop(zone, {})
+        old_addresses = by_zone.pop(zone, {})
         if addresses:
             by_zone[zone] = addresses
-        for name in before | addresses:
-            if name in self._failed_addresses and before.get(name) != addresses.get(name):
+        for name in old_addresses | addresses:
+            if name in self._failed_addresses and old_addresses.get(name) != addresses.get(name):
                 self._regroup(name, self._views[name])
 
-    def put(self, name: str, view: LoadBalancerView | None) -> None:
+    def update_balancer(self, name: str, view: LoadBalancerView | None) -> None:
         """Update the failed addresses of a load balancer, or remove it if ``view`` is None."""
-        before = self._views.pop(name, None)
+        old_view = self._views.pop(name, None)
         if view is not None:
             self._views[name] = view
-        if _change_key(before) == _change_key(view):
+        if _change_key(old_view) == _change_key(view):
             return
         self._endpoint_count += (0 if view is None else view.total) - (
-            0 if before is None else before.total
+            0 if old_view is None else old_view.total
         )
         self._regroup(name, view)
 
     def _regroup(self, name: str, view: LoadBalancerView | None) -> None:
         """Assign a load balancer's failed addresses to outages, each with its DNS status."""
         self.revision += 1
-        down = () if view is None else view.down_addresses
+        down_addresses = () if view is None else view.down_addresses
         zone = "" if view is None else view.zone or ""
-        served = self._served.get(zone, {}).get(name, ())
-        unconfirmed = self._unconfirmed.get(zone, {}).get(name, ())
-        known = self._failed_addresses.pop(name, {})
-        failed: dict[str, _FailedAddress] = {}
+        served = self._served_addresses.get(zone, {}).get(name, ())
+        unconfirmed = self._unconfirmed_addresses.get(zone, {}).get(name, ())
+        old_failures = self._failed_addresses.pop(name, {})
+        new_failures: dict[str, _FailedAddress] = {}
         losses: dict[Outage, list[AddressStatus]] = {}
-        for failure in down:
-            one = known.get(failure.address)
-            if one is not None and one.outage.covers_time(failure.at_mono):
-                outage, was_published = one.outage, one.was_published
+        for failure in down_addresses:
+            old_failure = old_failures.get(failure.address)
+            if old_failure is not None and old_failure.outage.covers_time(failure.at_mono):
+                outage, was_published = old_failure.outage, old_failure.was_published
             else:
                 outage = self._find_or_create_outage(name, failure)
                 was_published = failure.published
-            failed[failure.address] = _FailedAddress(outage, was_published, failure.endpoints)
+            new_failures[failure.address] = _FailedAddress(outage, was_published, failure.endpoints)
             status = _dns_status(failure, view, served, unconfirmed, was_published=was_published)
-            loss = AddressStatus(status, failure.site, failure.address, failure.endpoints)
-            losses.setdefault(outage, []).append(loss)
-        if failed:
-            self._failed_addresses[name] = failed
+            address_status = AddressStatus(status, failure.site, failure.address, failure.endpoints)
+            losses.setdefault(outage, []).append(address_status)
+        if new_failures:
+            self._failed_addresses[name] = new_failures
         is_down = view is not None and view.state == "down"
-        for outage in dict.fromkeys([*(one.outage for one in known.values()), *losses]):
+        for outage in dict.fromkeys([*(entry.outage for entry in old_failures.values()), *losses]):
             outage.put(name, losses.get(outage, []), down=is_down)
             if not outage.names:
                 self._outages.remove(outage)
@@ -144,7 +144,7 @@ class OutageGrouper:
     def _find_or_create_outage(self, name: str, failure: DownAddress) -> Outage:
         """Return the outage that a failed address belongs to, creating one if necessary."""
         mono = failure.at_mono
-        if index := bisect(self._outages, mono + OUTAGE_GAP_S, key=_first):
+        if index := bisect(self._outages, mono + OUTAGE_GAP_S, key=_by_first_failure):
             outage = self._outages[index - 1]
             if outage.covers_time(mono):
                 outage.newest_mono = max(outage.newest_mono, mono)
@@ -154,7 +154,7 @@ class OutageGrouper:
         )
         outage = Outage(subject, mono, mono)
         self._subjects.add(subject)
-        insort(self._outages, outage, key=_first)
+        insort(self._outages, outage, key=_by_first_failure)
         return outage
 
     # ------------------------------------------------------------------------------------ alerts
@@ -162,7 +162,7 @@ class OutageGrouper:
     def add_outage_alerts(
         self,
         alerts: Iterable[StatusAlert],
-        held: Mapping[str, HeldChange],
+        held_changes: Mapping[str, HeldChange],
         settings: Settings,
         blocker: Blocker,
     ) -> list[StatusAlert]:
@@ -170,14 +170,14 @@ class OutageGrouper:
 
         Alerts that are effects of an outage are marked as part of it, and the outage gets the
         highest of their severities. So is an outage that a later outage's alert fully describes.
-        ``held`` has the held changes by id.
+        ``held_changes`` has the held changes by id.
         """
-        waiting = self._held_by_outage(held.values())
+        withdrawals = self._held_by_outage(held_changes.values())
         newest = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
-        outages = [
+        outage_alerts = [
             build_outage_alert(
                 self._as_reported(outage),
-                waiting.get(outage, _NOTHING_HELD),
+                withdrawals.get(outage, _NOTHING_HELD),
                 self._views,
                 self._endpoint_count,
                 settings=settings,
@@ -186,12 +186,12 @@ class OutageGrouper:
             for outage in newest
         ]
         # An outage with held withdrawals stays apart, because its alert has the approve command.
-        covered_by = {o.subject: self._covering_outage(o) for o in newest if o not in waiting}
-        severities: dict[str, Severity] = {one.subject: "info" for one in outages}
+        covered_by = {o.subject: self._covering_outage(o) for o in newest if o not in withdrawals}
+        severities: dict[str, Severity] = {alert.subject: "info" for alert in outage_alerts}
         parts: dict[str, set[str | None]] = {}
-        listed = []
+        listed_alerts = []
         for alert in alerts:
-            subject = self._causing_outage(alert, held)
+            subject = self._causing_outage(alert, held_changes)
             of_kind = parts.setdefault(alert.kind, set())
             if alert.subject == MORE and len(of_kind) == 1:
                 (subject,) = of_kind
@@ -200,21 +200,21 @@ class OutageGrouper:
             if subject is not None:
                 alert = alert._replace(part_of=covered_by.get(subject) or subject)  # noqa: PLW2901
                 severities[subject] = worst_severity((severities[subject], alert.severity))
-            listed.append(alert)
-        outages = [
+            listed_alerts.append(alert)
+        outage_alerts = [
             one._replace(severity=severities[one.subject], part_of=covered_by.get(one.subject))
-            for one in outages
+            for one in outage_alerts
         ]
-        return [*outages, *listed]
+        return [*outage_alerts, *listed_alerts]
 
     def _covering_outage(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
-        if len(outage.down) < len(outage.names) or self._names_shared(outage) != [*outage.down]:
+        if len(outage.down) < len(outage.names) or self._shared_names(outage) != [*outage.down]:
             return None
         subjects = {self._newest_outage(name) for name in outage.down}
         return subjects.pop() if len(subjects) == 1 and outage.subject not in subjects else None
 
-    def _names_shared(self, outage: Outage) -> list[str]:
+    def _shared_names(self, outage: Outage) -> list[str]:
         """Return the outage's names that are down and also have failures in other outages."""
         return [n for n in outage.down if len(outage.names[n]) < len(self._failed_addresses[n])]
 
@@ -224,15 +224,15 @@ class OutageGrouper:
         Only the newest outage of a name reports that it is down, and then includes the name's
         earlier failures.
         """
-        if not (shared := self._names_shared(outage)):
+        if not (shared_names := self._shared_names(outage)):
             return outage
         reported = outage.restricted_to(outage.names)
-        for name in shared:
+        for name in shared_names:
             if self._newest_outage(name) != outage.subject:
                 del reported.down[name]
                 continue
-            outages = dict.fromkeys(one.outage for one in self._failed_addresses[name].values())
-            reported.put(name, [loss for one in outages for loss in one.names[name]], down=True)
+            outages = dict.fromkeys(entry.outage for entry in self._failed_addresses[name].values())
+            reported.put(name, [loss for part in outages for loss in part.names[name]], down=True)
             reported.newest_mono = reported.first_mono  # Its duration omits the earlier failures.
         return reported
 
@@ -259,27 +259,27 @@ class OutageGrouper:
 
         If ``addresses`` is not empty, only outages of those addresses count.
         """
-        failed = self._failed_addresses.get(name, {})
-        found = [one.outage for a, one in failed.items() if not addresses or a in addresses]
-        return max(found, key=_first).subject if found else None
+        failures = self._failed_addresses.get(name, {})
+        outages = [one.outage for a, one in failures.items() if not addresses or a in addresses]
+        return max(outages, key=_by_first_failure).subject if outages else None
 
-    def _held_by_outage(self, held: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
+    def _held_by_outage(self, held_changes: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
         """Return, for each outage, its withdrawals that await approval or were rejected."""
-        waiting: dict[Outage, HeldWithdrawals] = {}
-        for change in held:
+        by_outage: dict[Outage, HeldWithdrawals] = {}
+        for change in held_changes:
             if change.kind != "withdrawal":
                 continue
-            failed = self._failed_addresses.get(change.lb, {})
-            for one in [failed[a] for a in change.addresses if a in failed]:
-                ours = waiting.setdefault(one.outage, HeldWithdrawals())
+            failures = self._failed_addresses.get(change.lb, {})
+            for failure in [failures[a] for a in change.addresses if a in failures]:
+                withdrawals = by_outage.setdefault(failure.outage, HeldWithdrawals())
                 if change.dropped_by is not None:
-                    ours.rejected[change.lb] += one.endpoints
+                    withdrawals.rejected[change.lb] += failure.endpoints
                     continue
-                if not ours.ids or ours.ids[-1] != change.id:
-                    ours.ids.append(change.id)
-                    ours.changes[change.lb] += 1
-                ours.held[change.lb] += one.endpoints
-        return waiting
+                if not withdrawals.ids or withdrawals.ids[-1] != change.id:
+                    withdrawals.ids.append(change.id)
+                    withdrawals.changes[change.lb] += 1
+                withdrawals.held[change.lb] += failure.endpoints
+        return by_outage
 
 
 def _subject_candidates(name: str, address: str) -> Iterator[str]:
@@ -288,7 +288,7 @@ def _subject_candidates(name: str, address: str) -> Iterator[str]:
     They name the first failed address, so the subject stays the same when the outage grows.
     """
     of = f"{address} of {name}"
-    return chain((address, of), (f"{of} ({number})" for number in count(2)))
+    return chain((address, of), (f"{of} ({suffix})" for suffix in count(2)))
 
 
 def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
@@ -299,28 +299,28 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     if view is None:
         return ()
     counts = (view.living, view.total, view.state)
-    dns = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
+    dns_state = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
     return (
         view.down_addresses,
         *counts,
-        view.down_addresses and (*dns, view.failure, view.overridden_up),
+        view.down_addresses and (*dns_state, view.failure, view.overridden_up),
     )
 
 
 def _dns_status(
     failure: DownAddress,
     view: LoadBalancerView | None,
-    served: Container[str],
-    unconfirmed: Container[str],
+    served_addresses: Container[str],
+    unconfirmed_addresses: Container[str],
     *,
     was_published: bool,
 ) -> DnsStatus:
     if view is None or view.published is None:
         return "unknown"
     if not failure.published:
-        if failure.address in served:
+        if failure.address in served_addresses:
             return "served"
-        if failure.address in unconfirmed or failure.is_unconfirmed:
+        if failure.address in unconfirmed_addresses or failure.is_unconfirmed:
             return "unconfirmed"
         return "withdrawn" if was_published else "absent"
     if view.rule in _KEPT_BY_RULE and failure.address in view.desired:

@@ -31,23 +31,23 @@ def override_and_pause_alerts(
     """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
     alerts = []
     for pause in operator.pauses.values():
-        where = pause.scope or "everything"
+        scope_label = pause.scope or "everything"
         scope = f" for {pause.scope}" if pause.scope else ""
         text = f"DNS updates{scope} are {explanations.describe_pause(pause)}"
         is_forgotten = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
         severity: Severity = "warning" if is_forgotten else "info"
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
-        alerts.append(StatusAlert.new(severity, Kind.PAUSED, where, text, step))
+        alerts.append(StatusAlert.new(severity, Kind.PAUSED, scope_label, text, step))
     for override in operator.overrides.values():
         warning_wall = _warning_time_wall(override)
         # A short override gets no warning, not even between its expiry and its removal.
         if now.wall < warning_wall or warning_wall == override.expires_wall:
             continue
-        where = f" in {override.lb}" if override.lb else ""
-        shown = settings.display_name(override.lb, override.endpoint)
-        text = f"{shown}{where} is {explanations.describe_override(override)}"
+        scope_label = f" in {override.lb}" if override.lb else ""
+        display_name = settings.display_name(override.lb, override.endpoint)
+        text = f"{display_name}{scope_label} is {explanations.describe_override(override)}"
         facts = AlertFacts(name=settings.unambiguous_name(override.lb) if override.lb else "")
-        only = f" --lb {facts.name}" if facts.name else ""
+        lb_option = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
             kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
@@ -55,7 +55,7 @@ def override_and_pause_alerts(
         else:
             kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
             step = (
-                f"to extend the override, run dnslbctl{only} {override.kind} {subject} "
+                f"to extend the override, run dnslbctl{lb_option} {override.kind} {subject} "
                 "--reason TEXT --for 1h"
             )
         alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
@@ -73,12 +73,12 @@ def _warning_time_wall(override: Override | Pause) -> float:
         notice_s = min(_EXPIRY_WARNING_S_MAX, _EXPIRY_WARNING_SHARE * length_s)
         return override.expires_wall - (notice_s if notice_s >= _EXPIRY_WARNING_S_MIN else 0.0)
     is_drain = isinstance(override, Override) and override.kind == "drain"
-    after_s = _NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S
-    return override.created_wall + after_s
+    delay_s = _NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S
+    return override.created_wall + delay_s
 
 
 def next_override_warning_s(operator: OperatorState, now: Now) -> float | None:
     """Return the seconds until the next override or pause becomes a warning, or None."""
-    active: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
-    waits = [_warning_time_wall(override) - now.wall for override in active]
-    return min((wait for wait in waits if wait > 0), default=None)
+    overrides: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
+    delays_s = [_warning_time_wall(override) - now.wall for override in overrides]
+    return min((delay_s for delay_s in delays_s if delay_s > 0), default=None)

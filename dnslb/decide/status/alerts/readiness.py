@@ -23,23 +23,23 @@ class ReadinessAlerts:
     """Caches each zone's readiness alerts until its blockers or the configuration change."""
 
     def __init__(self) -> None:
-        self._built: dict[str, tuple[object, Settings, list[StatusAlert], frozenset[str]]] = {}
+        self._cache: dict[str, tuple[object, Settings, list[StatusAlert], frozenset[str]]] = {}
 
     def alerts(self, name: str, zone: ZoneState | None, settings: Settings) -> list[StatusAlert]:
         """Return the alerts of the zone ``name``; ``zone`` is None if it is no longer managed."""
         if zone is None or not (zone.blockers or zone.proxied):
-            self._built.pop(name, None)
+            self._cache.pop(name, None)
             return []
-        built = self._built.get(name)
+        cache_entry = self._cache.get(name)
         if (
-            built is None
-            or built[0] is not zone.blockers
-            or built[1] is not settings
-            or built[3] is not zone.proxied
+            cache_entry is None
+            or cache_entry[0] is not zone.blockers
+            or cache_entry[1] is not settings
+            or cache_entry[3] is not zone.proxied
         ):
             alerts = _alerts(name, zone.all_blockers(settings), settings.by_name)
-            built = self._built[name] = zone.blockers, settings, alerts, zone.proxied
-        return built[2]
+            cache_entry = self._cache[name] = zone.blockers, settings, alerts, zone.proxied
+        return cache_entry[2]
 
 
 def names_by_blocker(
@@ -50,14 +50,14 @@ def names_by_blocker(
     for key in sorted(blockers):
         if key.name in names:
             groups.setdefault(blockers[key], {})[key.name] = None
-    return {blocker: list(blocked) for blocker, blocked in groups.items()}
+    return {blocker: list(blocked_names) for blocker, blocked_names in groups.items()}
 
 
 def _alerts(
-    zone: str, blockers: Mapping[RRsetKey, Blocker], configured: Container[str]
+    zone: str, blockers: Mapping[RRsetKey, Blocker], configured_names: Container[str]
 ) -> list[StatusAlert]:
     """Return one critical alert for each cause. Its subject is the first name with that cause."""
-    groups = list(names_by_blocker(blockers, configured).items())
+    groups = list(names_by_blocker(blockers, configured_names).items())
     alerts: dict[str, StatusAlert] = {}
     for blocker, names in groups[:CAUSES_MAX]:
         text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"
@@ -68,8 +68,8 @@ def _alerts(
         if len(names) > 1:
             facts = facts._replace(shown_subject=join_limited(names, 2))
         alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
-    if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
-        text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"
+    if omitted_names := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
+        text = f"more names in zone {zone} cannot fail over: {join_limited(omitted_names, 3)}"
         step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
         alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)

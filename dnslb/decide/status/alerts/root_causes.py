@@ -43,11 +43,11 @@ def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
     roots, positions = (root_causes_by_subject(alerts), _positions(alerts)) if effects else ({}, {})
     for i in effects:
         causes = (alerts[i].facts or NO_FACTS).causes
-        related = [positions[key] for key in causes if key in positions]
-        tops = (roots.get(alerts[j].part_of or "", alerts[j]) for j in related)
-        if (cause := next(filter(_is_critical_obstacle, tops), None)) is not None:
+        cause_indexes = [positions[key] for key in causes if key in positions]
+        root_alerts = (roots.get(alerts[j].part_of or "", alerts[j]) for j in cause_indexes)
+        if (cause := next(filter(_is_critical_obstacle, root_alerts), None)) is not None:
             alerts[i] = alerts[i]._replace(part_of=cause.subject)
-        for j in related if alerts[i].severity == "critical" else ():
+        for j in cause_indexes if alerts[i].severity == "critical" else ():
             if alerts[j].severity == "warning" and alerts[j].part_of is None:
                 alerts[j] = alerts[j]._replace(part_of=alerts[i].part_of or alerts[i].subject)
     return alerts
@@ -70,32 +70,32 @@ def _positions(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
 
 def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
     """Link each alert to the first of its kind's possible causes that is firing and fits it."""
-    firing: dict[str, list[StatusAlert]] = {}
+    alerts_by_kind: dict[str, list[StatusAlert]] = {}
     for alert in alerts:
         if alert.kind in _CAUSES:
-            firing.setdefault(alert.kind, []).append(alert)
+            alerts_by_kind.setdefault(alert.kind, []).append(alert)
     disputed = {one.subject for one in alerts if one.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
-    for i, alert in enumerate(alerts if firing else ()):
+    for i, alert in enumerate(alerts if alerts_by_kind else ()):
         if alert.part_of is not None or not _may_be_symptom(alert, disputed):
             continue
-        groups = (firing.get(cause.id, ()) for cause in entry_of(alert.kind).causes)
-        found = (c for group in groups for c in group if _explains(c, len(group), alert, zones))
-        if (cause := next(found, None)) is not None:
+        groups = (alerts_by_kind.get(cause.id, ()) for cause in entry_of(alert.kind).causes)
+        causes = (c for group in groups for c in group if _is_cause_of(c, len(group), alert, zones))
+        if (cause := next(causes, None)) is not None:
             alerts[i] = alert._replace(part_of=cause.subject)
     return alerts
 
 
-def _may_be_symptom(alert: StatusAlert, disputed: Container[str]) -> bool:
+def _may_be_symptom(alert: StatusAlert, disputed_names: Container[str]) -> bool:
     match alert.kind:
         case Kind.DEGRADED:  # Agents explain only the endpoints that lack a majority.
-            return alert.subject in disputed
+            return alert.subject in disputed_names
         case Kind.RAFT_REFUSED:  # As a warning, it quotes a running member's own reason.
             return alert.severity == "info"
         case _:
             return alert.kind != Kind.FAILOVER_BLOCKED
 
 
-def _explains(
+def _is_cause_of(
     cause: StatusAlert, group_size: int, alert: StatusAlert, zones: Mapping[str, ZoneView]
 ) -> bool:
     """Return whether ``cause``, one of ``group_size`` alerts of its kind, explains ``alert``."""

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.state.undeclared_names import DeletionState, Stage
+from dnslb.decide.state.undeclared_names import DeletionStage, DeletionState
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.views.status import StatusAlert
 
 _STAY = "its records stay in DNS without failover"
-_WILL_DELETE = f"{_STAY} until dnslb deletes them"
-_OUTLOOKS: dict[Stage, str] = {
+_DELETION_TEXT = f"{_STAY} until dnslb deletes them"
+_STAGE_TEXTS: dict[DeletionStage, str] = {
     "inactive": f"{_STAY}, and none are deleted while the configuration of its table is invalid "
     "or is not the active one",
     "kept": f"{_STAY}, because its table does not set delete-after",
@@ -17,12 +17,12 @@ _OUTLOOKS: dict[Stage, str] = {
     "have created",
     "untracked": f"{_STAY}, because delete-after applies only to names that left a source of the "
     "table while it was set",
-    "scheduled": f"{_WILL_DELETE} at {{}} (delete-after)",
-    "unread": f"{_WILL_DELETE}; that has been due since {{}}, and waits until all sources of its "
+    "scheduled": f"{_DELETION_TEXT} at {{}} (delete-after)",
+    "unread": f"{_DELETION_TEXT}; that has been due since {{}}, and waits until all sources of its "
     "table have been read",
-    "due": f"{_WILL_DELETE}; that has been due since {{}} (see dnslbctl changes)",
+    "due": f"{_DELETION_TEXT}; that has been due since {{}} (see dnslbctl changes)",
 }
-_NEEDS_APPROVAL = (
+_APPROVAL_TEXT = (
     f"{_STAY}; their deletion, due at {{}}, needs approval because more than half of the table's "
     "names disappeared within delete-after"
 )
@@ -31,9 +31,9 @@ _NEEDS_APPROVAL = (
 def undeclared_name_alert(name: str, state: DeletionState) -> StatusAlert:
     """Return the alert for an undeclared name. It is a notice if dnslb will delete the records."""
     needs_approval = state.tombstone is not None and state.tombstone.needs_approval
-    outlook = _NEEDS_APPROVAL if needs_approval else _OUTLOOKS[state.stage]
-    what = "declared" if state.tombstone else "declared or configured"
-    text = f"{name} is no longer {what}; {outlook.format(format_time(state.due_wall))}"
+    stage_text = _APPROVAL_TEXT if needs_approval else _STAGE_TEXTS[state.stage]
+    origin_text = "declared" if state.tombstone else "declared or configured"
+    text = f"{name} is no longer {origin_text}; {stage_text.format(format_time(state.due_wall))}"
     step = (
         f"if that is unintended, declare the name again; otherwise run dnslbctl release {name} to "
         "give up ownership and keep the records, or add --delete to remove them now"

@@ -25,20 +25,20 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     failure = zone.current_failure
     if failure is None:
         return []
-    where = f" at {provider}" if provider else ""
-    text = f"zone {zone.name}{where}: {failure.error}"
+    provider_suffix = f" at {provider}" if provider else ""
+    text = f"zone {zone.name}{provider_suffix}: {failure.error}"
     if zone.refused_names:  # The error starts with these names.
-        text = f"in zone {zone.name}{where}, dnslb cannot update {failure.error}"
+        text = f"in zone {zone.name}{provider_suffix}, dnslb cannot update {failure.error}"
     elif failure.silent_server:
         text = f"cannot update {text}"
-    elif not where and failure.error.startswith(f"{zone.name} "):
+    elif not provider_suffix and failure.error.startswith(f"{zone.name} "):
         text = f"zone {failure.error}"
     elif zone.read_errors and not zone.marker_errors:
         text = f"cannot read {text}"
     if zone.moved_from:
-        name, before = min(zone.moved_from.items())
+        name, old_zone = min(zone.moved_from.items())
         text = (
-            f"{name} has moved from zone {before} to zone {zone.name}, so its old records are "
+            f"{name} has moved from zone {old_zone} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
     step, facts = _retry_step(failure, shows_count=True), _facts_of(failure)
@@ -77,20 +77,20 @@ def _facts_of(failure: FailureStreak) -> AlertFacts:
 
 
 def provider_failure_alerts(
-    failing: Mapping[str, Mapping[str, FailureStreak]], now: Now
+    failures_by_provider: Mapping[str, Mapping[str, FailureStreak]], now: Now
 ) -> list[StatusAlert]:
     """Return one summary alert for each provider that has several failing zones."""
     alerts = []
-    for provider, zones in failing.items():
+    for provider, zones in failures_by_provider.items():
         if len(zones) > 1:
-            name, oldest = next(iter(zones.items()))
-            where = f" at {provider}" if provider else ""
-            text = f"{len(zones)} zones{where} cannot be read or written"
-            if any(other.error != oldest.error for other in zones.values()):
-                text = f"{len(zones)} zones{where} have errors; the first to fail was {name}"
-            text += f": {oldest.error}"
-            severity, facts = _severity([oldest], now), _facts_of(oldest)
-            subject, step = provider_alert_subject(provider), _retry_step(oldest)
+            name, oldest_failure = next(iter(zones.items()))
+            at_provider = f" at {provider}" if provider else ""
+            text = f"{len(zones)} zones{at_provider} cannot be read or written"
+            if any(streak.error != oldest_failure.error for streak in zones.values()):
+                text = f"{len(zones)} zones{at_provider} have errors; the first to fail was {name}"
+            text += f": {oldest_failure.error}"
+            severity, facts = _severity([oldest_failure], now), _facts_of(oldest_failure)
+            subject, step = provider_alert_subject(provider), _retry_step(oldest_failure)
             alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, step, facts))
     return alerts
 
@@ -141,8 +141,8 @@ def propagation_alerts(
 
 def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
     """Return the alert for a name whose zone does not exist at the provider."""
-    who = f"provider {provider.name}" if provider.name else "the provider"
-    text = f"{name} is not published: {who} has no zone for it"
+    provider_label = f"provider {provider.name}" if provider.name else "the provider"
+    text = f"{name} is not published: {provider_label} has no zone for it"
     step = explanations.missing_zone_next_step(name, provider.kind)
     return StatusAlert.new("critical", Kind.NO_ZONE, name, text, step)
 
@@ -157,10 +157,10 @@ def zone_lookup_alerts(
     alerts = []
     for (error, provider), names in names_by_error.items():
         severity = _severity((failures[name] for name in names), now)
-        where = f" at {provider}" if provider else ""
+        provider_suffix = f" at {provider}" if provider else ""
         text = (
             f"cannot update {join_limited(names, 3)}, because the zone "
-            f"lookup{where} failed: {error}"
+            f"lookup{provider_suffix} failed: {error}"
         )
         step, facts = _retry_step(failures[names[0]]), _facts_of(failures[names[0]])
         alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, step, facts))

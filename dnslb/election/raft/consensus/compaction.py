@@ -24,22 +24,22 @@ class LogCompaction:
     def __init__(self, context: MemberContext) -> None:
         self._context = context
         self._log = context.log
-        # The total size of the commands after index ``_since``, up to index ``_counted_to``.
-        self._since = self._counted_to = self._bytes = 0
+        # The total size of the commands after ``_base_index``, up to ``_counted_index``.
+        self._base_index = self._counted_index = self._byte_count = 0
 
     def is_due(self) -> bool:
         """Return whether enough entries or bytes were applied since the last snapshot."""
         log, settings = self._log, self._context.settings
-        snapshot, applied = log.snapshot, self._context.engine.applied
-        since = snapshot.index if snapshot else 1
-        if self._since != since:
-            self._since, self._counted_to, self._bytes = since, since, 0
-        for index in range(self._counted_to + 1, applied + 1):
-            self._bytes += len(log.entries[index - log.first].command)
-        self._counted_to = max(self._counted_to, applied)
+        snapshot, applied_index = log.snapshot, self._context.engine.applied
+        base_index = snapshot.index if snapshot else 1
+        if self._base_index != base_index:
+            self._base_index, self._counted_index, self._byte_count = base_index, base_index, 0
+        for index in range(self._counted_index + 1, applied_index + 1):
+            self._byte_count += len(log.entries[index - log.first].command)
+        self._counted_index = max(self._counted_index, applied_index)
         # A snapshot rewrites the whole state, so let the log grow longer when the state is large.
         enough = max(settings.compact_bytes, 2 * len(snapshot.state) if snapshot else 0)
-        return applied - since >= settings.compact_every or self._bytes >= enough
+        return applied_index - base_index >= settings.compact_every or self._byte_count >= enough
 
     def draft(self) -> SnapshotDraft:
         """Capture the current state. Encode it in a thread, then call `RaftMember.compact`."""
@@ -61,7 +61,7 @@ class LogCompaction:
                 f"{STATE_BYTES_MAX}."
             )
         snapshot, settings = replace(draft.snapshot, state=state), self._context.settings
-        log.compact(snapshot, keep=settings.keep, keep_bytes=settings.keep_bytes)
+        log.compact(snapshot, keep_entries=settings.keep_entries, keep_bytes=settings.keep_bytes)
 
     def compact_now(self) -> None:
         draft = self.draft()

@@ -36,7 +36,7 @@ class RaftSettings:
     """A snapshot is due after this many applied entries."""
     compact_bytes: int = 1024 * 1024
     """A snapshot is also due after this many bytes of applied commands."""
-    keep: int = 1024
+    keep_entries: int = 1024
     """How many entries stay in the log after a snapshot, for slightly lagging followers."""
     keep_bytes: int = 1024 * 1024
     """The maximum total size of the entries that stay in the log after a snapshot."""
@@ -61,7 +61,7 @@ class MemberContext:
 
     It is set last, because it calls back into the parts.
     """
-    connected: dict[str, AcceptedRun | None] = field(default_factory=dict)
+    connected_peers: dict[str, AcceptedRun | None] = field(default_factory=dict)
     """The connected peers, each with its run id, or None if its release sends none."""
     outbox: list[tuple[str, Message]] = field(default_factory=list)
     """The messages that the current event has produced so far."""

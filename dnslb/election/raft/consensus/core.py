@@ -25,8 +25,8 @@ from dnslb.election.raft.consensus.log import (
     RaftLog,
     RaftServer,
     bootstrap_entry,
+    change_refusal_reason,
     configuration_command,
-    why_change_refused,
 )
 from dnslb.election.raft.consensus.messages import (
     AppendEntries,
@@ -68,7 +68,7 @@ class Effects:
     """
 
     messages: tuple[tuple[str, Message], ...] = ()
-    finished: tuple[ProposalResult, ...] = ()
+    proposal_results: tuple[ProposalResult, ...] = ()
 
 
 class RaftMember:
@@ -87,7 +87,7 @@ class RaftMember:
 
     - A follower that is a voter starts a pre-vote when its election timeout expires. With a quorum
       of pre-votes, or on `TimeoutNow` from the leader, it becomes a candidate in the next term.
-    - A candidate with a quorum of votes becomes the leader. The leader is `ready` once it has
+    - A candidate with a quorum of votes becomes the leader. The leader is `is_ready` once it has
       applied an entry of its own term.
     - The leader sends heartbeats in numbered rounds. Each round that a quorum acknowledges extends
       its lease (see `LeaseState`).
@@ -119,7 +119,7 @@ class RaftMember:
         self.settings = settings
         self._fatal_error: BaseException | None = None
         lease_s, largest_s = settings.timings.lease_s, log.hard_state.largest_lease_s
-        lease = LeaseState.started(member_id, at=now.boot, lease_s=lease_s, largest_s=largest_s)
+        lease = LeaseState.at_startup(member_id, at=now.boot, lease_s=lease_s, largest_s=largest_s)
         log.record_lease_duration(lease_s)
         self._context = context = MemberContext(member_id, log, machine, settings, now, lease)
         self.elections = Elections(context, rng)
@@ -140,7 +140,7 @@ class RaftMember:
         if log.snapshot is not None:
             machine.load(log.snapshot.state)
             self._engine.restored_snapshot(log.snapshot.index)
-        self._configured: RaftConfiguration | None = None
+        self._active_configuration: RaftConfiguration | None = None
         self._use_newest_configuration()
         log.sync()
 
@@ -175,16 +175,16 @@ class RaftMember:
         return self._engine.commit
 
     @property
-    def applied(self) -> int:
+    def applied_index(self) -> int:
         return self._engine.applied
 
     @property
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether this member is the leader and has applied an entry of its own term.
 
         Only then is it sure to have applied everything that earlier leaders committed.
         """
-        return self._engine.is_leader and self.applied >= self._engine.first_own_entry > 0
+        return self._engine.is_leader and self.applied_index >= self._engine.first_own_entry > 0
 
     def match_of(self, peer: str) -> int:
         """Return the highest log index known to be replicated on ``peer`` (Raft's matchIndex)."""
@@ -194,9 +194,9 @@ class RaftMember:
         """Return the interval in which this member may write DNS, on the boot clock.
 
         Returns None if it has no lease. A new leader has none until it has applied an entry of its
-        own term (`ready`), and until the cluster's bootstrap is complete (`is_bootstrapped`).
+        own term (`is_ready`), and until the cluster's bootstrap is complete (`is_bootstrapped`).
         """
-        if not (self.ready and self.is_bootstrapped):
+        if not (self.is_ready and self.is_bootstrapped):
             return None
         return self._context.lease.lease_interval(self.configuration.voters)
 
@@ -223,15 +223,15 @@ class RaftMember:
         """Durably record a new random run id for this process (see `handshake`)."""
         return self._handle_event(now, lambda: self.log.begin_run(run))
 
-    def bootstrap(self, first: RaftConfiguration, now: Now) -> Effects:
-        """Bootstrap a cluster with the configuration ``first``, whose only voter is this member.
+    def bootstrap(self, configuration: RaftConfiguration, now: Now) -> Effects:
+        """Bootstrap a cluster with ``configuration``, whose only voter is this member.
 
         Does nothing if this member has ever belonged to a cluster.
         """
 
         def append() -> None:
             if is_unused(self.log):
-                self.log.append(bootstrap_entry(first))
+                self.log.append(bootstrap_entry(configuration))
 
         return self._handle_event(now, append)
 
@@ -241,30 +241,30 @@ class RaftMember:
         ``run`` is the run id of the peer's process, or None if its release has no run ids.
         """
 
-        def begin() -> None:
-            self._context.connected[peer] = run
+        def add_peer() -> None:
+            self._context.connected_peers[peer] = run
             self.replication.connected(peer)
 
-        return self._handle_event(now, begin)
+        return self._handle_event(now, add_peer)
 
     def accept_run(self, peer: str, run: str, now: Now) -> Effects:
         """Record the new run id that a connected peer has announced."""
 
         def accept() -> None:
-            if (known := self._context.connected.get(peer)) is not None:
-                self._context.connected[peer] = known._replace(run=run)
+            if (peer_run := self._context.connected_peers.get(peer)) is not None:
+                self._context.connected_peers[peer] = peer_run._replace(run=run)
 
         return self._handle_event(now, accept)
 
     def disconnected(self, peer: str, now: Now) -> Effects:
         """Handle the loss of the connection to ``peer``."""
 
-        def end() -> None:
-            self._context.connected.pop(peer, None)
+        def remove_peer() -> None:
+            self._context.connected_peers.pop(peer, None)
             if peer == self.leader:
                 self.elections.leader_disconnected()
 
-        return self._handle_event(now, end)
+        return self._handle_event(now, remove_peer)
 
     def receive(self, peer: str, message: Message, now: Now) -> Effects:
         """Handle a message from a peer that has completed the handshake."""
@@ -286,7 +286,7 @@ class RaftMember:
         return tickets, self._handle_event(now, lambda: self.proposals.append(tickets, commands))
 
     def propose_configuration(self, new: RaftConfiguration, now: Now) -> tuple[int, Effects]:
-        """Propose a new cluster configuration, subject to the rules of `why_change_refused`."""
+        """Propose a new cluster configuration, subject to the rules of `change_refusal_reason`."""
         self._refuse_unless_leading()
         if self.commit < self._engine.first_own_entry:
             raise CommandRefused(
@@ -299,7 +299,7 @@ class RaftMember:
                 "not committed yet; try again after a quorum has confirmed it."
             )
         change = ConfigurationChange(self.configuration, new)
-        if (refusal := why_change_refused(change, leader=self.id)) is not None:
+        if (refusal := change_refusal_reason(change, leader=self.id)) is not None:
             raise CommandRefused(refusal)
         [ticket], effects = self.propose_all((configuration_command(change),), now)
         return ticket, effects
@@ -320,11 +320,11 @@ class RaftMember:
         The result is False if this member has since lost the leadership, and None while it is still
         waiting.
         """
-        term, number = round_
+        term, round_number = round_
         if not self._engine.is_leader or self.term != term:
             return False
-        confirmed = self._context.lease.confirmed_round(self.configuration.voters)
-        return True if confirmed >= number else None
+        confirmed_round = self._context.lease.confirmed_round(self.configuration.voters)
+        return True if confirmed_round >= round_number else None
 
     @property
     def confirmed_boot(self) -> float:
@@ -332,8 +332,8 @@ class RaftMember:
 
         Minus infinity if there is no such heartbeat, or it no longer counts toward the lease.
         """
-        newest = self._context.lease.newest_confirmed(self.configuration.voters)
-        return -math.inf if newest is None else newest.sent_at
+        newest_round = self._context.lease.newest_confirmed(self.configuration.voters)
+        return -math.inf if newest_round is None else newest_round.sent_at
 
     def transfer_leadership(self, target: str | None, now: Now) -> tuple[str, Effects]:
         """Start a leadership transfer to ``target``, or to the most up-to-date voter if None.
@@ -374,7 +374,7 @@ class RaftMember:
                 f"This member has stopped after an error: {self._fatal_error}"
             ) from self._fatal_error
         self._context.now = now
-        self._context.outbox, self.proposals.finished = [], []
+        self._context.outbox, self.proposals.results = [], []
         try:
             self._engine.set_time(now.mono)
             act()
@@ -385,13 +385,13 @@ class RaftMember:
         except BaseException as e:
             self._fatal_error = e
             raise
-        return Effects(tuple(self._context.outbox), tuple(self.proposals.finished))
+        return Effects(tuple(self._context.outbox), tuple(self.proposals.results))
 
     def _use_newest_configuration(self) -> None:
         """Switch to the latest configuration in the log, whether or not it is committed."""
-        if self.configuration is self._configured:
+        if self.configuration is self._active_configuration:
             return
-        self._configured = self.configuration
+        self._active_configuration = self.configuration
         for member in self.configuration.members:
             if member.id != self.id and not self._engine.has_peer(member.id):
                 self.replication.member_added(member.id)
@@ -416,15 +416,15 @@ class RaftMember:
 
         This is repeated because a peer may have become a member after it connected.
         """
-        for peer, run in self._context.connected.items():
+        for peer, run in self._context.connected_peers.items():
             if run is not None:
                 self.log.accept_run(peer, run)
 
     def _refuse_unless_leading(self) -> None:
         if not self._engine.is_leader:
             leader = self.leader
-            where = f"; the leader is {leader}" if leader else ", and no leader is known"
-            raise CommandRefused(f"{self.id} is not the leader{where}.")
+            leader_hint = f"; the leader is {leader}" if leader else ", and no leader is known"
+            raise CommandRefused(f"{self.id} is not the leader{leader_hint}.")
 
     def _receive(self, peer: str, message: Message) -> None:
         match message:
@@ -434,8 +434,8 @@ class RaftMember:
                 self._engine.step_down(message.term)
             case AppendEntriesReply():
                 self.replication.on_reply(peer, message)
-            case RequestVote(term=term, last_index=last, last_term=last_term):
-                self._engine.on_request_vote(peer, term, last, last_term)
+            case RequestVote(term=term, last_index=last_index, last_term=last_term):
+                self._engine.on_request_vote(peer, term, last_index, last_term)
             case RequestVoteReply():
                 self.elections.on_vote(peer, message)
             case PreVote():
@@ -465,7 +465,7 @@ class RaftMember:
         # to expire. Its duration is stored on disk, because after a restart a member must wait out
         # the longest lease that it may have acknowledged.
         self.log.record_lease_duration(call.lease_s)
-        context.lease = context.lease.promise(at=context.now.boot, lease_s=call.lease_s)
+        context.lease = context.lease.promise(now_boot=context.now.boot, lease_s=call.lease_s)
         if isinstance(call, AppendEntries):
             self._follower.on_entries(peer, call)
         else:

@@ -65,10 +65,10 @@ class Elections:
     def deadline(self) -> float:
         """Return when a member that is not the leader must next act, on trio's clock."""
         engine = self._context.engine
-        due = engine.election_due_at
+        due_at = engine.election_due_at
         if not self._is_voter():
-            return math.inf if engine.leader is None else due
-        return due if due > self._context.now.mono else max(due, self._pre_vote_until)
+            return math.inf if engine.leader is None else due_at
+        return due_at if due_at > self._context.now.mono else max(due_at, self._pre_vote_until)
 
     def election_timeout_s(self) -> float:
         return self._rng.uniform(self._timings.election_s_min, self._timings.election_s_max)
@@ -83,8 +83,8 @@ class Elections:
         """Start an election soon, because the leader's process has probably exited."""
         engine = self._context.engine
         self._trusts_leader_until = -math.inf
-        soon = self._context.now.mono + self._rng.uniform(0, self._timings.heartbeat_s)
-        engine.election_due_at = min(engine.election_due_at, soon)
+        early_deadline = self._context.now.mono + self._rng.uniform(0, self._timings.heartbeat_s)
+        engine.election_due_at = min(engine.election_due_at, early_deadline)
 
     def on_timeout_now(self, peer: str, call: TimeoutNow) -> None:
         """Handle the leader's request to take over, by starting an election immediately.
@@ -131,10 +131,10 @@ class Elections:
         context, log, engine = self._context, self._context.log, self._context.engine
         is_up_to_date = (call.last_term, call.last_index) >= (log.last_term, log.last)
         has_leader = engine.is_leader or context.now.mono < self._trusts_leader_until
-        granted = call.term > engine.term and is_up_to_date and not has_leader
-        if granted:
+        is_granted = call.term > engine.term and is_up_to_date and not has_leader
+        if is_granted:
             self.unplanned_term = call.term
-        context.send(peer, PreVoteReply(call.term, engine.term, granted))
+        context.send(peer, PreVoteReply(call.term, engine.term, is_granted))
 
     def on_pre_vote_reply(self, peer: str, reply: PreVoteReply) -> None:
         if reply.current_term > self._context.engine.term:
@@ -153,8 +153,8 @@ class Elections:
         self._context.send(peer, RequestVote(term, last, last_term))
 
     def send_vote(self, peer: str, term: int) -> None:
-        left_s = self._context.lease.promised_lease_remaining_s(self._context.now.boot)
-        self._context.send(peer, RequestVoteReply(term, left_s))
+        remaining_s = self._context.lease.promised_lease_remaining_s(self._context.now.boot)
+        self._context.send(peer, RequestVoteReply(term, remaining_s))
 
     def on_vote(self, peer: str, vote: RequestVoteReply) -> None:
         """Count a granted vote, once per voter in the configuration."""
@@ -164,6 +164,6 @@ class Elections:
         if peer in self._votes or peer not in context.log.configuration.voters:
             return
         self._votes.add(peer)
-        at = context.now.boot
-        context.lease = context.lease.record_vote(vote.term, left_s=vote.left_s, at=at)
+        now_boot = context.now.boot
+        context.lease = context.lease.record_vote(vote.term, left_s=vote.left_s, now_boot=now_boot)
         engine.on_vote(peer, vote.term)

@@ -37,7 +37,7 @@ class Follower:
         """
         log, engine = self._log, self._context.engine
         prev, prev_term, entries = call.prev_index, call.prev_term, call.entries
-        end = prev + len(entries)
+        end_index = prev + len(entries)
         if any(entry.position != prev + 1 + i for i, entry in enumerate(entries)):
             # The entries are not consecutive, so acknowledge nothing.
             return
@@ -46,45 +46,45 @@ class Follower:
             # so identical on all members.
             entries = entries[log.first - prev :]
             prev, prev_term = log.first, log.entries[0].term
-        known = log.term_at(prev)
-        if known is not None and known != prev_term and prev <= engine.commit:
+        local_term = log.term_at(prev)
+        if local_term is not None and local_term != prev_term and prev <= engine.commit:
             raise RaftInvariantError(
                 f"Raft log entry {prev} from the leader {leader} conflicts with an entry that "
                 "this member has already committed"
             )
-        if known != prev_term:
+        if local_term != prev_term:
             self._reply(leader, call, self._next_index_to_try(prev), matches=False)
             return
         self._store_entries(prev, entries)
-        engine.raise_commit(min(call.commit, end))
-        self._reply(leader, call, end + 1, matches=True)
+        engine.raise_commit(min(call.commit, end_index))
+        self._reply(leader, call, end_index + 1, matches=True)
 
-    def _next_index_to_try(self, prev: int) -> int:
+    def _next_index_to_try(self, prev_index: int) -> int:
         """Return the index from which the leader should retry after a log mismatch.
 
         This skips the whole conflicting term, so that the leader retries once per term instead of
         once per entry.
         """
         log = self._log
-        if prev > log.last:
+        if prev_index > log.last:
             return log.last + 1
-        term = log.term_at(prev)
-        while prev > log.hard_state.commit and log.term_at(prev - 1) == term:
-            prev -= 1
-        return prev
+        term = log.term_at(prev_index)
+        while prev_index > log.hard_state.commit and log.term_at(prev_index - 1) == term:
+            prev_index -= 1
+        return prev_index
 
     def _store_entries(self, prev: int, entries: tuple[RaftEntry, ...]) -> None:
         """Append new entries, truncating the log only from the first conflicting entry."""
         log = self._log
-        fits = 0
-        while fits < len(entries) and log.term_at(prev + 1 + fits) == entries[fits].term:
-            fits += 1
-        new = entries[fits:]
-        if not new:
+        overlap = 0
+        while overlap < len(entries) and log.term_at(prev + 1 + overlap) == entries[overlap].term:
+            overlap += 1
+        new_entries = entries[overlap:]
+        if not new_entries:
             return
-        if log.last >= new[0].position:
-            log.truncate_from(new[0].position)
-        log.append(*new)
+        if log.last >= new_entries[0].position:
+            log.truncate_from(new_entries[0].position)
+        log.append(*new_entries)
 
     def on_chunk(self, leader: str, call: InstallSnapshot) -> None:
         """Receive a snapshot chunk, and install the snapshot once it is complete."""
@@ -126,13 +126,13 @@ class Follower:
         self,
         leader: str,
         call: AppendEntries | InstallSnapshot,
-        after: int,
+        next_index: int,
         *,
         matches: bool,
         snapshot: int = 0,
         offset: int = 0,
     ) -> None:
         reply = AppendEntriesReply(
-            call.term, call.round, call.sequence, after, matches, snapshot, offset
+            call.term, call.round, call.sequence, next_index, matches, snapshot, offset
         )
         self._context.send(leader, reply)

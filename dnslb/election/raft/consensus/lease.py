@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from dnslb.errors import InvalidValue
 
-DRIFT = 0.10
+CLOCK_DRIFT_MAX = 0.10
 """The tolerated difference in clock rate between members, including NTP slewing."""
 
 LEASE_S_MAX = 30.0
@@ -28,7 +28,7 @@ A longer one could delay the next leader for too long.
 
 def promise_s(lease_s: float) -> float:
     """Return how long a follower must honor a lease of ``lease_s``, allowing for clock drift."""
-    return lease_s * (1 + DRIFT)
+    return lease_s * (1 + CLOCK_DRIFT_MAX)
 
 
 PROMISE_S_MAX = promise_s(LEASE_S_MAX)
@@ -125,14 +125,14 @@ class LeaseInterval(Struct, frozen=True):
     begins_at: float
     ends_at: float
 
-    def holds(self, at: float) -> bool:
-        return self.begins_at <= at < self.ends_at
+    def contains(self, now_boot: float) -> bool:
+        return self.begins_at <= now_boot < self.ends_at
 
 
 class LeaseState(Struct, frozen=True):
     """One member's lease state: its promises as a follower, and its lease as the leader.
 
-    The state is immutable: create it with `started`; each step returns a new value.
+    The state is immutable: create it with `at_startup`; each step returns a new value.
 
     - A member that acknowledges a round *promises* that no new leader it votes for will write
       before that lease has expired. The leader makes the same promise when it sends a round, and so
@@ -143,8 +143,8 @@ class LeaseState(Struct, frozen=True):
       that a quorum acknowledged.
 
     This is safe because any two quorums share a voter. That voter's promise outlasts the old lease,
-    even if its clock runs faster by `DRIFT`, and the new leader waits for the promise to expire.
-    Only a `LeaseRelease` from the old leader shortens the wait.
+    even if its clock runs faster by `CLOCK_DRIFT_MAX`, and the new leader waits for the promise to
+    expire. Only a `LeaseRelease` from the old leader shortens the wait.
     """
 
     member: str
@@ -171,34 +171,34 @@ class LeaseState(Struct, frozen=True):
     """For each member, the latest round of this term that it acknowledged."""
 
     @classmethod
-    def started(cls, member: str, *, at: float, lease_s: float, largest_s: float) -> Self:
+    def at_startup(cls, member: str, *, at: float, lease_s: float, largest_s: float) -> Self:
         """Return the lease state of a member that has just started.
 
         ``largest_s`` is the longest lease that it ever acknowledged, according to its store. It
         does not know when it last did so, and therefore assumes that such a lease has just begun.
         This also applies to a first start, since the directory may have been lost.
         """
-        longest = max(_validated_lease_s(lease_s), largest_s)
-        return cls(member, lease_s, promised_until=at + promise_s(longest))
+        longest_lease_s = max(_validated_lease_s(lease_s), largest_s)
+        return cls(member, lease_s, promised_until=at + promise_s(longest_lease_s))
 
     # ------------------------------------------------------------------------- every member
 
-    def promise(self, *, at: float, lease_s: float) -> Self:
+    def promise(self, *, now_boot: float, lease_s: float) -> Self:
         """Promise to honor a lease of ``lease_s``. Call this before acknowledging the leader.
 
         If ``lease_s`` is the longest so far, it must be stored durably before the acknowledgement
         is sent.
         """
-        until = at + promise_s(_validated_lease_s(lease_s))
-        return replace(self, promised_until=max(self.promised_until, until))
+        until_boot = now_boot + promise_s(_validated_lease_s(lease_s))
+        return replace(self, promised_until=max(self.promised_until, until_boot))
 
-    def promised_lease_remaining_s(self, at: float) -> float:
+    def promised_lease_remaining_s(self, now_boot: float) -> float:
         """Return the seconds until every lease that this member acknowledged has expired.
 
-        A vote granted at ``at`` carries this value, so that the new leader waits that long before
-        it writes.
+        A vote granted at ``now_boot`` carries this value, so that the new leader waits that long
+        before it writes.
         """
-        return max(0.0, self.promised_until - at)
+        return max(0.0, self.promised_until - now_boot)
 
     def become_follower(self) -> Self:
         """Become a follower, which ends any candidacy, leadership and lease at once."""
@@ -229,20 +229,20 @@ class LeaseState(Struct, frozen=True):
                 f"{self.member} cannot start an election for term {term}: it was already a "
                 f"candidate in term {self.term}"
             )
-        inherits = release is not None and release.term == term - 1
+        inherits_lease = release is not None and release.term == term - 1
         waits_until = self.promised_until
-        if release is not None and inherits:
+        if release is not None and inherits_lease:
             waits_until = at + release.wait_s
         return replace(
             self.become_follower(),
             term=term,
             campaigning=True,
-            inherits=inherits,
+            inherits=inherits_lease,
             waits_until=waits_until,
         )
 
-    def record_vote(self, term: int, *, left_s: float, at: float) -> Self:
-        """Record a vote for this candidate that arrived at time ``at``.
+    def record_vote(self, term: int, *, left_s: float, now_boot: float) -> Self:
+        """Record a vote for this candidate that arrived at ``now_boot``.
 
         ``left_s`` is the time left on the last lease that the voter acknowledged. If this member
         wins, it must wait that long before it writes DNS. The wait starts when the vote arrives,
@@ -257,7 +257,7 @@ class LeaseState(Struct, frozen=True):
             )
         if self.inherits:
             return self
-        return replace(self, waits_until=max(self.waits_until, at + left_s))
+        return replace(self, waits_until=max(self.waits_until, now_boot + left_s))
 
     def become_leader(self) -> Self:
         """Become the leader. Every vote that counted must have been passed to
@@ -269,7 +269,7 @@ class LeaseState(Struct, frozen=True):
 
     # ------------------------------------------------------------------------------- leader
 
-    def begin_heartbeat_round(self, *, at: float) -> Self:
+    def begin_heartbeat_round(self, *, now_boot: float) -> Self:
         """Start a numbered heartbeat to all members. Call this before sending its first message.
 
         Like its followers, the leader records the requested lease, so that a successor waits for it
@@ -277,23 +277,23 @@ class LeaseState(Struct, frozen=True):
         """
         if not self.leading:
             raise InvalidValue(f"{self.member} is not the leader")
-        sent = HeartbeatRound(self.newest_round + 1, at, self.lease_s)
-        kept = tuple(one for one in self.rounds if one.sent_at + one.lease_s > at)
+        new_round = HeartbeatRound(self.newest_round + 1, now_boot, self.lease_s)
+        kept = tuple(round_ for round_ in self.rounds if round_.sent_at + round_.lease_s > now_boot)
         return replace(
-            self.promise(at=at, lease_s=self.lease_s),
-            newest_round=sent.number,
-            rounds=(*kept[1 - ROUNDS_MAX :], sent),
+            self.promise(now_boot=now_boot, lease_s=self.lease_s),
+            newest_round=new_round.number,
+            rounds=(*kept[1 - ROUNDS_MAX :], new_round),
         )
 
-    def acknowledge(self, voter: str, *, term: int, number: int) -> Self:
-        """Record that ``voter`` acknowledged round ``number`` of ``term``."""
-        if not self.leading or term != self.term or number > self.newest_round:
+    def acknowledge(self, voter: str, *, term: int, round_number: int) -> Self:
+        """Record that ``voter`` acknowledged round ``round_number`` of ``term``."""
+        if not self.leading or term != self.term or round_number > self.newest_round:
             return self
-        newest = dict(self.acknowledged)
-        if number <= newest.get(voter, 0):
+        round_by_voter = dict(self.acknowledged)
+        if round_number <= round_by_voter.get(voter, 0):
             return self
-        newest[voter] = number
-        return replace(self, acknowledged=tuple(sorted(newest.items())))
+        round_by_voter[voter] = round_number
+        return replace(self, acknowledged=tuple(sorted(round_by_voter.items())))
 
     def confirmed_round(self, voters: Collection[str]) -> int:
         """Return the number of the latest round that a quorum of ``voters`` acknowledged, or 0.
@@ -302,10 +302,10 @@ class LeaseState(Struct, frozen=True):
         """
         if not self.leading or not voters:
             return 0
-        newest = dict(self.acknowledged)
-        newest[self.member] = self.newest_round
-        confirmed = sorted((newest.get(voter, 0) for voter in voters), reverse=True)
-        return confirmed[len(voters) // 2]
+        round_by_voter = dict(self.acknowledged)
+        round_by_voter[self.member] = self.newest_round
+        round_numbers = sorted((round_by_voter.get(voter, 0) for voter in voters), reverse=True)
+        return round_numbers[len(voters) // 2]
 
     def lease_interval(self, voters: Collection[str]) -> LeaseInterval | None:
         """Return the interval in which this leader may write DNS. It may not have begun, or may
@@ -314,19 +314,19 @@ class LeaseState(Struct, frozen=True):
         Returns None if the lease was released, or if no recent heartbeat was acknowledged by a
         quorum.
         """
-        newest = None if self.released else self.newest_confirmed(voters)
-        if newest is None:
+        newest_round = None if self.released else self.newest_confirmed(voters)
+        if newest_round is None:
             return None
-        return LeaseInterval(self.waits_until, newest.sent_at + newest.lease_s)
+        return LeaseInterval(self.waits_until, newest_round.sent_at + newest_round.lease_s)
 
     def newest_confirmed(self, voters: Collection[str]) -> HeartbeatRound | None:
         """Return the latest heartbeat that a quorum acknowledged, or None if its record was
         discarded.
         """
-        number = self.confirmed_round(voters)
-        return next((one for one in self.rounds if one.number == number), None)
+        round_number = self.confirmed_round(voters)
+        return next((round_ for round_ in self.rounds if round_.number == round_number), None)
 
-    def release(self, *, at: float) -> tuple[Self, LeaseRelease]:
+    def release(self, *, now_boot: float) -> tuple[Self, LeaseRelease]:
         """Give up the lease for the rest of this term, and return the `LeaseRelease` for the
         successor.
 
@@ -334,7 +334,7 @@ class LeaseState(Struct, frozen=True):
         """
         if not self.leading:
             raise InvalidValue(f"{self.member} is not the leader and has no lease to release")
-        release = LeaseRelease(self.term, max(0.0, self.waits_until - at))
+        release = LeaseRelease(self.term, max(0.0, self.waits_until - now_boot))
         return replace(self, released=True), release
 
     def forget_rounds(self) -> Self:

@@ -44,8 +44,8 @@ class RaftServer:
                 f"invalid member id {self.id!r}: must be 1 to 128 letters, digits, '.', '_' or '-'"
             )
         host, _, port = self.address.rpartition(":")
-        plausible = host and port.isascii() and port.isdigit() and 0 < int(port) < 65536
-        if not plausible or len(self.address) > ADDRESS_LENGTH_MAX:
+        is_valid_address = host and port.isascii() and port.isdigit() and 0 < int(port) < 65536
+        if not is_valid_address or len(self.address) > ADDRESS_LENGTH_MAX:
             raise InvalidValue(f"invalid member address {self.address!r}: must be host:port")
         if not _TOKEN.fullmatch(self.incarnation):
             raise InvalidValue(
@@ -80,33 +80,33 @@ class RaftConfiguration:
             raise InvalidValue(f"a cluster can have at most {MEMBERS_MAX} members")
         if list(self.members) != sorted(self.members):
             raise InvalidValue("members must be sorted by id")
-        for what, values in (
+        for field_name, values in (
             ("id", {member.id for member in self.members}),
             ("address", {member.address for member in self.members}),
         ):
             if len(values) != len(self.members):
-                raise InvalidValue(f"two members have the same {what}")
+                raise InvalidValue(f"two members have the same {field_name}")
         if not self.voters:
             raise InvalidValue("a cluster needs at least one voter")
 
     @property
     def voters(self) -> frozenset[str]:
-        return frozenset(one.id for one in self.members if one.suffrage == "voter")
+        return frozenset(member.id for member in self.members if member.suffrage == "voter")
 
     def find(self, member_id: str) -> RaftServer | None:
-        for one in self.members:  # A plain loop, for speed: this runs for every message.
-            if one.id == member_id:
-                return one
+        for member in self.members:  # A plain loop, for speed: this runs for every message.
+            if member.id == member_id:
+                return member
         return None
 
     def with_member(self, member: RaftServer) -> Self:
         """Return a copy with ``member`` added, replacing any member with the same id."""
-        others = (one for one in self.members if one.id != member.id)
-        return type(self)(self.cluster_id, self.epoch, tuple(sorted((*others, member))))
+        other_members = (server for server in self.members if server.id != member.id)
+        return type(self)(self.cluster_id, self.epoch, tuple(sorted((*other_members, member))))
 
     def without(self, member_id: str) -> Self:
-        left = tuple(one for one in self.members if one.id != member_id)
-        return type(self)(self.cluster_id, self.epoch, left)
+        remaining_members = tuple(member for member in self.members if member.id != member_id)
+        return type(self)(self.cluster_id, self.epoch, remaining_members)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,20 +122,20 @@ def majority(voters: int) -> int:
     return voters // 2 + 1
 
 
-def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | None:
+def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | None:
     """Return why ``leader`` must reject a configuration change, or None if it is allowed.
 
     At most one voter may be added or removed at a time, so that every old quorum overlaps every new
     one (`safety.md` 5.0).
     """
-    old, new = change.old, change.new
-    if new == old:
+    old_config, new = change.old, change.new
+    if new == old_config:
         return "The cluster already has this membership."
-    if new.cluster_id != old.cluster_id:
+    if new.cluster_id != old_config.cluster_id:
         return "The cluster id cannot be changed."
-    if new.epoch < old.epoch:
-        return f"The cluster's epoch cannot be lowered from {old.epoch} to {new.epoch}."
-    if len(old.voters ^ new.voters) > 1:
+    if new.epoch < old_config.epoch:
+        return f"The cluster's epoch cannot be lowered from {old_config.epoch} to {new.epoch}."
+    if len(old_config.voters ^ new.voters) > 1:
         return "Only one voter can be added or removed at a time."
     if leader not in new.voters:
         return (
@@ -143,8 +143,8 @@ def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | Non
             "leadership-transfer` first."
         )
     for member in new.members:
-        before = old.find(member.id)
-        if before is not None and before.incarnation != member.incarnation:
+        old_member = old_config.find(member.id)
+        if old_member is not None and old_member.incarnation != member.incarnation:
             return (
                 f"{member.id} is already a member, but now runs with a different state "
                 "directory. Remove it first, then add it again."
@@ -184,8 +184,8 @@ The leader replaces it once all initial members are voters (`safety.md` 5.3).
 
 COMMAND = b"\x00"
 NO_OP = b"\x01"
-CONFIGURATION = b"\x02"
-OPAQUE = b"\x04"
+CONFIGURATION_TYPE = b"\x02"
+OPAQUE_TYPE = b"\x04"
 """The first byte of a command gives the entry type, using pysyncobj's values (it reserves 3).
 
 OPAQUE entries are stored in the log but have no effect.
@@ -214,16 +214,16 @@ def regular_command(data: bytes, version: int) -> bytes:
 
 def opaque_command(data: bytes) -> bytes:
     """Encode a command that the state machine ignores. Empty ``data`` gives a no-op barrier."""
-    return OPAQUE + data if data else NO_OP
+    return OPAQUE_TYPE + data if data else NO_OP
 
 
 def configuration_change(command: bytes) -> ConfigurationChange | None:
     """Decode a configuration command; return None if the command is of another type."""
-    return from_bytes(command[1:]) if command[:1] == CONFIGURATION else None
+    return from_bytes(command[1:]) if command[:1] == CONFIGURATION_TYPE else None
 
 
 def configuration_command(change: ConfigurationChange) -> bytes:
-    return CONFIGURATION + to_bytes(change)
+    return CONFIGURATION_TYPE + to_bytes(change)
 
 
 def bootstrap_entry(configuration: RaftConfiguration) -> RaftEntry:
@@ -292,9 +292,9 @@ class WriteBatch:
 
     Only cluster recovery sets this, and always together with ``hard_state``.
     """
-    runs: tuple[str, ...] = ()
+    run_ids: tuple[str, ...] = ()
     """This member's new run ids (see `handshake`)."""
-    accepted: Mapping[str, AcceptedRun] = field(default_factory=dict)
+    accepted_runs: Mapping[str, AcceptedRun] = field(default_factory=dict)
     """The newly accepted run ids of other members, by member id."""
 
 
@@ -306,7 +306,7 @@ class StoredMember:
     hard_state: HardState
     entries: tuple[RaftEntry, ...]
     snapshot: RaftSnapshot | None
-    accepted: Mapping[str, AcceptedRun] = field(default_factory=dict)
+    accepted_runs: Mapping[str, AcceptedRun] = field(default_factory=dict)
     """The last accepted run id of each other member, by member id."""
 
 
@@ -344,20 +344,20 @@ class RaftLog:
 
     def __init__(self, store: RaftStorage) -> None:
         self._store = store
-        stored = store.load()
-        self.incarnation = stored.incarnation
-        self.hard_state = stored.hard_state
-        self.snapshot = stored.snapshot
-        self._entries = list(stored.entries or (FIRST_ENTRY,))
+        stored_member = store.load()
+        self.incarnation = stored_member.incarnation
+        self.hard_state = stored_member.hard_state
+        self.snapshot = stored_member.snapshot
+        self._entries = list(stored_member.entries or (FIRST_ENTRY,))
         self._durable_first = self._entries[0].position
-        self._durable_last = self.last if stored.entries else 0
+        self._durable_last = self.last if stored_member.entries else 0
         self._rewrite_from = self._durable_last + 1
-        self._durable_hard_state = self._old_hard_state = stored.hard_state
+        self._durable_hard_state = self._old_hard_state = stored_member.hard_state
         self._new_snapshot: RaftSnapshot | None = None
         # The current run id of this process (see `handshake`), or "" before the first.
         self.run = ""
         self._new_runs: list[str] = []
-        self._accepted = dict(stored.accepted)
+        self._accepted = dict(stored_member.accepted_runs)
         self._newly_accepted: dict[str, AcceptedRun] = {}
         self._changes: list[tuple[int, RaftConfiguration]] = []
         self._read_changes(self._entries)
@@ -391,14 +391,14 @@ class RaftLog:
 
         The first entry is included even if it exceeds ``bytes_max``.
         """
-        chosen: list[RaftEntry] = []
+        entries: list[RaftEntry] = []
         size = 0
         for entry in self._entries[index - self.first : index - self.first + count_max]:
             size += len(entry.command)
-            if chosen and size > bytes_max:
+            if entries and size > bytes_max:
                 break
-            chosen.append(entry)
-        return tuple(chosen)
+            entries.append(entry)
+        return tuple(entries)
 
     @property
     def configuration(self) -> RaftConfiguration:
@@ -423,9 +423,9 @@ class RaftLog:
 
     def had_member(self, member_id: str) -> bool:
         """Return whether any configuration in the log or snapshot contains the member."""
-        kept = [self.snapshot.configuration] if self.snapshot else []
-        kept += [configuration for _, configuration in self._changes]
-        return any(configuration.find(member_id) for configuration in kept)
+        configurations = [self.snapshot.configuration] if self.snapshot else []
+        configurations += [configuration for _, configuration in self._changes]
+        return any(configuration.find(member_id) for configuration in configurations)
 
     # ------------------------------------------------------------------------------- the log
 
@@ -448,7 +448,7 @@ class RaftLog:
                 "are already committed"
             )
         del self._entries[index - self.first :]
-        self._changes = [one for one in self._changes if one[0] < index]
+        self._changes = [change for change in self._changes if change[0] < index]
         self._rewrite_from = min(self._rewrite_from, index)
 
     def _read_changes(self, entries: Sequence[RaftEntry]) -> None:
@@ -511,32 +511,32 @@ class RaftLog:
 
     def accepted_run(self, member_id: str) -> str:
         """Return the last run id accepted from a current member, or "" if there is none."""
-        member, accepted = self.configuration.find(member_id), self._accepted.get(member_id)
-        if member is None or accepted is None or accepted.incarnation != member.incarnation:
+        member, accepted_run = self.configuration.find(member_id), self._accepted.get(member_id)
+        if member is None or accepted_run is None or accepted_run.incarnation != member.incarnation:
             return ""
-        return accepted.run
+        return accepted_run.run
 
-    def accept_run(self, member_id: str, accepted: AcceptedRun) -> None:
+    def accept_run(self, member_id: str, accepted_run: AcceptedRun) -> None:
         """Record the run id (the id of the running process) of a peer.
 
         Nothing is recorded unless the peer is a member and uses the state directory (incarnation)
         that the cluster configuration lists for it.
         """
         member = self.configuration.find(member_id)
-        if member is None or member.incarnation != accepted.incarnation:
+        if member is None or member.incarnation != accepted_run.incarnation:
             return
-        if self._accepted.get(member_id) != accepted:
-            self._accepted[member_id] = self._newly_accepted[member_id] = accepted
+        if self._accepted.get(member_id) != accepted_run:
+            self._accepted[member_id] = self._newly_accepted[member_id] = accepted_run
 
     # ------------------------------------------------------------------------------ snapshots
 
     def compact(
-        self, snapshot: RaftSnapshot, *, keep: int, keep_bytes: int = COMMAND_BYTES_MAX
+        self, snapshot: RaftSnapshot, *, keep_entries: int, keep_bytes: int = COMMAND_BYTES_MAX
     ) -> None:
         """Replace the log up to ``snapshot`` with the snapshot.
 
-        Up to ``keep`` earlier entries, within ``keep_bytes``, are retained for slightly lagging
-        followers.
+        Up to ``keep_entries`` earlier entries, within ``keep_bytes``, are retained for slightly
+        lagging followers.
         """
         if self.term_at(snapshot.index) != snapshot.term or snapshot.index > self.hard_state.commit:
             raise RaftInvariantError(
@@ -544,12 +544,12 @@ class RaftLog:
             )
         self._new_snapshot = self.snapshot = snapshot
         position = snapshot.index - self.first
-        begin = max(0, position - keep)
-        while position > begin and keep_bytes > 0:
+        start_position = max(0, position - keep_entries)
+        while position > start_position and keep_bytes > 0:
             keep_bytes -= len(self._entries[position].command)
             position -= 1
         del self._entries[:position]
-        self._changes = [one for one in self._changes if one[0] >= self.first]
+        self._changes = [change for change in self._changes if change[0] >= self.first]
 
     def install_snapshot(self, snapshot: RaftSnapshot) -> None:
         """Install a snapshot from the leader that is ahead of this member's commit index.
@@ -568,7 +568,7 @@ class RaftLog:
         else:
             self._entries = [RaftEntry(NO_OP, snapshot.index, snapshot.term)]
             self._rewrite_from = 0
-        self._changes = [one for one in self._changes if one[0] > snapshot.index]
+        self._changes = [change for change in self._changes if change[0] > snapshot.index]
         if self.last == snapshot.index:
             self._changes = []
         self.hard_state = replace(self.hard_state, commit=snapshot.index)
@@ -576,7 +576,7 @@ class RaftLog:
     # -------------------------------------------------------------------------------- writing
 
     @property
-    def dirty(self) -> bool:
+    def is_dirty(self) -> bool:
         return (
             self._has_new_hard_state()
             or self._rewrite_from <= max(self.last, self._durable_last)
@@ -587,27 +587,27 @@ class RaftLog:
 
     def _has_new_hard_state(self) -> bool:
         """Return whether the hard state needs saving; a new commit index alone does not count."""
-        hard_state, durable = self.hard_state, self._durable_hard_state
-        if hard_state is durable or hard_state is self._old_hard_state:
+        hard_state, durable_state = self.hard_state, self._durable_hard_state
+        if hard_state is durable_state or hard_state is self._old_hard_state:
             return False
-        if replace(hard_state, commit=durable.commit) != durable:
+        if replace(hard_state, commit=durable_state.commit) != durable_state:
             return True
         self._old_hard_state = hard_state
         return False
 
     def sync(self) -> None:
         """Make all changes durable. After a `StoreError`, this object must not be used again."""
-        if not self.dirty:
+        if not self.is_dirty:
             return
-        begin = max(self._rewrite_from, self.first)
+        start_index = max(self._rewrite_from, self.first)
         batch = WriteBatch(
             first=self.first,
-            rewrite_from=begin,
-            entries=tuple(self._entries[begin - self.first :]),
+            rewrite_from=start_index,
+            entries=tuple(self._entries[start_index - self.first :]),
             hard_state=self.hard_state if self.hard_state != self._durable_hard_state else None,
             snapshot=self._new_snapshot,
-            runs=tuple(self._new_runs),
-            accepted=self._newly_accepted,
+            run_ids=tuple(self._new_runs),
+            accepted_runs=self._newly_accepted,
         )
         self._store.commit(batch)
         self._durable_first, self._durable_last = self.first, self.last

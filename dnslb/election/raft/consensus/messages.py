@@ -23,7 +23,7 @@ from dnslb.errors import InvalidValue
 
 Count = Annotated[int, Meta(ge=0, lt=2**62)]
 LeaseSeconds = Annotated[float, Meta(gt=0, le=LEASE_S_MAX)]
-PromiseLeft = Annotated[float, Meta(ge=0, le=PROMISE_S_MAX)]
+PromiseRemaining = Annotated[float, Meta(ge=0, le=PROMISE_S_MAX)]
 
 ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 1024 * 1024
@@ -99,7 +99,7 @@ class RequestVote(_RaftMessage, frozen=True, tag="ask"):
 class RequestVoteReply(_RaftMessage, frozen=True, tag="vote"):
     """A granted vote. No message is sent for a denied vote."""
 
-    left_s: PromiseLeft
+    left_s: PromiseRemaining
     """The seconds until the last lease that the voter acknowledged expires.
 
     The new leader must wait that long before it writes.
@@ -133,7 +133,7 @@ class StaleTermMessage(_RaftMessage, frozen=True, tag="outdated"):
 class TimeoutNow(_RaftMessage, frozen=True, tag="stand-now"):
     """Tells a follower to start an election at once, after the leader has given up its lease."""
 
-    wait_s: PromiseLeft
+    wait_s: PromiseRemaining
     """How long the new leader must wait before it writes DNS.
 
     The sender has given up its own lease, but the lease of the sender's predecessor may not have
@@ -161,7 +161,7 @@ class RunIdRenewedMessage(Struct, frozen=True, tag="renewed", array_like=True):
 
 
 RunMessage = RunIdChallengeMessage | RunIdRenewedMessage
-"""The messages that are sent only to peers whose command version is at least `RUNS_SINCE`."""
+"""The messages that are sent only to peers whose command version is at least `RUN_IDS_SINCE`."""
 Message = (
     AppendEntries
     | InstallSnapshot

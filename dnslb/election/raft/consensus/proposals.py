@@ -39,14 +39,14 @@ class Proposals:
         # The proposals that have no result yet: log index -> (ticket, term).
         self.pending: dict[int, tuple[int, int]] = {}
         # The results that the current event has produced so far.
-        self.finished: list[ProposalResult] = []
+        self.results: list[ProposalResult] = []
 
-    def check_limits(self, commands: Sequence[bytes], *, queued: int = 0) -> None:
+    def check_limits(self, commands: Sequence[bytes], *, queued_count: int = 0) -> None:
         """Raise `CommandRefused` if a command is too large or too many would be pending.
 
-        ``queued`` is the number of other commands that the caller will propose first.
+        ``queued_count`` is the number of other commands that the caller will propose first.
         """
-        if len(self.pending) + queued + len(commands) > PENDING_MAX:
+        if len(self.pending) + queued_count + len(commands) > PENDING_MAX:
             raise CommandRefused(f"{PENDING_MAX} commands are already pending; try again later.")
         if any(len(command) > COMMAND_BYTES_MAX for command in commands):
             raise CommandRefused(f"The command exceeds the limit of {COMMAND_BYTES_MAX} bytes.")
@@ -70,9 +70,9 @@ class Proposals:
             return
         ticket, term = self.pending.pop(entry.position)
         if term == entry.term:
-            self.finished.append(ProposalResult(ticket, entry.position, "applied", result))
+            self.results.append(ProposalResult(ticket, entry.position, "applied", result))
         else:
-            self.finished.append(ProposalResult(ticket, entry.position, "replaced"))
+            self.results.append(ProposalResult(ticket, entry.position, "replaced"))
 
     def _apply_entry(self, entry: RaftEntry) -> object:
         """Apply a command to the state machine, and return its result or exception.
@@ -94,6 +94,6 @@ class Proposals:
 
     def overwritten_up_to(self, index: int) -> None:
         """Complete the proposals whose entries the leader's snapshot has replaced."""
-        for position in [one for one in self.pending if one <= index]:
+        for position in [entry_index for entry_index in self.pending if entry_index <= index]:
             ticket, _ = self.pending.pop(position)
-            self.finished.append(ProposalResult(ticket, position, "unknown"))
+            self.results.append(ProposalResult(ticket, position, "unknown"))

@@ -35,7 +35,7 @@ from dnslb.election.raft.consensus.log import (
     RaftLog,
 )
 
-PINNED = "0.3.17"
+PINNED_VERSION = "0.3.17"
 
 
 class ElectionHooks(Protocol):
@@ -101,8 +101,8 @@ class _SyncObjJournal:
     def getRaftCommitIndex(self) -> int:  # noqa: N802 (its name)
         return self._log.hard_state.commit
 
-    def setCurrentTerm(self, term: int, voted: str | None) -> None:  # noqa: N802 (its name)
-        self._log.set_term(term, voted or "")
+    def setCurrentTerm(self, term: int, voted_for: str | None) -> None:  # noqa: N802 (its name)
+        self._log.set_term(term, voted_for or "")
 
     def getCurrentTerm(self) -> int:  # noqa: N802 (its name)
         return self._log.hard_state.term
@@ -196,9 +196,9 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             connectionTimeout=timings.election_s_max,
         )
         super().__init__(_node(member), [], conf=conf, transport=self._transport)
-        missing = sorted(SyncObjEngine.__annotations__.keys() - self.__dict__.keys())
-        if missing:
-            raise ImportError(f"pysyncobj {VERSION} lacks {', '.join(missing)}")
+        missing_attributes = sorted(SyncObjEngine.__annotations__.keys() - self.__dict__.keys())
+        if missing_attributes:
+            raise ImportError(f"pysyncobj {VERSION} lacks {', '.join(missing_attributes)}")
 
     # ----------------------------------------------------------------------------------- state
 
@@ -278,10 +278,10 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def tick(self) -> None:
         """Run any elections, heartbeats and commits that are due, and apply committed entries."""
         if self.is_leader:
-            due = self.heartbeat_due_at < EngineClock.mono or self.commit < self._log.last
+            is_due = self.heartbeat_due_at < EngineClock.mono or self.commit < self._log.last
         else:
-            due = self.election_due_at < EngineClock.mono
-        if due or self.applied < self.commit:
+            is_due = self.election_due_at < EngineClock.mono
+        if is_due or self.applied < self.commit:
             self._onTick(0.0)
 
     def on_append_entries(self, peer: str, term: int) -> None:
@@ -325,13 +325,13 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     def use_configuration(self, configuration: RaftConfiguration) -> None:
         """Switch to ``configuration``, which must be the latest in the log, committed or not."""
-        others = {_node(one.id) for one in configuration.members} - {self.selfNode}
-        voters = {_node(one) for one in configuration.voters} & others
-        self._SyncObj__otherNodes, self._SyncObj__readonlyNodes = voters, others - voters
-        match, answered = self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime
-        self._SyncObj__raftMatchIndex = {one: match.get(one, 0) for one in others}
+        peer_nodes = {_node(member.id) for member in configuration.members} - {self.selfNode}
+        voters = {_node(voter_id) for voter_id in configuration.voters} & peer_nodes
+        self._SyncObj__otherNodes, self._SyncObj__readonlyNodes = voters, peer_nodes - voters
+        match, response_times = self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime
+        self._SyncObj__raftMatchIndex = {node: match.get(node, 0) for node in peer_nodes}
         self._SyncObj__lastResponseTime = {
-            one: answered.get(one, EngineClock.mono) for one in others
+            node: response_times.get(node, EngineClock.mono) for node in peer_nodes
         }
 
     # ------------------------------------------------------------- pysyncobj's methods, replaced
@@ -354,11 +354,11 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._hooks.elections.became_candidate(term)
 
     def _SyncObj__setState(self, role: int) -> None:  # noqa: N802 (its name)
-        before = self.role
+        old_role = self.role
         super()._SyncObj__setState(role)
         if role == LEADER:
             self._hooks.became_leader()
-        elif role == FOLLOWER and before != FOLLOWER:
+        elif role == FOLLOWER and old_role != FOLLOWER:
             self._hooks.became_follower()
 
     def _SyncObj__doApplyCommand(self, command: bytes) -> None:  # noqa: N802 (its name)
@@ -368,23 +368,23 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """Do nothing; `LogCompaction` takes the snapshots."""
 
 
-METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswith("_SyncObj__"))
+OVERRIDDEN_METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswith("_SyncObj__"))
 """The private pysyncobj methods that `SyncObjEngine` overrides."""
 
 
 def check_pysyncobj() -> None:
     """Raise `ImportError` unless the installed pysyncobj is the pinned release."""
-    missing = [name for name in METHODS if not hasattr(SyncObj, name)]
+    missing_methods = [name for name in OVERRIDDEN_METHODS if not hasattr(SyncObj, name)]
     names = ("createJournal", "createPoller", "monotonicTime")
-    missing += [name for name in names if not hasattr(syncobj, name)]
-    if VERSION != PINNED or missing:
+    missing_methods += [name for name in names if not hasattr(syncobj, name)]
+    if VERSION != PINNED_VERSION or missing_methods:
         raise ImportError(
-            f"dnslb requires pysyncobj {PINNED}; the installed version is {VERSION}"
-            + (f" and lacks {', '.join(missing)}" if missing else "")
+            f"dnslb requires pysyncobj {PINNED_VERSION}; the installed version is {VERSION}"
+            + (f" and lacks {', '.join(missing_methods)}" if missing_methods else "")
         )
 
 
 check_pysyncobj()
-syncobj.createJournal = lambda given: given
+syncobj.createJournal = lambda journal: journal
 syncobj.createPoller = lambda _: _Poller()
 syncobj.monotonicTime = lambda: EngineClock.mono

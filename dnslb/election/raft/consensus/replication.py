@@ -34,22 +34,22 @@ class _FollowerProgress:
     """The sequence number of the last message sent to the follower."""
     answered: int = 0
     """The highest sequence number that the follower has responded to."""
-    void_to: int = 0
+    stale_through: int = 0
     """Rejections of messages up to this sequence number are ignored, because those messages all
     used a log index that has since been corrected.
     """
-    chunk: int = 0
+    chunk_sequence: int = 0
     """The sequence number of the message with the latest snapshot chunk."""
     chunk_at: float = 0.0
     """When the latest snapshot chunk was sent."""
     offset: int = 0
     """How many bytes of the snapshot the follower has received."""
-    heard_at: float | None = None
+    last_reply_at: float | None = None
     """When the follower last responded during this leadership."""
 
     def restart_at(self, index: int) -> None:
         """Stop waiting for the replies to messages in flight, and continue from entry ``index``."""
-        self.void_to = self.answered = self.chunk = self.sequence
+        self.stale_through = self.answered = self.chunk_sequence = self.sequence
         self.next = index
 
 
@@ -62,20 +62,20 @@ class Replication:
         self._timings = context.settings.timings
         self._peers: defaultdict[str, _FollowerProgress] = defaultdict(_FollowerProgress)
         # The (last index, commit index) of the latest broadcast.
-        self._announced = (0, 0)
+        self._announced_indexes = (0, 0)
         # Caches the (index, CRC-32) of the snapshot being sent.
         self._snapshot_digest = (0, 0)
 
     def heard_at(self, peer: str) -> float | None:
         """Return when this leader last got a response from ``peer``, on trio's clock."""
-        return self._peers[peer].heard_at
+        return self._peers[peer].last_reply_at
 
     def became_leader(self) -> None:
         """Forget the followers' progress in earlier terms."""
-        for peer, before in self._peers.items():
+        for peer, old_progress in self._peers.items():
             # Continue each peer's sequence numbers instead of restarting them, so that a reply from
             # an earlier term cannot match a new request.
-            self._peers[peer] = _FollowerProgress(sequence=before.sequence)
+            self._peers[peer] = _FollowerProgress(sequence=old_progress.sequence)
             self._peers[peer].restart_at(self._log.last + 1)
 
     def member_added(self, peer: str) -> None:
@@ -94,7 +94,7 @@ class Replication:
 
     def is_announced(self) -> bool:
         """Return whether the latest broadcast covered the last entry and the commit index."""
-        return self._announced == (self._log.last, self._context.engine.commit)
+        return self._announced_indexes == (self._log.last, self._context.engine.commit)
 
     def broadcast(self) -> None:
         """Send new entries or a heartbeat to each connected member, as one numbered round.
@@ -104,10 +104,10 @@ class Replication:
         context, log = self._context, self._log
         context.engine.heartbeat_due_at = context.now.mono + self._timings.heartbeat_s
         log.record_lease_duration(self._timings.lease_s)
-        context.lease = context.lease.begin_heartbeat_round(at=context.now.boot)
-        self._announced = (log.last, context.engine.commit)
+        context.lease = context.lease.begin_heartbeat_round(now_boot=context.now.boot)
+        self._announced_indexes = (log.last, context.engine.commit)
         for member in log.configuration.members:
-            if member.id in context.connected and not self._send_missing(member.id):
+            if member.id in context.connected_peers and not self._send_missing(member.id):
                 self._send_heartbeat(member.id)
 
     def _send_missing(self, peer: str) -> bool:
@@ -115,15 +115,15 @@ class Replication:
 
         Nothing is sent if the follower is up to date or too many messages are in flight.
         """
-        one, log = self._peers[peer], self._log
-        if one.next <= log.first:
+        progress, log = self._peers[peer], self._log
+        if progress.next <= log.first:
             return self._send_chunk(peer)
-        before = one.sequence
-        while one.next <= log.last and one.sequence - one.answered < INFLIGHT_MAX:
-            entries = log.read_from(one.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
-            prev, one.next = one.next - 1, entries[-1].position + 1
-            self._send_append_entries(peer, prev, entries)
-        return one.sequence > before
+        old_sequence = progress.sequence
+        while progress.next <= log.last and progress.sequence - progress.answered < INFLIGHT_MAX:
+            entries = log.read_from(progress.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
+            prev_index, progress.next = progress.next - 1, entries[-1].position + 1
+            self._send_append_entries(peer, prev_index, entries)
+        return progress.sequence > old_sequence
 
     def _send_heartbeat(self, peer: str) -> None:
         """Send an empty AppendEntries.
@@ -144,15 +144,15 @@ class Replication:
                 f"cannot send log entries to {peer}: the preceding entry ({prev}) is not in "
                 "this member's Raft log"
             )
-        one = self._peers[peer]
-        one.sequence += 1
+        progress = self._peers[peer]
+        progress.sequence += 1
         self._context.send(
             peer,
             AppendEntries(
                 term=self._context.engine.term,
                 round=self._context.lease.newest_round,
                 lease_s=self._timings.lease_s,
-                sequence=one.sequence,
+                sequence=progress.sequence,
                 commit=self._context.engine.commit,
                 prev_index=prev,
                 prev_term=prev_term,
@@ -169,13 +169,13 @@ class Replication:
         if snapshot is None:
             raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
         timeout_s = self._timings.election_s_max
-        if one.chunk > one.answered and self._context.now.mono < one.chunk_at + timeout_s:
+        if one.chunk_sequence > one.answered and self._context.now.mono < one.chunk_at + timeout_s:
             return False
         if self._snapshot_digest[0] != snapshot.index:
             self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
         offset = min(one.offset, len(snapshot.state))
         one.sequence += 1
-        one.chunk, one.chunk_at = one.sequence, self._context.now.mono
+        one.chunk_sequence, one.chunk_at = one.sequence, self._context.now.mono
         self._context.send(
             peer,
             InstallSnapshot(
@@ -203,32 +203,32 @@ class Replication:
         context, engine = self._context, self._context.engine
         if not (engine.is_leader and reply.term == engine.term and engine.has_peer(peer)):
             return
-        one, last, match = self._peers[peer], self._log.last, engine.match_of(peer)
-        is_past_end = reply.matches and reply.next_index > last + 1
-        if reply.sequence > one.sequence or is_past_end:
+        progress, last_index, match = self._peers[peer], self._log.last, engine.match_of(peer)
+        is_past_end = reply.matches and reply.next_index > last_index + 1
+        if reply.sequence > progress.sequence or is_past_end:
             raise RaftInvariantError(
                 f"Raft protocol violation: {peer} acknowledged message {reply.sequence} and "
-                f"log index {reply.next_index - 1}, but was only sent message {one.sequence} "
-                f"and index {last}"
+                f"log index {reply.next_index - 1}, but was only sent message {progress.sequence} "
+                f"and index {last_index}"
             )
-        one.heard_at = context.now.mono
-        one.answered = max(one.answered, reply.sequence)
-        context.lease = context.lease.acknowledge(peer, term=reply.term, number=reply.round)
+        progress.last_reply_at = context.now.mono
+        progress.answered = max(progress.answered, reply.sequence)
+        context.lease = context.lease.acknowledge(peer, term=reply.term, round_number=reply.round)
         if reply.matches:
             if reply.next_index - 1 > match:
                 match = reply.next_index - 1
-                one.next = max(one.next, reply.next_index)
-        elif reply.sequence > one.void_to:
+                progress.next = max(progress.next, reply.next_index)
+        elif reply.sequence > progress.stale_through:
             # The follower rejected our log index. Other messages that are already in flight used
             # the same wrong index, so ignore their rejections.
-            one.void_to = one.sequence
-            one.next = max(match + 1, min(reply.next_index, one.next - 1), 2)
+            progress.stale_through = progress.sequence
+            progress.next = max(match + 1, min(reply.next_index, progress.next - 1), 2)
         engine.record_response(peer, match)
         snapshot = self._log.snapshot
         if snapshot is not None and reply.snapshot == snapshot.index:
-            one.offset = reply.offset
+            progress.offset = reply.offset
         elif reply.snapshot == 0:
-            one.offset = 0
-        if one.next <= last and peer in context.connected:
+            progress.offset = 0
+        if progress.next <= last_index and peer in context.connected_peers:
             # The follower still lacks entries, so send them now instead of at the next heartbeat.
             self._send_missing(peer)

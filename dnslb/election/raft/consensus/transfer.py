@@ -23,27 +23,27 @@ class LeadershipTransfer:
         Raises `CommandRefused` unless that voter has the entire log.
         """
         context, log = self._context, self._context.log
-        others = log.configuration.voters & context.connected.keys() - {context.id}
-        matches = {voter: context.engine.match_of(voter) for voter in others}
+        candidates = log.configuration.voters & context.connected_peers.keys() - {context.id}
+        match_indexes = {voter: context.engine.match_of(voter) for voter in candidates}
         if target is None:
-            if not matches:
+            if not match_indexes:
                 raise CommandRefused(
                     "No other voter is connected, so no member can take over as the leader."
                 )
-            target = max(matches, key=lambda one: (matches[one], one))
-        if target not in matches:
+            target = max(match_indexes, key=lambda peer: (match_indexes[peer], peer))
+        if target not in match_indexes:
             raise CommandRefused(
                 f"{target} cannot take over: the new leader must be another voter that is "
                 "connected to the current leader."
             )
-        if matches[target] == 0:
+        if match_indexes[target] == 0:
             raise CommandRefused(
                 f"{target} cannot take over, because it has not confirmed any log entry to the "
                 "current leader. Check with `dnslbctl members` that it is responding."
             )
-        if matches[target] != log.last:
+        if match_indexes[target] != log.last:
             raise CommandRefused(
-                f"{target} is still catching up (log index {matches[target]} of "
+                f"{target} is still catching up (log index {match_indexes[target]} of "
                 f"{log.last}); try again."
             )
         return target
@@ -51,7 +51,7 @@ class LeadershipTransfer:
     def begin(self, successor: str) -> None:
         """Give up the lease for the rest of this term, and then ask ``successor`` to campaign."""
         context = self._context
-        context.lease, release = context.lease.release(at=context.now.boot)
+        context.lease, release = context.lease.release(now_boot=context.now.boot)
         if self._released_at is None:
             self._released_at = context.now.mono
         context.send(successor, TimeoutNow(context.engine.term, release.wait_s))

@@ -26,20 +26,20 @@ from dnslb.model.election.cluster import ClusterCommand, ClusterReply, Role
 from dnslb.net.clock import mono_s
 
 POLL_S = 0.02
-READY_S = 3.0
+READY_TIMEOUT_S = 3.0
 CATCH_UP_S = 20.0
 ROLL_BACK_S = 5.0
 
 
 def why_not_electable(voters: Collection[str], responsive: Collection[str]) -> str | None:
     """Return why these voters could not elect a leader, or None if a quorum of them is up."""
-    needed = majority(len(voters))
+    quorum = majority(len(voters))
     up = sorted(set(voters) & set(responsive))
-    if len(up) >= needed:
+    if len(up) >= quorum:
         return None
     return (
         f"after this change, the cluster would have {len(voters)} voters with a quorum of "
-        f"{needed}, but only {len(up)} can be reached ({', '.join(up) or 'none'}), so no "
+        f"{quorum}, but only {len(up)} can be reached ({', '.join(up) or 'none'}), so no "
         "leader could be elected. First start the other voters, or remove those that are "
         "permanently lost."
     )
@@ -56,7 +56,7 @@ class MembershipChanges:
         self._node = node
         self._lock = trio.Lock()
         # The ids of the members that are catching up before their promotion to voter.
-        self.staged: frozenset[str] = frozenset()
+        self.staged_ids: frozenset[str] = frozenset()
 
     # -------------------------------------------------------------------------------- members
 
@@ -84,16 +84,16 @@ class MembershipChanges:
                     f"raft demote-voter {member_id}`."
                 )
             try:
-                wanted = await self._probe_member(member_id, address, suffrage)
+                new_member = await self._probe_member(member_id, address, suffrage)
             except CommandRefused:
                 if before is None or (before.address, before.suffrage) != (address, suffrage):
                     raise
                 # The member is unreachable, but it was already added with this address and voting
                 # status, so nothing has to change.
-                wanted = before
-            if before == wanted:
+                new_member = before
+            if before == new_member:
                 return self._node.member.log.configuration_index
-            if before is not None and before.incarnation != wanted.incarnation:
+            if before is not None and before.incarnation != new_member.incarnation:
                 if address != before.address and member_id in self._members_up():
                     raise CommandRefused(
                         f"Two instances have the id {member_id}: the member running at "
@@ -106,8 +106,8 @@ class MembershipChanges:
                     "it again."
                 )
             if suffrage == "nonvoter" or (before is not None and before.suffrage == "voter"):
-                return await self._change(self._configuration.with_member(wanted))
-            return await self._promote(before, wanted, timeout_s)
+                return await self._change(self._configuration.with_member(new_member))
+            return await self._promote(before, new_member, timeout_s)
 
     async def _probe_member(self, member_id: str, address: str, suffrage: Suffrage) -> RaftServer:
         """Return the member found at ``address``; raise `CommandRefused` if it may not join."""
@@ -122,7 +122,7 @@ class MembershipChanges:
                     "`dnslbctl raft leadership-transfer` first."
                 )
             return own
-        taken = [one.id for one in self._configuration.members if one.address == address]
+        taken = [server.id for server in self._configuration.members if server.address == address]
         if taken and taken != [member_id]:
             refusal = f"{address} is already the address of the member {taken[0]}"
             if taken[0] not in self._members_up():
@@ -154,27 +154,27 @@ class MembershipChanges:
 
     async def _promote(self, before: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
         failure = f"{voter.id} did not catch up with the leader's log within {timeout_s:g} s."
-        demoted = replace(voter, suffrage="nonvoter")
-        self.staged |= {voter.id}
+        nonvoter = replace(voter, suffrage="nonvoter")
+        self.staged_ids |= {voter.id}
         try:
             with trio.move_on_after(timeout_s):
-                if before != demoted:
-                    await self._change(self._configuration.with_member(demoted))
-                await self._poll_until(lambda: self._caught_up(voter.id))
+                if before != nonvoter:
+                    await self._change(self._configuration.with_member(nonvoter))
+                await self._poll_until(lambda: self._is_caught_up(voter.id))
                 return await self._change(self._configuration.with_member(voter))
         except CommandRefused as e:
             failure = str(e)
         finally:
-            self.staged -= {voter.id}
+            self.staged_ids -= {voter.id}
         await self._roll_back(before, voter.id, failure)
         raise CommandRefused(f"{failure} The membership is unchanged.")
 
     async def _roll_back(self, before: RaftServer | None, member_id: str, failure: str) -> None:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
-        old = self._configuration
-        reverted = old.without(member_id) if before is None else old.with_member(before)
+        config = self._configuration
+        reverted = config.without(member_id) if before is None else config.with_member(before)
         with trio.move_on_after(ROLL_BACK_S):
-            if reverted != old:
+            if reverted != config:
                 await self._change(reverted)
             return
         raise CommandRefused(
@@ -183,7 +183,7 @@ class MembershipChanges:
             "get-configuration`."
         )
 
-    def _caught_up(self, member_id: str) -> bool:
+    def _is_caught_up(self, member_id: str) -> bool:
         """Return whether the member is reachable and has all committed entries."""
         member = self._node.member
         return member_id in self._members_up() and member.match_of(member_id) >= member.commit > 0
@@ -192,12 +192,12 @@ class MembershipChanges:
         """Make a voter a non-voter, which still receives the log."""
         async with self._lock:
             await self._check_preconditions(previous_index)
-            before = _require_member(self._configuration, member_id)
-            if before.suffrage == "nonvoter":
+            member = _require_member(self._configuration, member_id)
+            if member.suffrage == "nonvoter":
                 return self._node.member.log.configuration_index
             await self._check_electable(self._configuration.voters - {member_id})
-            demoted = replace(before, suffrage="nonvoter")
-            return await self._change(self._configuration.with_member(demoted))
+            nonvoter = replace(member, suffrage="nonvoter")
+            return await self._change(self._configuration.with_member(nonvoter))
 
     async def remove(self, member_id: str, *, previous_index: int = 0) -> int:
         """Remove a member from the cluster. Does nothing if it was already removed."""
@@ -211,12 +211,12 @@ class MembershipChanges:
             await self._check_electable(self._configuration.voters - {member_id})
             return await self._change(self._configuration.without(member_id))
 
-    async def raise_epoch(self, wanted: int) -> None:
-        """Raise the cluster's epoch to ``wanted``, if it is lower."""
+    async def raise_epoch(self, min_epoch: int) -> None:
+        """Raise the cluster's epoch to ``min_epoch``, if it is lower."""
         async with self._lock:
             await self._check_preconditions(0)
-            if self._configuration.epoch < wanted:
-                await self._change(replace(self._configuration, epoch=wanted))
+            if self._configuration.epoch < min_epoch:
+                await self._change(replace(self._configuration, epoch=min_epoch))
 
     async def check_can_leave(self) -> None:
         """Raise `CommandRefused` unless the other voters could elect a leader without this one.
@@ -232,9 +232,9 @@ class MembershipChanges:
         Waits up to one election timeout first, since a new leader has not heard from everyone yet.
         """
         if not voters:
-            only = ", ".join(self._configuration.voters)
+            sole_voter = ", ".join(self._configuration.voters)
             raise CommandRefused(
-                f"{only} is the only voter; without it, no leader could be elected."
+                f"{sole_voter} is the only voter; without it, no leader could be elected."
             )
         with trio.move_on_after(self._node.member.settings.timings.election_s_max):
             await self._poll_until(lambda: why_not_electable(voters, self._members_up()) is None)
@@ -255,11 +255,11 @@ class MembershipChanges:
         configuration.
         """
         member = self._node.member
-        with trio.move_on_after(READY_S):
-            await self._poll_until(lambda: member.role != "leader" or member.ready)
+        with trio.move_on_after(READY_TIMEOUT_S):
+            await self._poll_until(lambda: member.role != "leader" or member.is_ready)
         if member.role != "leader":
-            where = f"; the leader is {member.leader}" if member.leader else ""
-            raise CommandRefused(f"{member.id} is not the leader{where}.")
+            leader_hint = f"; the leader is {member.leader}" if member.leader else ""
+            raise CommandRefused(f"{member.id} is not the leader{leader_hint}.")
         now = member.log.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
@@ -271,19 +271,19 @@ class MembershipChanges:
     def _members_up(self) -> frozenset[str]:
         """Return this leader and the members that responded within the election timeout."""
         member = self._node.member
-        since = self._node.clock.now().mono - member.settings.timings.election_s_min
-        ids = (one.id for one in self._configuration.members)
-        heard = (one for one in ids if (member.replication.heard_at(one) or since - 1) >= since)
+        cutoff = self._node.clock.now().mono - member.settings.timings.election_s_min
+        ids = (server.id for server in self._configuration.members)
+        heard = (one for one in ids if (member.replication.heard_at(one) or cutoff - 1) >= cutoff)
         return frozenset({member.id, *heard})
 
     async def _change(self, new: RaftConfiguration) -> int:
-        finished = await await_outcome(self._node, lambda: self._node.propose_configuration(new))
-        if finished is None or finished.outcome != "applied":
+        result = await await_outcome(self._node, lambda: self._node.propose_configuration(new))
+        if result is None or result.outcome != "applied":
             raise CommandRefused(
                 "Leadership was lost during the membership change, so it may or may not have "
                 "been applied. Check with `dnslbctl raft get-configuration`."
             )
-        return finished.index
+        return result.index
 
     async def _poll_until(self, condition: Callable[[], bool]) -> None:
         while not condition():  # noqa: ASYNC110 (several sources, and rarely asked)
@@ -291,10 +291,10 @@ class MembershipChanges:
 
 
 def _require_member(configuration: RaftConfiguration, member_id: str) -> RaftServer:
-    found = configuration.find(member_id)
-    if found is None:
+    member = configuration.find(member_id)
+    if member is None:
         raise CommandRefused(f"{member_id} is not a member; `dnslbctl members` lists the members.")
-    return found
+    return member
 
 
 def _validated_member(
@@ -309,15 +309,15 @@ def _validated_member(
 # -------------------------------------------------------------------------- async operations
 
 KEPT_MAX = 100
-KEPT_S = 3600.0
+OPERATION_TTL_S = 3600.0
 
 
 @dataclass(eq=False)
 class _Operation:
     what: str
     started_at: float
-    over: trio.Event = field(default_factory=trio.Event)
-    end: ClusterReply | CommandRefused | None = None
+    done_event: trio.Event = field(default_factory=trio.Event)
+    outcome: ClusterReply | CommandRefused | None = None
 
 
 class AsyncOperations:
@@ -337,7 +337,7 @@ class AsyncOperations:
             self._nursery = nursery
             await trio.sleep_forever()
 
-    def begin(self, what: str, work: Callable[[], Awaitable[ClusterReply]]) -> str:
+    def begin(self, description: str, work: Callable[[], Awaitable[ClusterReply]]) -> str:
         """Start an operation and return its token.
 
         Raises `CommandRefused` if there are too many.
@@ -349,19 +349,19 @@ class AsyncOperations:
                 "again later, or discard finished ones with `dnslbctl raft forget TOKEN`."
             )
         token = secrets.token_hex(8)
-        one = self._operations_by_token[token] = _Operation(what, mono_s())
-        self._nursery.start_soon(self._run_operation, one, work)
+        operation = self._operations_by_token[token] = _Operation(description, mono_s())
+        self._nursery.start_soon(self._run_operation, operation, work)
         return token
 
     async def _run_operation(
-        self, one: _Operation, work: Callable[[], Awaitable[ClusterReply]]
+        self, operation: _Operation, work: Callable[[], Awaitable[ClusterReply]]
     ) -> None:
         try:
-            one.end = await work()
-        except CommandRefused as refused:
-            one.end = refused
+            operation.outcome = await work()
+        except CommandRefused as refusal:
+            operation.outcome = refusal
         finally:
-            one.over.set()
+            operation.done_event.set()
 
     def has_token(self, token: str) -> bool:
         """Return whether this member issued the token and still has its operation."""
@@ -369,19 +369,19 @@ class AsyncOperations:
 
     async def wait(self, token: str) -> ClusterReply:
         """Wait for an operation's result. Raises `CommandRefused` if it failed or is unknown."""
-        one = self._operations_by_token.get(token)
-        if one is None:
+        operation = self._operations_by_token.get(token)
+        if operation is None:
             raise CommandRefused(
                 f"unknown operation token {token[:40]!r}. A token is valid only on the member "
                 "that issued it, and expires after an hour or when you run `dnslbctl raft "
                 "forget`"
             )
-        await one.over.wait()
-        if one.end is None:
-            raise CommandRefused(f"{one.what} was interrupted; check whether it took effect")
-        if isinstance(one.end, CommandRefused):
-            raise one.end
-        return one.end
+        await operation.done_event.wait()
+        if operation.outcome is None:
+            raise CommandRefused(f"{operation.what} was interrupted; check whether it took effect")
+        if isinstance(operation.outcome, CommandRefused):
+            raise operation.outcome
+        return operation.outcome
 
     def forget(self, token: str) -> None:
         """Discard a finished operation.
@@ -391,7 +391,7 @@ class AsyncOperations:
         one = self._operations_by_token.get(token)
         if one is None:
             raise CommandRefused(f"unknown operation token {token[:40]!r}")
-        if not one.over.is_set():
+        if not one.done_event.is_set():
             raise CommandRefused(
                 f"{one.what} is still running; wait for it first with `dnslbctl raft await {token}`"
             )
@@ -399,8 +399,8 @@ class AsyncOperations:
 
     def _prune(self) -> None:
         now = mono_s()
-        for token, one in list(self._operations_by_token.items()):
-            if one.over.is_set() and now > one.started_at + KEPT_S:
+        for token, operation in list(self._operations_by_token.items()):
+            if operation.done_event.is_set() and now > operation.started_at + OPERATION_TTL_S:
                 del self._operations_by_token[token]
 
 
@@ -427,7 +427,7 @@ LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
 READ_ONLY = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
 """Commands that only read this member's local state."""
 OPAQUE_BYTES_MAX = 64 * 1024
-NEW_LEADER_S = 5.0
+NEW_LEADER_WAIT_S = 5.0
 SHUTDOWN_AFTER_S = 0.2
 """The delay before shutting down, so that the response still reaches the caller."""
 _STATES: Mapping[Role, str] = {"leader": "LEADER", "candidate": "CANDIDATE"}
@@ -446,7 +446,7 @@ class RaftCommands:
     membership: MembershipChanges
     forwarding: LeaderForwarding
     removals: RemovalNotices
-    note: EventRecorder
+    record_event: EventRecorder
     stop: Callable[[], None]
     """Asks the daemon to shut down."""
     operations: AsyncOperations = field(default_factory=AsyncOperations, init=False)
@@ -464,7 +464,7 @@ class RaftCommands:
             "remove_server": self._remove_or_demote,
         }
         self._queries: Mapping[str, Callable[[], ClusterReply]] = {
-            "applied_index": lambda: _index_reply(self.node.member.applied),
+            "applied_index": lambda: _index_reply(self.node.member.applied_index),
             "get_configuration": self._configuration,
             "last_contact": self._last_contact,
             "last_index": lambda: _index_reply(self.node.member.log.last),
@@ -486,11 +486,11 @@ class RaftCommands:
         return self._queries[command.name]()
 
     def _check(self, command: ClusterCommand) -> None:
-        name, given = command.name, len(command.arguments)
+        name, argument_count = command.name, len(command.arguments)
         if name not in ARGUMENTS:
             raise CommandRefused(f"unknown raft command {name[:40]!r}")
-        if given != ARGUMENTS[name]:
-            raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {given}")
+        if argument_count != ARGUMENTS[name]:
+            raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {argument_count}")
         if command.background and name not in MUTATING_COMMANDS:
             raise CommandRefused(
                 f"{name} does not support --async, which applies only to commands that change "
@@ -514,19 +514,19 @@ class RaftCommands:
             return await operations.wait(command.arguments[0])
         if command.name == "forget":
             operations.forget(command.arguments[0])
-            return OK
+            return OK_REPLY
         handler = self._changes[command.name]
 
-        async def work() -> ClusterReply:
+        async def run_command() -> ClusterReply:
             try:
                 return await handler(command)
-            except CommandRefused as refused:
-                why = str(refused).removesuffix(".")
-                text = f'the command "raft {_command_line(command)}" failed: {why}'
-                self.note("raft-refused", text, by=command.by)
+            except CommandRefused as refusal:
+                reason = str(refusal).removesuffix(".")
+                text = f'the command "raft {_command_line(command)}" failed: {reason}'
+                self.record_event("raft-refused", text, by=command.by)
                 raise
 
-        token = operations.begin(command.name, work)
+        token = operations.begin(command.name, run_command)
         if command.background:
             return ClusterReply((f'operation_token: "{token}"',), {"operation_token": token})
         reply = await operations.wait(token)
@@ -536,42 +536,42 @@ class RaftCommands:
     # ---------------------------------------------------------------------------- changes
 
     async def _add(self, command: ClusterCommand) -> ClusterReply:
-        member_id, address, previous = command.arguments
+        member_id, address, previous_index_text = command.arguments
         suffrage: Suffrage = "voter" if command.name == "add_voter" else "nonvoter"
-        before = self.node.member.log.configuration_index
-        previous_index = _parse_previous_index(previous)
+        old_index = self.node.member.log.configuration_index
+        previous_index = _parse_previous_index(previous_index_text)
         index = await self.membership.add(
             member_id, address, suffrage, previous_index=previous_index
         )
-        if index != before:
+        if index != old_index:
             text = f"{member_id} at {address} became a {suffrage}"
-            self.note("membership", f"{text}, by {command.by}", by=command.by, index=index)
+            self.record_event("membership", f"{text}, by {command.by}", by=command.by, index=index)
         return _index_reply(index)
 
     async def _remove_or_demote(self, command: ClusterCommand) -> ClusterReply:
-        member_id, previous = command.arguments
-        previous_index = _parse_previous_index(previous)
+        member_id, previous_index_text = command.arguments
+        previous_index = _parse_previous_index(previous_index_text)
         if member_id == self.node.member.id:
             return await self._remove_self(command)
-        removes = command.name == "remove_server"
-        take = self.membership.remove if removes else self.membership.demote
-        before = self.node.member.log.configuration_index
-        index = await take(member_id, previous_index=previous_index)
-        if index == before:
-            gone = f"# {member_id} was removed before: nothing was left to do"
-            return _index_reply(index, *[gone] * removes)
-        if removes:
+        is_removal = command.name == "remove_server"
+        apply_change = self.membership.remove if is_removal else self.membership.demote
+        old_index = self.node.member.log.configuration_index
+        index = await apply_change(member_id, previous_index=previous_index)
+        if index == old_index:
+            no_op_comment = f"# {member_id} was removed before: nothing was left to do"
+            return _index_reply(index, *[no_op_comment] * is_removal)
+        if is_removal:
             self.removals.announce(member_id, command.by, index)
-        what = "was removed from the cluster" if removes else "was demoted to a nonvoter"
-        text = f"{member_id} {what} by {command.by}"
-        self.note("membership", text, by=command.by, index=index)
+        outcome_text = "was removed from the cluster" if is_removal else "was demoted to a nonvoter"
+        text = f"{member_id} {outcome_text} by {command.by}"
+        self.record_event("membership", text, by=command.by, index=index)
         return _index_reply(index)
 
     async def _remove_self(self, command: ClusterCommand) -> ClusterReply:
         """Hand over the leadership, and have the successor remove or demote this member."""
         await self.membership.check_can_leave()
         successor, _ = await self.elector.hand_over(None)
-        with trio.move_on_after(NEW_LEADER_S):
+        with trio.move_on_after(NEW_LEADER_WAIT_S):
             while successor not in self.node.transport.peers:
                 await self.node.wait_event()
         return await self.forwarding.forward_raft_command(successor, command)
@@ -579,25 +579,25 @@ class RaftCommands:
     async def _append(self, command: ClusterCommand) -> ClusterReply:
         data = b""
         if command.name == "apply_log":
-            data = _encode([one.encode() for one in command.arguments])
+            data = _encode([argument.encode() for argument in command.arguments])
             if len(data) > OPAQUE_BYTES_MAX:
                 raise CommandRefused(f"apply_log takes at most {OPAQUE_BYTES_MAX} bytes")
-        finished = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
-        if finished is None or finished.outcome != "applied":
+        result = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
+        if result is None or result.outcome != "applied":
             raise CommandRefused(
                 "leadership was lost before a quorum confirmed the log entry, so it may or may "
                 "not have been applied"
             )
-        return _index_reply(finished.index)
+        return _index_reply(result.index)
 
     async def _transfer(self, command: ClusterCommand) -> ClusterReply:
         member, target = self.node.member, None
         if command.arguments:
             target, address = command.arguments
-            known = _require_member(member.configuration, target)
-            if known.address != address:
-                raise CommandRefused(f"the address of {target} is {known.address}, not {address}")
-            if known.suffrage != "voter":
+            server = _require_member(member.configuration, target)
+            if server.address != address:
+                raise CommandRefused(f"the address of {target} is {server.address}, not {address}")
+            if server.suffrage != "voter":
                 raise CommandRefused(f"{target} is not a voter, so it cannot become the leader.")
         if target == member.id:
             self.elector.named_term = member.term
@@ -606,36 +606,36 @@ class RaftCommands:
             self.forwarding.notify(target, NAMED, {"term": str(member.term + 1)})
         successor, term = await self.elector.hand_over(target)
         text = f"leadership transferred to {successor} (term {term}), by {command.by}"
-        self.note("transfer", text, by=command.by, term=term)
+        self.record_event("transfer", text, by=command.by, term=term)
         return self._leader_reply(successor, term)
 
     def _leader_reply(self, leader: str, term: int) -> ClusterReply:
-        known = self.node.member.configuration.find(leader)
-        address = known.address if known is not None else ""
+        server = self.node.member.configuration.find(leader)
+        address = server.address if server is not None else ""
         lines = (f'id: "{leader}"', f'address: "{address}"', f"term: {term}")
         return ClusterReply(lines, {"id": leader, "address": address, "term": term})
 
     async def _shutdown(self, command: ClusterCommand) -> ClusterReply:
-        self.note("shutdown", f"shutdown requested by {command.by}", by=command.by)
+        self.record_event("shutdown", f"shutdown requested by {command.by}", by=command.by)
         self._is_stopping = True
 
         async def stop() -> ClusterReply:
             await trio.sleep(SHUTDOWN_AFTER_S)
             self.stop()
-            return OK
+            return OK_REPLY
 
         self.operations.begin("shutdown", stop)
-        return OK
+        return OK_REPLY
 
     # ------------------------------------------------------------------------- queries
 
     async def _leader(self) -> ClusterReply:
         leader = await self.forwarding.find_leader()
-        known = self.node.member.configuration.find(leader)
-        if known is None:
+        server = self.node.member.configuration.find(leader)
+        if server is None:
             raise NoLeader(f"the leader is {leader}, but this member does not know its address yet")
-        lines = (f'id: "{known.id}"', f'address: "{known.address}"')
-        return ClusterReply(lines, {"id": known.id, "address": known.address})
+        lines = (f'id: "{server.id}"', f'address: "{server.address}"')
+        return ClusterReply(lines, {"id": server.id, "address": server.address})
 
     async def _verify_leader(self) -> ClusterReply:
         member = self.node.member
@@ -646,15 +646,15 @@ class RaftCommands:
                 f"{member.id} may no longer be the leader: a quorum of voters did not confirm its "
                 "leadership"
             )
-        return OK
+        return OK_REPLY
 
     def _configuration(self) -> ClusterReply:
         member = self.node.member
         lines, servers = [], []
-        for one in member.configuration.members:
-            suffrage = one.suffrage.upper()
-            lines.append(f'suffrage: {suffrage} id: "{one.id}" address: "{one.address}"')
-            servers.append({"suffrage": suffrage, "id": one.id, "address": one.address})
+        for server in member.configuration.members:
+            suffrage = server.suffrage.upper()
+            lines.append(f'suffrage: {suffrage} id: "{server.id}" address: "{server.address}"')
+            servers.append({"suffrage": suffrage, "id": server.id, "address": server.address})
         index = member.log.configuration_index
         return ClusterReply(tuple(lines), {"servers": servers, "index": index})
 
@@ -665,29 +665,29 @@ class RaftCommands:
         """
         member, now = self.node.member, self.node.clock.now().mono
         if member.role != "leader":
-            at = member.elections.last_contact_at
-            return None if at is None else now - at
+            contact_at = member.elections.last_contact_at
+            return None if contact_at is None else now - contact_at
         voters = member.configuration.voters
-        heard = sorted(
+        contact_times = sorted(
             (
-                now if one == member.id else member.replication.heard_at(one) or float("-inf")
-                for one in voters
+                now if voter == member.id else member.replication.heard_at(voter) or float("-inf")
+                for voter in voters
             ),
             reverse=True,
         )
-        at = heard[len(voters) // 2]
-        return None if at == float("-inf") else now - at
+        contact_at = contact_times[len(voters) // 2]
+        return None if contact_at == float("-inf") else now - contact_at
 
     def _last_contact(self) -> ClusterReply:
         age_s = self._contact_age_s()
         if age_s is None:
             raise CommandRefused("no contact with a leader since this member started")
-        nano = int((self.node.clock.now().wall - age_s) * 1e9)
-        return ClusterReply((f"unix_nano: {nano}",), {"unix_nano": nano})
+        unix_nanos = int((self.node.clock.now().wall - age_s) * 1e9)
+        return ClusterReply((f"unix_nano: {unix_nanos}",), {"unix_nano": unix_nanos})
 
     def _snapshot(self) -> ClusterReply:
         self.node.snapshot()
-        return OK
+        return OK_REPLY
 
     def _state(self) -> ClusterReply:
         state = _STATES.get(self.node.member.role, "FOLLOWER")
@@ -699,25 +699,25 @@ class RaftCommands:
         log, configuration = member.log, member.configuration
         contact = "never" if age_s is None else f"{max(age_s, 0.0) * 1000:.3f}ms"
         servers = ", ".join(
-            f"{{{one.suffrage} {one.id} {one.address}}}" for one in configuration.members
+            f"{{{peer.suffrage} {peer.id} {peer.address}}}" for peer in configuration.members
         )
         values: dict[str, object] = {
             "state": _STATES.get(member.role, "FOLLOWER").capitalize(),
             "term": member.term,
             "last_log_index": log.last,
             "commit_index": member.commit,
-            "applied_index": member.applied,
+            "applied_index": member.applied_index,
             "last_snapshot_index": log.snapshot.index if log.snapshot else 0,
             "num_peers": len(configuration.voters - {member.id}),
             "last_contact": contact,
             "latest_configuration": f"[{servers}]",
-            "fsm_pending": member.commit - member.applied,
+            "fsm_pending": member.commit - member.applied_index,
             "protocol_version": member.settings.command_version,
         }
         return ClusterReply(tuple(f"{key}: {value}" for key, value in values.items()), values)
 
 
-OK = ClusterReply(("ok",), {"ok": True})
+OK_REPLY = ClusterReply(("ok",), {"ok": True})
 
 
 def _index_reply(index: int, *comments: str) -> ClusterReply:

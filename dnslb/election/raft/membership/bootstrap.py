@@ -63,11 +63,11 @@ class ClusterBootstrap:
     ) -> None:
         self._node = node
         self._membership = membership
-        me = node.member.id
-        self._others = {one: at for one, at in first_members.items() if one != me}
-        self.is_planned = me in first_members
-        self._is_bootstrap_member = may_bootstrap and me == min(first_members, default=None)
-        self._address = first_members.get(me, "")
+        local_id = node.member.id
+        self._peer_addresses = {peer: at for peer, at in first_members.items() if peer != local_id}
+        self.is_planned = local_id in first_members
+        self._is_bootstrap_member = may_bootstrap and local_id == min(first_members, default=None)
+        self._address = first_members.get(local_id, "")
         self._failures: dict[str, ConnectionFailure] = {}
         self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
         self._peer_hellos: dict[str, Hello] = {}
@@ -77,11 +77,11 @@ class ClusterBootstrap:
         member = self._node.member
         while self.is_planned and not member.configuration.cluster_id:
             await self._probe_all()
-            if self._is_bootstrap_member and len(self._peer_hellos) == len(self._others):
+            if self._is_bootstrap_member and len(self._peer_hellos) == len(self._peer_addresses):
                 self._node.bootstrap(self._first_configuration())
             await trio.sleep(PROBE_INTERVAL_S)
         while not member.is_bootstrapped:
-            if member.ready:
+            if member.is_ready:
                 await self._finish_bootstrap()
                 await trio.sleep(PROBE_INTERVAL_S)
             else:
@@ -91,15 +91,15 @@ class ClusterBootstrap:
         """Probe all other initial members concurrently for their identities."""
         self._peer_hellos = {}
         async with trio.open_nursery() as nursery:
-            for one, address in self._others.items():
-                nursery.start_soon(self._probe_member, one, address)
+            for peer, address in self._peer_addresses.items():
+                nursery.start_soon(self._probe_member, peer, address)
 
     async def _probe_member(self, peer: str, address: str) -> None:
-        since, _ = self._peers_with_cluster_id.pop(peer, (self._node.clock.now().mono, ""))
+        since_mono, _ = self._peers_with_cluster_id.pop(peer, (self._node.clock.now().mono, ""))
         try:
             hello = await self._node.transport.probe(peer, address)
-        except ProbeFailed as refused:
-            self._failures[peer] = refused.failure
+        except ProbeFailed as error:
+            self._failures[peer] = error.failure
             return
         if not may_join(hello.command_version, self._node.member.settings.command_version):
             self._failures[peer] = ConnectionFailure(
@@ -108,26 +108,26 @@ class ClusterBootstrap:
             return
         self._failures.pop(peer, None)
         if hello.cluster_id:
-            self._peers_with_cluster_id[peer] = since, hello.cluster_id
+            self._peers_with_cluster_id[peer] = since_mono, hello.cluster_id
         else:
             self._peer_hellos[peer] = hello
 
     def _first_configuration(self) -> RaftConfiguration:
         incarnation = self._node.member.log.incarnation
-        me = RaftServer(self._node.member.id, self._address, "voter", incarnation)
-        others = (
-            RaftServer(one, address, "nonvoter", self._peer_hellos[one].incarnation)
-            for one, address in self._others.items()
+        local_server = RaftServer(self._node.member.id, self._address, "voter", incarnation)
+        peer_servers = (
+            RaftServer(peer, address, "nonvoter", self._peer_hellos[peer].incarnation)
+            for peer, address in self._peer_addresses.items()
         )
         return RaftConfiguration(
-            secrets.token_hex(8), BOOTSTRAP_EPOCH, tuple(sorted((me, *others)))
+            secrets.token_hex(8), BOOTSTRAP_EPOCH, tuple(sorted((local_server, *peer_servers)))
         )
 
     async def _finish_bootstrap(self) -> None:
         """Promote all initial members to voters, and then set the first epoch."""
-        for one in self._nonvoters():
+        for nonvoter in self._nonvoters():
             with suppress(CommandRefused):
-                await self._membership.add(one.id, one.address, "voter")
+                await self._membership.add(nonvoter.id, nonvoter.address, "voter")
         if not self._nonvoters():
             await trio.sleep(OLD_LEASE_S)
             with suppress(CommandRefused):
@@ -136,7 +136,7 @@ class ClusterBootstrap:
 
     def _nonvoters(self) -> tuple[RaftServer, ...]:
         members = self._node.member.configuration.members
-        return tuple(one for one in members if one.suffrage == "nonvoter")
+        return tuple(member for member in members if member.suffrage == "nonvoter")
 
     # ------------------------------------------------------------------------------------- alerts
 
@@ -144,18 +144,18 @@ class ClusterBootstrap:
         """Return an alert about what the bootstrap is waiting for, or None."""
         member = self._node.member
         if member.configuration.cluster_id:
-            names = [one.id for one in self._nonvoters()]
+            names = [nonvoter.id for nonvoter in self._nonvoters()]
             is_incomplete = member.configuration.epoch == BOOTSTRAP_EPOCH
             return alert_text.bootstrap_incomplete_alert(names) if is_incomplete and names else None
         if self._peers_with_cluster_id:
             peer = min(self._peers_with_cluster_id)
-            since, cluster_id = self._peers_with_cluster_id[peer]
-            if self._node.clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
+            since_mono, cluster_id = self._peers_with_cluster_id[peer]
+            if self._node.clock.now().mono < since_mono + OTHER_CLUSTER_GRACE_S:
                 return None
             return alert_text.missed_bootstrap_alert(member.id, self._address, peer, cluster_id)
         if not self._failures:
             return None
         failures = sorted(self._failures.items())
-        causes = summarize_failures(self._failures, self._others)
-        step = next((one.step for _, one in failures if one.step), "")
+        causes = summarize_failures(self._failures, self._peer_addresses)
+        step = next((failure.step for _, failure in failures if failure.step), "")
         return alert_text.bootstrap_unreachable_alert(member.id, self._failures, causes, step)

@@ -10,6 +10,6 @@ announces support for CNAME targets.
 """
 
 
-def may_join(theirs: int, ours: int) -> bool:
-    """Return whether an instance with command version ``theirs`` can read all that we replicate."""
-    return theirs >= min(ours, READS_ALL_COMMANDS_SINCE)
+def may_join(peer_version: int, local_version: int) -> bool:
+    """Return whether a peer at command version ``peer_version`` can read all we replicate."""
+    return peer_version >= min(local_version, READS_ALL_COMMANDS_SINCE)

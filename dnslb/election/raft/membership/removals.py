@@ -15,7 +15,7 @@ from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.peer_messages import MemberRemovedMessage, PeerMessage
 from dnslb.election.raft.node import RaftNode
 
-REMEMBERED_MAX = 64
+REMOVALS_KEPT_MAX = 64
 
 
 class RemovalNotices:
@@ -27,49 +27,49 @@ class RemovalNotices:
     def __init__(
         self,
         node: RaftNode,
-        note: EventRecorder,
+        record_event: EventRecorder,
         send: Callable[[str, PeerMessage], None],
     ) -> None:
         self._node = node
-        self._note = note
+        self._record_event = record_event
         self._send = send
         self._own_removal: tuple[float, str] | None = None
 
-    def announce(self, member_id: str, by: str, index: int) -> None:
-        """Notify all peers that this leader removed a member for the operator ``by``."""
-        self._remember(MemberRemovedMessage(member_id, by[:300], index, 0.0))
+    def announce(self, member_id: str, operator: str, index: int) -> None:
+        """Notify all peers that this leader removed a member on behalf of ``operator``."""
+        self._record_removal(MemberRemovedMessage(member_id, operator[:300], index, 0.0))
         for peer in self._node.transport.peers:
-            self._send(peer, MemberRemovedMessage(member_id, by[:300], index, 0.0))
+            self._send(peer, MemberRemovedMessage(member_id, operator[:300], index, 0.0))
 
     def receive(self, removal: MemberRemovedMessage) -> None:
-        words = self._remember(removal)
+        description = self._record_removal(removal)
         if removal.id == self._node.member.id:
-            self._mark_self_removed(f"{removal.id} was removed from the cluster {words}")
+            self._mark_self_removed(f"{removal.id} was removed from the cluster {description}")
 
-    def _remember(self, removal: MemberRemovedMessage) -> str:
-        at = to_time(round(self._node.clock.now().wall - removal.age_s))
-        words = f"by {removal.by} at {at}"
-        known = self._node.removed_members
-        known.pop(removal.id, None)
-        known[removal.id] = words
-        while len(known) > REMEMBERED_MAX:
-            del known[next(iter(known))]
-        return words
+    def _record_removal(self, removal: MemberRemovedMessage) -> str:
+        time_text = to_time(round(self._node.clock.now().wall - removal.age_s))
+        description = f"by {removal.by} at {time_text}"
+        removed_members = self._node.removed_members
+        removed_members.pop(removal.id, None)
+        removed_members[removal.id] = description
+        while len(removed_members) > REMOVALS_KEPT_MAX:
+            del removed_members[next(iter(removed_members))]
+        return description
 
     def on_handshake_refused(self, failure: ConnectionFailure) -> None:
         """Record that the leader rejected our handshake because this member was removed."""
-        before = self.own_removal_message
-        if before is None:
+        old_message = self.own_removal_message
+        if old_message is None:
             own_id = self._node.member.id
-            before = f"the leader reports that {failure.reason}"
+            old_message = f"the leader reports that {failure.reason}"
             self._node.removed_members[own_id] = "(as reported by the leader)"
-        self._mark_self_removed(before)
+        self._mark_self_removed(old_message)
 
     def _mark_self_removed(self, sentence: str) -> None:
         is_first_notice = self.own_removal_message is None
         self._own_removal = (self._node.clock.now().mono, sentence)
         if is_first_notice:
-            self._note("membership", sentence)
+            self._record_event("membership", sentence)
 
     @property
     def own_removal_message(self) -> str | None:

@@ -30,8 +30,8 @@ class DirectStream(trio.abc.Stream):
             return 0
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        if rest := data[self.send_nowait(data) :]:
-            await self._stream.send_all(rest)
+        if unsent_data := data[self.send_nowait(data) :]:
+            await self._stream.send_all(unsent_data)
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         if (sock := self._stream.socket).fileno() >= 0:

@@ -3,7 +3,7 @@
 A connection is set up in three stages:
 
 1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a
-   `HandshakeRefusal` (see `why_refused`).
+   `HandshakeRefusal` (see `refusal_reason`).
 2. Clone check. Both sides exchange a `RunIdMessage` and then a `CloneCheckResult` (see
    `CloneDetector`). This and the next stage are skipped if one side runs 0.1.0.
 3. Admission. Each side sends `HandshakeComplete` once all reachable voters have accepted it. Raft
@@ -32,7 +32,7 @@ from dnslb.api import legacy_text
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
 from dnslb.api.text import join_words
 from dnslb.election.raft.alert_text import (
-    OTHER_CLUSTER,
+    OTHER_CLUSTER_STEP,
     add_voter_command,
     replace_member_commands,
 )
@@ -59,7 +59,7 @@ The leading zero distinguishes it from HTTP and TLS, and the last byte is the pr
 
 HELLO_BYTES_MAX = 2048
 SENTENCE_LENGTH_MAX = 500
-_LENGTH = struct.Struct(">I")
+_LENGTH_PREFIX = struct.Struct(">I")
 
 _Id = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._-]{1,128}\Z")]
 _Token = Annotated[str, Meta(pattern=r"\A[0-9a-f]{0,64}\Z")]
@@ -89,7 +89,7 @@ class HandshakeRefusal(
     """Whether the sender is the leader of the cluster from which the receiver was removed."""
 
 
-RUNS_SINCE = 3
+RUN_IDS_SINCE = 3
 """The first command version that supports run ids. 0.1.0 announces version 2, and rejects a `Hello`
 with unknown fields, so run ids are exchanged in separate messages.
 """
@@ -130,7 +130,7 @@ _run_checks = msgspec.msgpack.Decoder(RunCheck)
 
 
 def frame(data: bytes) -> bytes:
-    return _LENGTH.pack(len(data)) + data
+    return _LENGTH_PREFIX.pack(len(data)) + data
 
 
 def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
@@ -158,20 +158,20 @@ class FrameReader:
 
     def frames(self) -> Iterator[bytes]:
         """Yield all complete frames. Raises `InvalidValue` for an empty or oversized frame."""
-        while (one := self.next_frame()) is not None:
-            yield one
+        while (payload := self.next_frame()) is not None:
+            yield payload
 
     def next_frame(self) -> bytes | None:
         buffer = self._buffer
-        if len(buffer) < _LENGTH.size:
+        if len(buffer) < _LENGTH_PREFIX.size:
             return None
-        [length] = _LENGTH.unpack_from(buffer)
+        [length] = _LENGTH_PREFIX.unpack_from(buffer)
         if not 0 < length <= self.bytes_max:
             raise InvalidValue(f"invalid frame length {length} (limit: {self.bytes_max} bytes)")
-        end = _LENGTH.size + length
+        end = _LENGTH_PREFIX.size + length
         if len(buffer) < end:
             return None
-        data = bytes(buffer[_LENGTH.size : end])
+        data = bytes(buffer[_LENGTH_PREFIX.size : end])
         del buffer[:end]
         return data
 
@@ -183,9 +183,9 @@ class ConnectionFailure:
     sentence: str
     responded: bool = True
     """Whether a process responded at all; False if the peer was unreachable."""
-    removed: bool = False
+    is_removed: bool = False
     """Whether the leader reported that this member was removed from the cluster."""
-    copy: bool = False
+    is_clone: bool = False
     """Whether the other process is a clone of the peer (see `CloneDetector`)."""
     step: str = ""
     """The next step for the operator, or "" if unknown."""
@@ -206,16 +206,16 @@ class ConnectionFailure:
         *,
         removed: bool = False,
     ) -> Self:
-        """Build a connection failure from the text that `why_refused` returned.
+        """Build a connection failure from the text that `refusal_reason` returned.
 
         ``address`` replaces the address placeholder in the text's advice to the operator.
         ``event`` says which connection was rejected.
         """
-        kind, why, step = legacy_text.parse_refusal(text)
-        step = OTHER_CLUSTER if kind == "other-cluster" else step
+        kind, reason, step = legacy_text.parse_refusal(text)
+        step = OTHER_CLUSTER_STEP if kind == "other-cluster" else step
         step = step.replace(ADDRESS_PLACEHOLDER, address)
-        sentence = f"{event} because {why}." if event else f"{why}."
-        return cls(sentence, removed=removed, step=step, kind=kind, reason=why)
+        sentence = f"{event} because {reason}." if event else f"{reason}."
+        return cls(sentence, is_removed=removed, step=step, kind=kind, reason=reason)
 
 
 def summarize_failures(
@@ -234,8 +234,8 @@ def summarize_failures(
         if not failure.reason:
             clauses.append(failure.sentence.removesuffix("."))
         elif not failure.responded:
-            where = join_words([f"{peer} at {addresses[peer]}" for peer in peers])
-            clauses.append(f"{where} cannot be reached ({failure.reason})")
+            peer_list = join_words([f"{peer} at {addresses[peer]}" for peer in peers])
+            clauses.append(f"{peer_list} cannot be reached ({failure.reason})")
         elif failure.kind == "tls":
             clauses.append(f"TLS to {join_words(peers)} failed ({failure.reason})")
         else:
@@ -274,10 +274,10 @@ class LocalIdentity:
         return Hello(self.id, to, self.cluster_id, self.incarnation, self.command_version, purpose)
 
 
-def why_refused(local: LocalIdentity, hello: Hello) -> str | None:
+def refusal_reason(identity: LocalIdentity, hello: Hello) -> str | None:
     """Return why a peer's `Hello` is rejected, as a `legacy_text.refusal`, or None to accept it."""
-    found = _refusal(local, hello)
-    return None if found is None else legacy_text.refusal(*found)
+    refusal = _refusal(identity, hello)
+    return None if refusal is None else legacy_text.refusal(*refusal)
 
 
 def _refusal(local: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
@@ -320,10 +320,10 @@ def _refusal(local: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
     return None
 
 
-def describe_removal(local: LocalIdentity, member_id: str) -> str:
+def describe_removal(identity: LocalIdentity, member_id: str) -> str:
     """Return what is known about the removal of a member, as a phrase that follows its id."""
-    words = local.removed_members.get(member_id)
-    return f"was removed from this cluster {words}" if words else "is no longer a member"
+    details = identity.removed_members.get(member_id)
+    return f"was removed from this cluster {details}" if details else "is no longer a member"
 
 
 def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
@@ -334,15 +334,15 @@ def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
     return f"if {local.id} replaces {hello.to}, run {replace_member_commands(hello.to, local.id)}"
 
 
-def is_removed(local: LocalIdentity, hello: Hello) -> bool:
+def is_removed(identity: LocalIdentity, hello: Hello) -> bool:
     """Return whether the peer was removed from the cluster that this member leads."""
-    ours = local.leads and bool(local.cluster_id) and hello.cluster_id == local.cluster_id
-    return ours and local.configuration.find(hello.id) is None
+    ours = identity.leads and bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
+    return ours and identity.configuration.find(hello.id) is None
 
 
 READ_BYTES = 256 * 1024
-BROKEN_STREAM = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
-HANDSHAKE_ERRORS = (*BROKEN_STREAM, InvalidValue)
+BROKEN_STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
+HANDSHAKE_ERRORS = (*BROKEN_STREAM_ERRORS, InvalidValue)
 """The exceptions raised when the other end is gone or does not speak the Raft protocol."""
 
 
@@ -358,7 +358,7 @@ async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
 
 
 async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
-    """Read one frame. Raises `InvalidValue` if it is invalid, or one of `BROKEN_STREAM`."""
+    """Read one frame. Raises `InvalidValue` if it is invalid, or one of `BROKEN_STREAM_ERRORS`."""
     while (data := reader.next_frame()) is None:
         reader.feed(await read_some(stream))
     return data
@@ -380,7 +380,7 @@ Backups of its state directory that were made before then lack the new id, so pe
 as outdated. A newer backup is indistinguishable from the member itself if the original never runs
 again.
 """
-COPIES_MAX = 64
+CLONES_MAX = 64
 
 Check = TypeVar("Check", bound=RunCheck)
 
@@ -431,9 +431,9 @@ class CloneDetector:
         # Each peer's objection to this process; None if it accepted us or is unreachable.
         self._peer_objections: dict[str, str | None] = {}
         self._name_conflicts = 0
-        self._changed = trio.Event()
+        self._change_event = trio.Event()
         self._handshakes: Counter[tuple[str, str]] = Counter()
-        self._cloned_run_ids: deque[str] = deque(maxlen=COPIES_MAX)
+        self._cloned_run_ids: deque[str] = deque(maxlen=CLONES_MAX)
 
     async def run(self) -> None:
         """Limit the time for which this process waits for voters to confirm that it is not a clone.
@@ -448,7 +448,7 @@ class CloneDetector:
                 self._waits_for_unresponsive = False
                 self.wake()
             while conflicts == self._name_conflicts:
-                await self._changed.wait()
+                await self._change_event.wait()
 
     # ---------------------------------------------------------------- agreement of the others
 
@@ -473,7 +473,7 @@ class CloneDetector:
         self._peer_objections.pop(peer, None)
         self.wake()
 
-    def _record_answer(self, peer: str, objection: str | None) -> None:
+    def _record_response(self, peer: str, objection: str | None) -> None:
         if self._directory.identity().configuration.find(peer) is None:
             return
         self._peer_objections[peer] = objection
@@ -483,8 +483,8 @@ class CloneDetector:
 
     def wake(self) -> None:
         """Wake the waiting handshakes. Call this when a verdict arrives or a connection closes."""
-        self._changed.set()
-        self._changed = trio.Event()
+        self._change_event.set()
+        self._change_event = trio.Event()
 
     def _on_name_conflict(self, peer: str) -> None:
         """Repeat the clone check with all voters, because another process is using our member id.
@@ -502,22 +502,22 @@ class CloneDetector:
         """Wait until this process may participate; return False if a peer objects."""
         conflicts = self._name_conflicts
         while self.objection is None and conflicts == self._name_conflicts:
-            if not self._waits_for_unresponsive or self._have_all_answered():
+            if not self._waits_for_unresponsive or self._have_all_responded():
                 return True
-            await self._changed.wait()
+            await self._change_event.wait()
         return False
 
-    def _have_all_answered(self) -> bool:
-        local = self._directory.identity()
+    def _have_all_responded(self) -> bool:
+        identity = self._directory.identity()
         return all(
-            one in self._peer_objections or self._streams.is_connected(one)
-            for one in local.configuration.voters - {local.id}
+            voter in self._peer_objections or self._streams.is_connected(voter)
+            for voter in identity.configuration.voters - {identity.id}
         )
 
     # ------------------------------------------------------------------------------ meeting
 
     def is_checking(self, peer: str) -> bool:
-        return any(one == peer for one, _ in self._handshakes)
+        return any(peer_id == peer for peer_id, _ in self._handshakes)
 
     async def check_peer(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
@@ -535,42 +535,42 @@ class CloneDetector:
         return None
 
     def _both_support_run_ids(self, hello: Hello) -> bool:
-        ours = self._directory.identity().command_version
-        return min(ours, hello.command_version) >= RUNS_SINCE
+        local_version = self._directory.identity().command_version
+        return min(local_version, hello.command_version) >= RUN_IDS_SINCE
 
     async def _exchange_results(
         self, stream: trio.abc.Stream, reader: FrameReader, peer: str
     ) -> str | None:
         directory = self._directory
-        ours = directory.introduction(peer)
-        theirs = await _exchange(stream, reader, ours)
-        with self._claim_name(peer, theirs.run) as is_alone:
-            has_run = not theirs.accepted or directory.has_run(theirs.accepted)
+        own_message = directory.introduction(peer)
+        peer_message = await _exchange(stream, reader, own_message)
+        with self._claim_name(peer, peer_message.run) as is_alone:
+            has_run = not peer_message.accepted or directory.has_run(peer_message.accepted)
             result = CloneCheckResult(has_run)
-            if not is_alone or directory.introduction(peer).accepted != ours.accepted:
-                why = "another process is starting with the same id"
-                result = CloneCheckResult(has_run, why, passing=True)
-            elif await self._is_connected_elsewhere(peer, theirs.run):
-                why = f"the original {peer} is still connected and responding"
-                result = CloneCheckResult(has_run, why)
+            if not is_alone or directory.introduction(peer).accepted != own_message.accepted:
+                reason = "another process is starting with the same id"
+                result = CloneCheckResult(has_run, reason, passing=True)
+            elif await self._is_connected_elsewhere(peer, peer_message.run):
+                reason = f"the original {peer} is still connected and responding"
+                result = CloneCheckResult(has_run, reason)
             reply = await _exchange(stream, reader, result)
             if not reply.has_run or result.objection:
                 # The peer is a clone, so ignore its opinion on whether this process is a clone.
                 self.mark_unreachable(peer)
-                self._report_clone(peer, theirs, result, reply)
+                self._report_clone(peer, peer_message, result, reply)
                 return None
             if not has_run:
-                local = directory.identity().id
-                since = f"{local} has since run from a different copy"
-                reply = CloneCheckResult(True, f"this directory was copied earlier, and {since}")
+                local_id = directory.identity().id
+                detail = f"{local_id} has since run from a different copy"
+                reply = CloneCheckResult(True, f"this directory was copied earlier, and {detail}")
             if reply.passing:
                 self._on_name_conflict(peer)
                 return None
             if reply.objection:
-                self._record_answer(peer, f"{peer} reports: {reply.objection}")
+                self._record_response(peer, f"{peer} reports: {reply.objection}")
                 return None
-            self._record_answer(peer, None)
-            return await self._complete_handshake(stream, reader, peer, theirs.run)
+            self._record_response(peer, None)
+            return await self._complete_handshake(stream, reader, peer, peer_message.run)
 
     async def _complete_handshake(
         self, stream: trio.abc.Stream, reader: FrameReader, peer: str, run: str
@@ -589,15 +589,15 @@ class CloneDetector:
                 self.forget_result(peer)
 
     def _report_clone(
-        self, peer: str, theirs: RunIdMessage, result: CloneCheckResult, reply: CloneCheckResult
+        self, peer: str, message: RunIdMessage, result: CloneCheckResult, reply: CloneCheckResult
     ) -> None:
-        why = result.objection
+        reason = result.objection
         if not reply.has_run:
-            why = f"its state directory is an outdated copy, made before {peer} last started"
+            reason = f"its state directory is an outdated copy, made before {peer} last started"
         elif result.passing:
             return
-        sentence = f"rejected a clone of {peer} running at {theirs.address}: {why}"
-        self._directory.refused(peer, ConnectionFailure(sentence, copy=True))
+        sentence = f"rejected a clone of {peer} running at {message.address}: {reason}"
+        self._directory.refused(peer, ConnectionFailure(sentence, is_clone=True))
 
     @contextmanager
     def _claim_name(self, peer: str, run: str) -> Iterator[bool]:
@@ -606,7 +606,7 @@ class CloneDetector:
         Yields False if another process is in a handshake under the same member id, and True
         otherwise.
         """
-        is_alone = not any(one == peer and other != run for one, other in self._handshakes)
+        is_alone = not any(one == peer and run_id != run for one, run_id in self._handshakes)
         self._handshakes[peer, run] += 1
         try:
             yield is_alone
@@ -626,7 +626,7 @@ class CloneDetector:
             return run in self._cloned_run_ids
         with trio.move_on_after(PROOF_S):
             while self._accepted_run(peer) == known and self._streams.is_connected(peer):
-                await self._changed.wait()
+                await self._change_event.wait()
         if self._accepted_run(peer) == known:
             return False
         self._cloned_run_ids.append(run)
@@ -649,25 +649,25 @@ class CloneDetector:
             return False
         if not self._both_support_run_ids(hello):
             return False
-        theirs = await _exchange(stream, reader, self._directory.introduction(peer))
+        peer_message = await _exchange(stream, reader, self._directory.introduction(peer))
         reply = await _exchange(stream, reader, CloneCheckResult(has_run=True))
-        return not reply.has_run or await self._is_connected_elsewhere(peer, theirs.run)
+        return not reply.has_run or await self._is_connected_elsewhere(peer, peer_message.run)
 
-    async def answer_probe(
+    async def respond_to_probe(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
     ) -> None:
         if not self._both_support_run_ids(hello):
             return
         with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(ADMISSION_S):
-            theirs = await _exchange(stream, reader, self._directory.introduction(hello.id))
-            has_run = not theirs.accepted or self._directory.has_run(theirs.accepted)
+            peer_message = await _exchange(stream, reader, self._directory.introduction(hello.id))
+            has_run = not peer_message.accepted or self._directory.has_run(peer_message.accepted)
             await _exchange(stream, reader, CloneCheckResult(has_run))
 
 
-async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Check) -> Check:
+async def _exchange(stream: trio.abc.Stream, reader: FrameReader, message: Check) -> Check:
     """Send one handshake message, and return the peer's message of the same type."""
-    await stream.send_all(greeting_frame(ours))
-    theirs = decode(_run_checks, await read_frame(stream, reader), "invalid Raft handshake message")
-    if not isinstance(theirs, type(ours)):
-        raise InvalidValue(f"expected {type(ours).__name__}, received {type(theirs).__name__}")
-    return theirs
+    await stream.send_all(greeting_frame(message))
+    reply = decode(_run_checks, await read_frame(stream, reader), "invalid Raft handshake message")
+    if not isinstance(reply, type(message)):
+        raise InvalidValue(f"expected {type(message).__name__}, received {type(reply).__name__}")
+    return reply

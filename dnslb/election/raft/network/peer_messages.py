@@ -202,13 +202,13 @@ def from_bytes(data: bytes) -> PeerMessage:
     if isinstance(message, RelayedReport):
         ages = (message.age_s, message.told_age_s or 0.0)
     elif isinstance(message, LeaderAlerts):
-        ages = tuple(row.age_s for row in message.rows)
+        ages = tuple(alert.age_s for alert in message.rows)
     elif isinstance(message, LeaderAlertsWithFacts):
-        ages = tuple(row.age_s for row, _ in message.rows)
+        ages = tuple(alert.age_s for alert, _ in message.rows)
     elif isinstance(message, MemberRemovedMessage):
         ages = (message.age_s,)
     elif isinstance(message, ClusterProgressMessage):
-        ages = tuple(row.age_s or 0.0 for row in message.rows)
+        ages = tuple(progress.age_s or 0.0 for progress in message.rows)
     if not all(map(math.isfinite, ages)):
         raise InvalidValue("invalid peer message: an age is not a finite number of seconds")
     return message

@@ -34,7 +34,7 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
 from dnslb.election.raft.network.handshake import (
-    BROKEN_STREAM,
+    BROKEN_STREAM_ERRORS,
     CLONE_CHECK_S,
     HANDSHAKE_ERRORS,
     HELLO_BYTES_MAX,
@@ -55,7 +55,7 @@ from dnslb.election.raft.network.handshake import (
     is_removed,
     read_frame,
     read_some,
-    why_refused,
+    refusal_reason,
 )
 from dnslb.errors import InvalidValue
 from dnslb.net.backoff import Backoff
@@ -64,12 +64,12 @@ from dnslb.net.dial_errors import describe_connect_error
 from dnslb.net.listeners import ConnectionSlots, read_peer, split_address
 from dnslb.net.tls import describe_handshake_error, is_hang_up
 
-GREETING_S = 2.0
+GREETING_TIMEOUT_S = 2.0
 CLOSE_S = 0.2
 LISTEN_FIRST_S = 0.3
 """How long the member with the lower id waits, so that the other one connects first."""
 GREETINGS_MAX = 64
-GREETINGS_EACH_MAX = 8
+GREETINGS_PER_HOST_MAX = 8
 UNKNOWN_PEERS_MAX = 16
 """The limit on connections from peers outside our configuration.
 
@@ -78,7 +78,7 @@ Until this member joins a cluster, that includes every peer.
 QUEUE_FRAMES_MAX = 4096
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
 SILENCE_MS = 3000
-REDIAL = Backoff(first_s=0.05, max_s=1.0)
+REDIAL_BACKOFF = Backoff(first_s=0.05, max_s=1.0)
 LINGER_S = 0.5
 """How long a removed member stays connected, so that it can be notified of its removal."""
 
@@ -134,41 +134,41 @@ class _PeerStream:
         self.run = run
         self.is_writing = False
         self.scope = trio.CancelScope()
-        self.over = trio.Event()
+        self.closed = trio.Event()
         self.queue: deque[bytes] = deque()
         self.queued_bytes = 0
-        self.filled = trio.Event()
+        self.data_queued = trio.Event()
 
     def put(self, data: bytes) -> None:
-        if isinstance(self.stream, DirectStream) and not (self.is_writing or self.over.is_set()):
+        if isinstance(self.stream, DirectStream) and not (self.is_writing or self.closed.is_set()):
             # Nothing is ahead of this frame, so do not wake the writer unless the socket is full.
             data = data[self.stream.send_nowait(data) :]
             if not data:
                 return
         if len(self.queue) >= QUEUE_FRAMES_MAX or self.queued_bytes + len(data) > QUEUE_BYTES_MAX:
-            self.end()
+            self.mark_closed()
             return
         self.queue.append(data)
         self.queued_bytes += len(data)
         self.is_writing = True
-        self.filled.set()
+        self.data_queued.set()
 
-    def end(self) -> None:
-        self.over.set()
+    def mark_closed(self) -> None:
+        self.closed.set()
         self.scope.cancel()
 
     async def write(self) -> None:
         """Send the queued frames until the connection breaks."""
-        with suppress(*BROKEN_STREAM):
+        with suppress(*BROKEN_STREAM_ERRORS):
             while True:
-                await self.filled.wait()
+                await self.data_queued.wait()
                 data = b"".join(self.queue)
                 self.queue.clear()
                 self.queued_bytes = 0
-                self.filled = trio.Event()
+                self.data_queued = trio.Event()
                 await self.stream.send_all(data)
                 self.is_writing = bool(self.queue)
-        self.end()
+        self.mark_closed()
 
 
 class Transport:
@@ -193,41 +193,41 @@ class Transport:
         self._rng = rng
         self._nursery: trio.Nursery | None = None
         self._streams: dict[str, _PeerStream] = {}
-        self._dialling: dict[str, tuple[str, trio.CancelScope]] = {}
-        self._handshake_slots = ConnectionSlots(GREETINGS_MAX, GREETINGS_EACH_MAX)
-        self.runs = CloneDetector(handler, self)
+        self._dial_tasks: dict[str, tuple[str, trio.CancelScope]] = {}
+        self._handshake_slots = ConnectionSlots(GREETINGS_MAX, GREETINGS_PER_HOST_MAX)
+        self.clone_detector = CloneDetector(handler, self)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the connections open until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            nursery.start_soon(self.runs.run)
+            nursery.start_soon(self.clone_detector.run)
             task_status.started()
             await trio.sleep_forever()
 
     def set_peers(self, addresses: dict[str, str]) -> None:
         """Set the peers to stay connected to, as addresses by id. `run` must have started."""
         assert self._nursery is not None
-        for peer, (address, scope) in list(self._dialling.items()):
+        for peer, (address, scope) in list(self._dial_tasks.items()):
             if addresses.get(peer) != address:
-                del self._dialling[peer]
+                del self._dial_tasks[peer]
                 if peer in addresses or peer not in self._streams:
                     scope.cancel()
                 else:
                     scope.deadline = mono_s() + LINGER_S
                 if peer not in addresses:
-                    self.runs.forget_result(peer)
+                    self.clone_detector.forget_result(peer)
         for peer, address in addresses.items():
-            if peer not in self._dialling:
+            if peer not in self._dial_tasks:
                 scope = trio.CancelScope()
-                self._dialling[peer] = (address, scope)
-                self._nursery.start_soon(self._keep_dialling, peer, address, scope)
+                self._dial_tasks[peer] = (address, scope)
+                self._nursery.start_soon(self._dial_loop, peer, address, scope)
 
     def send(self, peer: str, message: Message) -> None:
         """Queue a message, or drop it if the peer is not connected or its queue is full."""
-        live = self._streams.get(peer)
-        if live is not None:
-            live.put(frame(to_bytes(message)))
+        connection = self._streams.get(peer)
+        if connection is not None:
+            connection.put(frame(to_bytes(message)))
 
     @property
     def peers(self) -> frozenset[str]:
@@ -236,60 +236,60 @@ class Transport:
 
     def disconnect(self, peer: str) -> None:
         """Close the connection to ``peer``, if there is one."""
-        live = self._streams.get(peer)
-        if live is not None:
-            live.end()
+        connection = self._streams.get(peer)
+        if connection is not None:
+            connection.mark_closed()
 
     def hang_up_all(self) -> None:
         """Close all connections, which the peers notice at once."""
-        for live in self._streams.values():
-            live.end()
+        for connection in self._streams.values():
+            connection.mark_closed()
 
     def is_connected(self, peer: str) -> bool:
-        live = self._streams.get(peer)
-        return live is not None and not live.over.is_set()
+        connection = self._streams.get(peer)
+        return connection is not None and not connection.closed.is_set()
 
     def challenge(self, peer: str) -> bool:
         """Ask the connected peer to create a new run id; return False if it cannot be asked."""
-        live = self._streams.get(peer)
-        if live is None or not live.run:
+        connection = self._streams.get(peer)
+        if connection is None or not connection.run:
             return False
         self.send(peer, RunIdChallengeMessage())
         return True
 
     # ------------------------------------------------------------------------------- dialling
 
-    async def _keep_dialling(self, peer: str, address: str, scope: trio.CancelScope) -> None:
+    async def _dial_loop(self, peer: str, address: str, scope: trio.CancelScope) -> None:
         attempt = 0
         with scope:
             if self._handler.identity().id < peer:
                 await trio.sleep(LISTEN_FIRST_S)
             # Removing the peer sets a deadline, ending this loop.
             while scope.deadline == math.inf:
-                live = self._streams.get(peer)
-                if live is not None:
-                    await live.over.wait()
+                connection = self._streams.get(peer)
+                if connection is not None:
+                    await connection.closed.wait()
                     attempt = 0
-                elif self.runs.is_checking(peer) or await self._dial_once(peer, address):
+                elif self.clone_detector.is_checking(peer) or await self._dial_once(peer, address):
                     attempt = 0
                 attempt += 1
-                await trio.sleep(REDIAL.delay_s(attempt, self._rng.random()))
+                await trio.sleep(REDIAL_BACKOFF.delay_s(attempt, self._rng.random()))
 
     async def _dial_once(self, peer: str, address: str) -> bool:
         """Connect to a peer and serve the connection; return False if the setup failed."""
-        greeted = await self._connect_and_greet(peer, address, "member")
-        if isinstance(greeted, ConnectionFailure):
-            self.runs.mark_unreachable(peer)
-            self._handler.refused(peer, greeted)
+        handshake_result = await self._connect_and_greet(peer, address, "member")
+        if isinstance(handshake_result, ConnectionFailure):
+            self.clone_detector.mark_unreachable(peer)
+            self._handler.refused(peer, handshake_result)
             return False
-        stream, reader, hello = greeted
-        refusal = why_refused(self._handler.identity(), hello)
+        stream, reader, hello = handshake_result
+        refusal = refusal_reason(self._handler.identity(), hello)
         run = None
         try:
             if refusal is None:
-                run = await self.runs.check_peer(stream, reader, hello)
+                run = await self.clone_detector.check_peer(stream, reader, hello)
             else:
-                self.runs.mark_unreachable(peer)
+                self.clone_detector.mark_unreachable(peer)
                 event = f"closed the connection to {peer}"
                 self._handler.refused(peer, ConnectionFailure.refusal(refusal, address, event))
         finally:
@@ -306,40 +306,40 @@ class Transport:
         """Connect to ``address`` and exchange `Hello` messages with ``peer``, or return why not."""
         stream: trio.abc.Stream | None = None
         reader = FrameReader(HELLO_BYTES_MAX)
-        where = f"{peer} at {address}"
-        failure = ConnectionFailure(f"{where} is not responding.", responded=False)
-        kept = False
+        peer_label = f"{peer} at {address}"
+        failure = ConnectionFailure(f"{peer_label} is not responding.", responded=False)
+        keep_open = False
         try:
-            with trio.move_on_after(GREETING_S):
+            with trio.move_on_after(GREETING_TIMEOUT_S):
                 stream = await self._dial(address)
                 hello = self._handler.identity().hello(peer, purpose)
                 await stream.send_all(MAGIC + greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, HandshakeRefusal):
-                    event = f"the connection to {where} failed"
+                    event = f"the connection to {peer_label} failed"
                     return ConnectionFailure.refusal(
                         greeting.sentence, address, event, removed=greeting.removed
                     )
                 if greeting.id != peer:
                     mismatch = f"the member at {address} is {greeting.id}, not {peer}."
                     return ConnectionFailure(mismatch)
-                unverified = self._verify_peer(stream, peer)
-                if unverified is not None:
+                verify_error = self._verify_peer(stream, peer)
+                if verify_error is not None:
                     return ConnectionFailure(
-                        f"the identity of {where} cannot be verified because {unverified}",
+                        f"the identity of {peer_label} cannot be verified because {verify_error}",
                         step=issue_certificate_step(peer),
                     )
-                kept = True
+                keep_open = True
                 return stream, reader, greeting
-        except BROKEN_STREAM as e:
+        except BROKEN_STREAM_ERRORS as e:
             failure = _broken_connection(e, peer, address, stream)
         except ValueError as e:
             failure = ConnectionFailure(
-                f"{where} does not speak dnslb's Raft protocol ({e})",
+                f"{peer_label} does not speak dnslb's Raft protocol ({e})",
                 step=f"check what is listening at {address}",
             )
         finally:
-            if stream is not None and not kept:
+            if stream is not None and not keep_open:
                 await _close(stream)
         return failure
 
@@ -348,18 +348,18 @@ class Transport:
 
         Raises `ProbeFailed` if there is no response, or it comes from another member or a clone.
         """
-        greeted = await self._connect_and_greet(peer, address, "probe")
-        if isinstance(greeted, ConnectionFailure):
-            raise ProbeFailed(greeted)
-        stream, reader, hello = greeted
-        timed_out = ConnectionFailure(f"{peer} at {address} did not complete the handshake.")
+        handshake_result = await self._connect_and_greet(peer, address, "probe")
+        if isinstance(handshake_result, ConnectionFailure):
+            raise ProbeFailed(handshake_result)
+        stream, reader, hello = handshake_result
+        timeout_failure = ConnectionFailure(f"{peer} at {address} did not complete the handshake.")
         try:
             with trio.fail_after(CLONE_CHECK_S):
-                if await self.runs.is_clone(stream, reader, hello):
-                    clone = f"the process at {address} is a clone of {peer}, not the real member"
-                    raise ProbeFailed(ConnectionFailure(clone, step="stop that process"))
+                if await self.clone_detector.is_clone(stream, reader, hello):
+                    message = f"the process at {address} is a clone of {peer}, not the real member"
+                    raise ProbeFailed(ConnectionFailure(message, step="stop that process"))
         except (OSError, trio.TooSlowError, trio.BrokenResourceError, InvalidValue) as e:
-            raise ProbeFailed(timed_out) from e
+            raise ProbeFailed(timeout_failure) from e
         finally:
             await _close(stream)
         return hello
@@ -377,12 +377,12 @@ class Transport:
         run: str | None = None
         try:
             with self._handshake_slots.occupy(read_peer(stream).owner):
-                with trio.move_on_after(GREETING_S):
-                    hello = await self._answer_greeting(stream, reader, prefix)
+                with trio.move_on_after(GREETING_TIMEOUT_S):
+                    hello = await self._respond_to_greeting(stream, reader, prefix)
                 if hello is not None and hello.purpose == "probe":
-                    await self.runs.answer_probe(stream, reader, hello)
+                    await self.clone_detector.respond_to_probe(stream, reader, hello)
                 elif hello is not None:
-                    run = await self.runs.check_peer(stream, reader, hello)
+                    run = await self.clone_detector.check_peer(stream, reader, hello)
         except HANDSHAKE_ERRORS:
             # A failed incoming handshake is not logged, because anyone who can connect could flood
             # the log.
@@ -393,7 +393,7 @@ class Transport:
         if hello is not None and run is not None:
             await self._serve_stream(stream, reader, hello, run)
 
-    async def _answer_greeting(
+    async def _respond_to_greeting(
         self, stream: trio.abc.Stream, reader: FrameReader, prefix: bytes
     ) -> Hello | None:
         """Read and answer the peer's `Hello`; return it, or None if the peer was rejected."""
@@ -408,23 +408,23 @@ class Transport:
             raise InvalidValue(
                 "invalid Raft handshake: the connecting peer's first message was a refusal"
             )
-        local = self._handler.identity()
-        unverified = self._verify_peer(stream, hello.id)
-        refusal = why_refused(local, hello)
-        if unverified is not None:
-            refusal = legacy_text.refusal(unverified, issue_certificate_step(hello.id))
+        identity = self._handler.identity()
+        verify_error = self._verify_peer(stream, hello.id)
+        refusal = refusal_reason(identity, hello)
+        if verify_error is not None:
+            refusal = legacy_text.refusal(verify_error, issue_certificate_step(hello.id))
         if refusal is not None:
             event = f"rejected a connection from {hello.id}"
             failure = ConnectionFailure.refusal(refusal, event=event)
-            removed = unverified is None and is_removed(local, hello)
-            if removed and hello.to == local.id:
-                sentence = f"{event}, which {describe_removal(local, hello.id)}."
+            was_removed = verify_error is None and is_removed(identity, hello)
+            if was_removed and hello.to == identity.id:
+                sentence = f"{event}, which {describe_removal(identity, hello.id)}."
                 failure = replace(failure, sentence=sentence)
             self._handler.refused(hello.id, failure)
-            reply = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
+            reply = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], was_removed)
             await stream.send_all(greeting_frame(reply))
             return None
-        await stream.send_all(greeting_frame(local.hello(hello.id)))
+        await stream.send_all(greeting_frame(identity.hello(hello.id)))
         return hello
 
     # ----------------------------------------------------------------------------- streaming
@@ -432,55 +432,55 @@ class Transport:
     async def _serve_stream(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello, run: str
     ) -> None:
-        ours = self._handler.identity().cluster_id
-        if ours and hello.cluster_id not in ("", ours):
+        own_cluster_id = self._handler.identity().cluster_id
+        if own_cluster_id and hello.cluster_id not in ("", own_cluster_id):
             # This member joined a different cluster during the handshake.
             await _close(stream)
             return
         stream = with_direct_io(stream)
-        peer, live = hello.id, _PeerStream(stream, run)
-        older = self._streams.pop(peer, None)
-        if older is not None:
-            older.end()
+        peer, connection = hello.id, _PeerStream(stream, run)
+        old_connection = self._streams.pop(peer, None)
+        if old_connection is not None:
+            old_connection.mark_closed()
             self._handler.disconnected(peer)
-        self._streams[peer] = live
+        self._streams[peer] = connection
         self._limit_unknown_peers()
         reader.bytes_max = MESSAGE_BYTES_MAX
         try:
             self._handler.connected(peer, hello, run)
-            with live.scope:
+            with connection.scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(live.write)
-                    await self._read_messages(live, stream, reader, peer)
+                    nursery.start_soon(connection.write)
+                    await self._read_messages(connection, stream, reader, peer)
                     nursery.cancel_scope.cancel()
         finally:
-            live.over.set()
-            self.runs.wake()
-            if self._streams.get(peer) is live:
+            connection.closed.set()
+            self.clone_detector.wake()
+            if self._streams.get(peer) is connection:
                 del self._streams[peer]
                 self._handler.disconnected(peer)
             await _close(stream)
 
     def _limit_unknown_peers(self) -> None:
         """Close the oldest connections from non-members, since each can buffer a whole message."""
-        known = self._handler.identity().configuration
-        unknown = [peer for peer in self._streams if known.find(peer) is None]
-        for peer in unknown[:-UNKNOWN_PEERS_MAX]:
-            self._streams[peer].end()
+        configuration = self._handler.identity().configuration
+        unknown_peers = [peer for peer in self._streams if configuration.find(peer) is None]
+        for peer in unknown_peers[:-UNKNOWN_PEERS_MAX]:
+            self._streams[peer].mark_closed()
 
     async def _read_messages(
-        self, live: _PeerStream, stream: trio.abc.Stream, reader: FrameReader, peer: str
+        self, connection: _PeerStream, stream: trio.abc.Stream, reader: FrameReader, peer: str
     ) -> None:
         """Deliver messages to the handler until the connection ends or is replaced."""
         try:
-            while not live.over.is_set():
+            while not connection.closed.is_set():
                 for data in reader.frames():
                     message = from_bytes(data)
-                    if live.over.is_set():
+                    if connection.closed.is_set():
                         return
                     self._handler.receive(peer, message)
                 reader.feed(await read_some(stream))
-        except BROKEN_STREAM:
+        except BROKEN_STREAM_ERRORS:
             return
         except InvalidValue as e:
             failure = ConnectionFailure(f"{peer} violated the Raft protocol: {e}")
@@ -495,29 +495,29 @@ def _broken_connection(
     cause: Exception, peer: str, address: str, stream: trio.abc.Stream | None
 ) -> ConnectionFailure:
     """Explain why a connection broke before the greeting; ``stream`` is None if dialling failed."""
-    where, step, why = f"{peer} at {address}", "", _describe_connection_error(cause)
+    peer_label, step, reason = f"{peer} at {address}", "", _describe_connection_error(cause)
     error = cause if isinstance(cause, ssl.SSLError) else cause.__cause__
     if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
         is_plain = error.reason == "WRONG_VERSION_NUMBER"
         step = enable_peer_tls_step(peer, address) if is_plain else check_certificates_step(peer)
-        sentence = f"the TLS connection to {where} failed ({why})."
-        return ConnectionFailure(sentence, step=step, kind="tls", reason=why)
+        sentence = f"the TLS connection to {peer_label} failed ({reason})."
+        return ConnectionFailure(sentence, step=step, kind="tls", reason=reason)
     if stream and not isinstance(stream, trio.SSLStream):
         step = enable_local_tls_step(peer)
     elif stream is None and isinstance(cause, trio.BrokenResourceError):
         step = enable_peer_tls_step(peer, address)
-        why = "it closed the connection during the TLS handshake"
-    sentence = f"{where} cannot be reached ({why})."
+        reason = "it closed the connection during the TLS handshake"
+    sentence = f"{peer_label} cannot be reached ({reason})."
     return ConnectionFailure(
-        sentence, responded=False, step=step, kind="tls" if step else "other", reason=why
+        sentence, responded=False, step=step, kind="tls" if step else "other", reason=reason
     )
 
 
 def _describe_connection_error(error: BaseException) -> str:
     """Describe a connection error for the operator, using its cause if it wraps a TLS error."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
-        why = describe_connect_error(error)
-        return why[:1].lower() + why[1:]
+        reason = describe_connect_error(error)
+        return reason[:1].lower() + reason[1:]
     if isinstance(error.__cause__, ssl.SSLError):
         return describe_handshake_error(error)
     return "the peer closed the connection"

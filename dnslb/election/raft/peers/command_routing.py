@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from dnslb.election.interfaces import Perform
+from dnslb.election.interfaces import ExecuteCommand
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.forwarding import LEADER_S_MAX, LeaderForwarding
@@ -25,7 +25,7 @@ from dnslb.model.command_stamp import Stamp, earliest
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
 
-STAMP = "command-stamp"
+STAMP_PATH = "command-stamp"
 """The path of the query for a stamp. Older releases reject it as an unknown load balancer."""
 RETRY_S = 0.05
 _PROMPT_S = 0.1
@@ -41,13 +41,13 @@ class CommandRouter:
     machine: ReplicatedStateMachine
     elector: RaftElector
     forwarding: LeaderForwarding
-    run_locally: Perform
+    run_locally: ExecuteCommand
     """Runs a command in this process."""
-    _applied: AppliedCommands = field(default_factory=AppliedCommands, init=False)
+    _applied_commands: AppliedCommands = field(default_factory=AppliedCommands, init=False)
 
     def after_event(self) -> None:
         """Record the commands that this member has just applied."""
-        self._applied.record(self.machine.state.operator, self.node.clock.now().boot)
+        self._applied_commands.record(self.machine.state.operator, self.node.clock.now().boot)
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         """Implements `dnslb.ports.Operations.stamp`."""
@@ -56,42 +56,42 @@ class CommandRouter:
             while len(stamps) < _STAMPS_MAX and self._is_in_cluster:
                 with suppress(NoLeader, NotLeader):
                     leader, sent_mono = await self.forwarding.find_leader(), mono_s()
-                    stamps.append(await self._stamp_at(leader, sent_mono - issued_mono))
+                    stamps.append(await self._stamp_from(leader, sent_mono - issued_mono))
                     if mono_s() - sent_mono < _PROMPT_S:
                         break
                 await trio.sleep(RETRY_S)
         return earliest(stamps[0], stamps[-1]) if stamps else None
 
-    async def _stamp_at(self, leader: str, age_s: float) -> Stamp | None:
+    async def _stamp_from(self, leader: str, age_s: float) -> Stamp | None:
         """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
         if leader == self.node.member.id:
-            return await self._stamp_here(age_s)
+            return await self._local_stamp(age_s)
         try:
-            text = await self.forwarding.forward_query(leader, STAMP, {"age_s": repr(age_s)})
+            text = await self.forwarding.forward_query(leader, STAMP_PATH, {"age_s": repr(age_s)})
             return Stamp.from_text(text.decode())
         except (NoLeader, NotLeader):
             raise
         except (CommandRefused, InvalidValue):
             return None
 
-    async def answer_stamp_query(self, parameters: Mapping[str, str]) -> bytes:
+    async def handle_stamp_query(self, parameters: Mapping[str, str]) -> bytes:
         """Stamp a command that another member has received. Raises `NoLeader`."""
-        return (await self._stamp_here(float(parameters["age_s"]))).to_text().encode()
+        return (await self._local_stamp(float(parameters["age_s"]))).to_text().encode()
 
-    def answer_revision_query(self, parameters: Mapping[str, str]) -> bytes:
+    def handle_revision_query(self, parameters: Mapping[str, str]) -> bytes:
         """Return the revision that this member had applied when a command was issued."""
         issued_boot = self.node.clock.now().boot - float(parameters["age_s"])
-        return b"%d" % self._applied.revision_at(issued_boot)
+        return b"%d" % self._applied_commands.revision_at(issued_boot)
 
-    async def _stamp_here(self, age_s: float) -> Stamp:
+    async def _local_stamp(self, age_s: float) -> Stamp:
         if (lease := self.elector.stable_lease) is None:
-            raise self._no_lease()
+            raise self._no_lease_error()
         revision = self.machine.state.operator.revision
         stamp = Stamp.make(revision, lease.token, self.node.clock.now().boot - age_s)
-        if self._applied.backdate(stamp) == stamp:
+        if self._applied_commands.backdate(stamp) == stamp:
             return stamp
         # The former leader applied each command before acknowledging it, and so before this member.
-        return self._applied.backdate(stamp, await self._revision_of_peers(age_s))
+        return self._applied_commands.backdate(stamp, await self._revision_of_peers(age_s))
 
     async def _revision_of_peers(self, age_s: float) -> int:
         """Return the highest revision that a promptly responding member had ``age_s`` ago."""
@@ -111,25 +111,25 @@ class CommandRouter:
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on the leader, retrying for ``timeout_s``. Raises `CommandRefused`."""
-        began_mono, doubt = mono_s(), None
+        began_mono, in_doubt_error = mono_s(), None
         failure: CommandRefused
         while True:
-            left_s = max(timeout_s - int(mono_s() - began_mono), min(timeout_s, 1.0))
+            remaining_s = max(timeout_s - int(mono_s() - began_mono), min(timeout_s, 1.0))
             try:
-                return await self._attempt(command, left_s, doubt)
+                return await self._attempt(command, remaining_s, in_doubt_error)
             except CommandInDoubt as error:
-                if error is doubt or not command.id:
+                if error is in_doubt_error or not command.id:
                     raise
-                failure = doubt = error
+                failure = in_doubt_error = error
             except (NoLeader, NotLeader) as error:
                 # An older leader also reports an interrupted wait this way.
                 if command.wait and command.stamp is None:
                     raise
-                failure = doubt or error
+                failure = in_doubt_error or error
             except CommandRefused as error:
-                if doubt is None:
+                if in_doubt_error is None:
                     raise
-                raise CommandInDoubt(f"{doubt}. The retry was refused: {error}") from error
+                raise CommandInDoubt(f"{in_doubt_error}. The retry was refused: {error}") from error
             if mono_s() - began_mono >= timeout_s or not self._is_in_cluster:
                 raise failure
             await trio.sleep(RETRY_S)
@@ -139,34 +139,34 @@ class CommandRouter:
     ) -> CommandReply:
         """Send the command once. ``doubt`` is set if an earlier attempt may have been applied."""
         leader = await self.forwarding.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
-        if doubt is not None and (command.stamp is None or not await self._stamp_at(leader, 0.0)):
+        if doubt is not None and (command.stamp is None or not await self._stamp_from(leader, 0.0)):
             raise doubt
         if leader == self.node.member.id:
-            return await self.perform_here(command, timeout_s)
+            return await self.execute_locally(command, timeout_s)
         reply = await self.forwarding.forward_operator_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
-            why = (
+            explanation = (
                 f"the leader {leader} accepted the command, but runs an older dnslb version "
                 "and did not wait for DNS to be updated"
             )
-            return CommandReply(False, (*reply.sentences, why))
+            return CommandReply(False, (*reply.sentences, explanation))
         return reply
 
-    async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
+    async def execute_locally(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on this leader. Raises `NoLeader` if a leader change may be in the way."""
         elector = self.elector
         await elector.wait_lease()
         if elector.stable_lease is None:
-            raise self._no_lease()
+            raise self._no_lease_error()
         interruptions = elector.interruptions
         try:
             return await self.run_locally(command, timeout_s)
         except CommandRefused as error:
             if isinstance(error, CommandInDoubt) or elector.interruptions == interruptions:
                 raise
-            raise self._no_lease() from error
+            raise self._no_lease_error() from error
 
-    def _no_lease(self) -> NoLeader:
+    def _no_lease_error(self) -> NoLeader:
         return NoLeader(
             f"{self.node.member.id} has no lease or is transferring the leadership, so nothing "
             "was changed; dnslbctl status shows why"

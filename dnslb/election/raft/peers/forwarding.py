@@ -29,7 +29,7 @@ from dnslb.election.raft.network.peer_messages import (
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.peer_queries import LOCAL_QUERY_PATHS
 from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, NotLeader, WaitInterrupted
-from dnslb.model.election.cluster import ClusterCommand, ClusterReply, MemberAnswers
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply, MemberResponses
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
 
@@ -39,16 +39,16 @@ READ_S_MAX = 5.0
 READ_BYTES_MAX = PEER_PAYLOAD_BYTES_MAX - 1024
 LEADER_S_MAX = 3.0
 """How long a command waits for a leader to be elected; enough for several elections."""
-SPARE_S = 5.0
+MARGIN_S = 5.0
 LATE_S = 2.0
 """How long a forwarded command still waits for a response after its recipient stops being the
 leader.
 
 A response may still come, because the command itself may have caused the leadership transfer.
 """
-CANCEL = "cancel-command"
+CANCEL_PATH = "cancel-command"
 """The path of the notice that the sender no longer waits for an operator command."""
-_REFUSALS = {
+_REFUSAL_TYPES = {
     (False, False): CommandRefused,
     (True, False): NoLeader,
     (False, True): CommandInDoubt,
@@ -72,12 +72,12 @@ class _PendingRequest:
     """A forwarded request that is waiting for its response."""
 
     leader: str
-    reads: bool
+    is_read_only: bool
     """Whether the request is read-only, so that a lost response is harmless."""
-    own: bool = False
+    is_local_query: bool = False
     """Whether the request asks for the peer's own data. If so, the peer need not be the leader."""
     event: trio.Event = field(default_factory=trio.Event)
-    answer: LeaderReply | None = None
+    reply: LeaderReply | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
@@ -87,14 +87,14 @@ class LeaderForwarding:
     ``leader`` executes the incoming requests.
     """
 
-    def __init__(self, node: RaftNode, leader: LeaderCommands, note: EventRecorder) -> None:
+    def __init__(self, node: RaftNode, leader: LeaderCommands, record_event: EventRecorder) -> None:
         self._node = node
         self._leader = leader
-        self._note = note
+        self._record_event = record_event
         self._oversized_types: set[type[PeerMessage]] = set()
         self._tickets = count(1)
-        self._waiting: dict[int, _PendingRequest] = {}
-        self._serving: dict[trio.CancelScope, tuple[str, LeaderRequest]] = {}
+        self._pending_requests: dict[int, _PendingRequest] = {}
+        self._inbound_requests: dict[trio.CancelScope, tuple[str, LeaderRequest]] = {}
         """The requests that this member is serving, each with its sender."""
         self._nursery: trio.Nursery | None = None
 
@@ -114,7 +114,7 @@ class LeaderForwarding:
                 await trio.lowlevel.checkpoint()
                 if member.role == "waiting":
                     raise NoLeader(f"{member.id} is not part of a cluster yet")
-                if member.role == "leader" and member.ready:
+                if member.role == "leader" and member.is_ready:
                     return member.id
                 if member.leader is not None and member.leader != member.id:
                     return member.leader
@@ -135,8 +135,8 @@ class LeaderForwarding:
 
         Raises `CommandRefused`; the subclass `NotLeader` carries the address to contact instead.
         """
-        answer = await self._request(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
-        return _require_reply(leader, answer.raft)
+        reply = await self._request(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
+        return _require_reply(leader, reply.raft)
 
     async def forward_operator_command(
         self, leader: str, command: Command, timeout_s: float
@@ -145,10 +145,10 @@ class LeaderForwarding:
 
         Raises the same errors as `forward_raft_command`.
         """
-        answer = await self._request(
-            leader, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + SPARE_S
+        reply = await self._request(
+            leader, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + MARGIN_S
         )
-        return _require_reply(leader, answer.command)
+        return _require_reply(leader, reply.command)
 
     async def forward_query(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
         """Forward a control API query to the leader, and return the response body."""
@@ -162,25 +162,25 @@ class LeaderForwarding:
         """
         return await self._query(peer, path, parameters) or b""
 
-    async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+    async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberResponses:
         """Send a query to every other member, and collect each one's own response or error."""
-        found = MemberAnswers({}, {})
+        found = MemberResponses({}, {})
 
         async def query_peer(peer: str) -> None:
             try:
                 found.answers[peer] = await self.query_member(peer, path, {**parameters, HERE: "1"})
             # The peer timed out, its response was too large, or its release does not know the
             # query.
-            except CommandRefused as refused:
-                found.silent[peer] = str(refused)
+            except CommandRefused as refusal:
+                found.errors[peer] = str(refusal)
 
-        member, connected = self._node.member, self._node.transport.peers
+        member, connected_peers = self._node.member, self._node.transport.peers
         async with trio.open_nursery() as nursery:
-            for other in member.configuration.members:
-                if other.id in connected:
-                    nursery.start_soon(query_peer, other.id)
-                elif other.id != member.id:
-                    found.silent[other.id] = f"not connected to {member.id}"
+            for server in member.configuration.members:
+                if server.id in connected_peers:
+                    nursery.start_soon(query_peer, server.id)
+                elif server.id != member.id:
+                    found.errors[server.id] = f"not connected to {member.id}"
         return found
 
     async def _query(self, peer: str, path: str, parameters: Mapping[str, str]) -> bytes | None:
@@ -190,42 +190,42 @@ class LeaderForwarding:
         return reply.read
 
     async def _request(
-        self, leader: str, build: Callable[[int], LeaderRequest], timeout_s: float
+        self, leader: str, build_request: Callable[[int], LeaderRequest], timeout_s: float
     ) -> LeaderReply:
         if leader not in self._node.transport.peers:
-            known = self._node.member.configuration.find(leader)
-            if known is None:
+            leader_server = self._node.member.configuration.find(leader)
+            if leader_server is None:
                 raise NoLeader(
                     f"the leader is {leader}, but this member does not know its address yet"
                 )
-            raise NotLeader(leader, known.address)
+            raise NotLeader(leader, leader_server.address)
         ticket = next(self._tickets)
-        question = build(ticket)
-        reads, own = isinstance(question, ReadRequest), _is_local_query(question)
-        request = self._waiting[ticket] = _PendingRequest(leader, reads, own)
+        message = build_request(ticket)
+        is_read_only, is_local = isinstance(message, ReadRequest), _is_local_query(message)
+        request = self._pending_requests[ticket] = _PendingRequest(leader, is_read_only, is_local)
         request.scope.deadline = mono_s() + timeout_s
         try:
-            self.send(leader, question)
+            self.send(leader, message)
             with request.scope:
                 await request.event.wait()
         finally:
-            del self._waiting[ticket]
-            if request.answer is None and isinstance(question, OperatorCommandRequest):
-                self.notify(leader, CANCEL, {"ticket": str(ticket)})
-        answer = request.answer
-        if answer is None and request.own:
+            del self._pending_requests[ticket]
+            if request.reply is None and isinstance(message, OperatorCommandRequest):
+                self.notify(leader, CANCEL_PATH, {"ticket": str(ticket)})
+        reply = request.reply
+        if reply is None and request.is_local_query:
             raise CommandRefused(f"no response within {timeout_s:g} s, or the connection was lost")
-        if answer is None and request.reads:
+        if reply is None and request.is_read_only:
             raise NoLeader(f"no response from {leader}, the last known leader")
-        if answer is None:
-            may_repeat = isinstance(question, OperatorCommandRequest) and question.command.wait
+        if reply is None:
+            may_repeat = isinstance(message, OperatorCommandRequest) and message.command.wait
             raise (WaitInterrupted if may_repeat else CommandInDoubt)(
                 f"no response from {leader}, the last known leader: the command may or may not "
                 "have been applied; check before you retry"
             )
-        if answer.refusal is not None:
-            raise _REFUSALS[answer.leaderless, answer.command is not None](answer.refusal)
-        return answer
+        if reply.refusal is not None:
+            raise _REFUSAL_TYPES[reply.leaderless, reply.command is not None](reply.refusal)
+        return reply
 
     def notify(self, peer: str, path: str, parameters: Mapping[str, str]) -> None:
         """Send a notice, as a query whose response is ignored, so that any release can read it."""
@@ -247,26 +247,26 @@ class LeaderForwarding:
                 f"dropped a message of type {tag} to another member: {len(data)} bytes exceeds the "
                 f"limit of {PEER_PAYLOAD_BYTES_MAX}"
             )
-            self._note("notice", text)
+            self._record_event("notice", text)
 
     # -------------------------------------------------------------------------------- answers
 
     def receive(self, peer: str, message: LeaderRequest | LeaderReply) -> None:
         match message:
             case LeaderReply():
-                request = self._waiting.get(message.ticket)
+                request = self._pending_requests.get(message.ticket)
                 if request is not None and request.leader == peer:
-                    request.answer = request.answer or message
+                    request.reply = request.reply or message
                     request.event.set()
-            case ReadRequest() if message.path == CANCEL:
+            case ReadRequest() if message.path == CANCEL_PATH:
                 self._cancel_commands(peer, message.parameters.get("ticket", ""))
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
-                if self._nursery is None or len(self._serving) >= IN_FLIGHT_MAX:
-                    busy = f"{IN_FLIGHT_MAX} commands are already in progress; try again"
-                    self.send(peer, LeaderReply(message.ticket, refusal=busy))
+                if self._nursery is None or len(self._inbound_requests) >= IN_FLIGHT_MAX:
+                    busy_message = f"{IN_FLIGHT_MAX} commands are already in progress; try again"
+                    self.send(peer, LeaderReply(message.ticket, refusal=busy_message))
                     return
                 scope = trio.CancelScope()
-                self._serving[scope] = peer, message
+                self._inbound_requests[scope] = peer, message
                 self._nursery.start_soon(self._serve, peer, message, scope)
 
     async def _serve(self, peer: str, request: LeaderRequest, scope: trio.CancelScope) -> None:
@@ -274,11 +274,11 @@ class LeaderForwarding:
             with scope:
                 self.send(peer, await self._handle_request(request))
         finally:
-            del self._serving[scope]
+            del self._inbound_requests[scope]
 
     def _cancel_commands(self, peer: str, ticket: str | None = None) -> None:
         """Stop running the operator command of ``peer`` that has ``ticket``, or all of them."""
-        for scope, (sender, request) in self._serving.items():
+        for scope, (sender, request) in self._inbound_requests.items():
             is_selected = sender == peer and ticket in (None, str(request.ticket))
             if is_selected and isinstance(request, OperatorCommandRequest):
                 scope.cancel()
@@ -302,25 +302,25 @@ class LeaderForwarding:
                 return LeaderReply(request.ticket, read=data)
             reply = await self._leader.perform_here(request.command, request.timeout_s)
             return LeaderReply(request.ticket, command=reply)
-        except CommandRefused as refused:
-            lost = isinstance(refused, NoLeader | NotLeader)
-            doubt = CommandReply(False) if isinstance(refused, CommandInDoubt) else None
-            return LeaderReply(request.ticket, command=doubt, refusal=str(refused), leaderless=lost)
+        except CommandRefused as refusal:
+            lost = isinstance(refusal, NoLeader | NotLeader)
+            doubt = CommandReply(False) if isinstance(refusal, CommandInDoubt) else None
+            return LeaderReply(request.ticket, command=doubt, refusal=str(refusal), leaderless=lost)
 
     def disconnected(self, peer: str) -> None:
         """Fail all requests that wait for a response from ``peer``, and drop its commands."""
         self._cancel_commands(peer)
-        for request in self._waiting.values():
+        for request in self._pending_requests.values():
             if request.leader == peer:
                 request.event.set()
 
     def after_event(self) -> None:
         """Shorten the timeout of requests to a former leader, which may be down or unreachable."""
         leader, now = self._node.member.leader, mono_s()
-        for request in self._waiting.values():
-            if request.leader == leader or request.own:
+        for request in self._pending_requests.values():
+            if request.leader == leader or request.is_local_query:
                 continue
-            if request.reads:
+            if request.is_read_only:
                 request.event.set()
             elif leader is not None:
                 request.scope.deadline = min(request.scope.deadline, now + LATE_S)
@@ -329,13 +329,13 @@ class LeaderForwarding:
 Answer = TypeVar("Answer")
 
 
-def _require_reply(leader: str, answer: Answer | None) -> Answer:
-    """Return ``answer``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
-    if answer is None:
+def _require_reply(leader: str, reply: Answer | None) -> Answer:
+    """Return ``reply``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
+    if reply is None:
         raise CommandRefused(
             f"{leader} sent an unexpected response; it may be running a different dnslb version."
         )
-    return answer
+    return reply
 
 
 def _is_local_query(request: LeaderRequest) -> bool:

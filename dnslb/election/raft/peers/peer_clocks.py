@@ -22,15 +22,15 @@ class PeerClocks:
     """Measures the offset of each peer's wall clock. ``query`` takes ``(peer, path)``."""
 
     def __init__(
-        self, me: str, clock: Clock, query: Callable[[str, str], Awaitable[bytes]]
+        self, local_id: str, clock: Clock, query: Callable[[str, str], Awaitable[bytes]]
     ) -> None:
-        self._me = me
+        self._local_id = local_id
         self._clock = clock
         self._query = query
         # By peer, the seconds by which its clock is certainly ahead; negative if it is behind.
         self._offsets_s: dict[str, float] = {}
 
-    def answer(self) -> bytes:
+    def handle_query(self) -> bytes:
         """Return the response to a peer's `CLOCK` query."""
         return repr(self._clock.now().wall).encode()
 
@@ -44,26 +44,26 @@ class PeerClocks:
     async def _measure(self, peer: str) -> None:
         sent_wall = self._clock.now().wall
         with suppress(CommandRefused, ValueError):
-            theirs = float(await self._query(peer, CLOCK))
-            if math.isfinite(theirs):
+            peer_wall = float(await self._query(peer, CLOCK))
+            if math.isfinite(peer_wall):
                 # The peer read its clock at some time during the query, however long that took.
-                nearest = min(max(theirs, sent_wall), self._clock.now().wall)
-                self._offsets_s[peer] = theirs - nearest
+                nearest_wall = min(max(peer_wall, sent_wall), self._clock.now().wall)
+                self._offsets_s[peer] = peer_wall - nearest_wall
 
     def alerts(self) -> Iterator[tuple[str, AlertText]]:
         """Yield each member whose clock is off, with its alert."""
         off = {p: s for p, s in sorted(self._offsets_s.items()) if abs(s) > OFFSET_S_MAX}
         if 1 < len(off) == len(self._offsets_s):
             peer = min(off)
-            yield self._me, _alert(self._me, peer, -off[peer])
+            yield self._local_id, _alert(self._local_id, peer, -off[peer])
         else:
-            yield from ((peer, _alert(peer, self._me, s)) for peer, s in off.items())
+            yield from ((peer, _alert(peer, self._local_id, s)) for peer, s in off.items())
 
 
-def _alert(member: str, other: str, ahead_s: float) -> AlertText:
+def _alert(member: str, peer: str, ahead_s: float) -> AlertText:
     return AlertText(
         "warning",
         f"the clock of {member} is {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'} "
-        f"that of {other}, so overrides and pauses may expire at the wrong time",
-        f"synchronize the clocks of {member} and {other} with NTP",
+        f"that of {peer}, so overrides and pauses may expire at the wrong time",
+        f"synchronize the clocks of {member} and {peer} with NTP",
     )

@@ -21,7 +21,7 @@ from dnslb.errors import CommandRefused
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
 
-ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
+ALERTS, CONFIGURATION_PATH = "own-alerts", "own-configuration"
 """The `peers.ReadRequest` paths that query a member for its own alerts and its own configuration.
 
 Older releases read these paths as the name of an unknown load balancer, and reject the query.
@@ -34,9 +34,9 @@ REVISION = "own-revision"
 """The path of the query for the revision of the operator state that a member had some time ago."""
 NAMED = "named-leader"
 """The path of the notice that an operator has named the receiver as the leader of a term."""
-LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES, CLOCK, REVISION, NAMED))
+LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION_PATH, PROBE, FEATURES, CLOCK, REVISION, NAMED))
 POLL_INTERVAL_S = 5.0
-SHOWN_MAX = 3
+DIFFERENCES_SHOWN_MAX = 3
 
 Parts = Mapping[str, Mapping[str, str]]
 """Digests of a configuration's items, by subject and item: for example, of the endpoint 192.0.2.1
@@ -49,7 +49,7 @@ Query = Callable[[str, str], Awaitable[bytes]]
 
 _encode = msgspec.msgpack.Encoder().encode
 _alerts = msgspec.msgpack.Decoder(Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]).decode
-_features = msgspec.msgpack.Decoder(frozenset[str]).decode
+_decode_features = msgspec.msgpack.Decoder(frozenset[str]).decode
 _parts = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
 
@@ -84,8 +84,8 @@ class OwnAlerts:
 class PeerPoller:
     """Polls the other members for their local alerts and for configuration differences."""
 
-    def __init__(self, me: str, query: Query) -> None:
-        self._me = me
+    def __init__(self, local_id: str, query: Query) -> None:
+        self._me = local_id
         self._query_peer = query
         self._differences: dict[tuple[str, str, str], str] = {}
         # The local alerts of each connected member.
@@ -102,53 +102,53 @@ class PeerPoller:
         """Return whether the peer has announced this feature since it connected."""
         return feature in self._features.get(peer, ())
 
-    async def poll(self, digests: Mapping[str, str], ours: str) -> None:
+    async def poll(self, digests: Mapping[str, str], own_digest: str) -> None:
         """Query the peers in ``digests``, which maps each one to its configuration digest."""
         async with trio.open_nursery() as nursery:
-            for peer, theirs in digests.items():
-                nursery.start_soon(self._poll_peer, peer, theirs, ours)
+            for peer, peer_digest in digests.items():
+                nursery.start_soon(self._poll_peer, peer, peer_digest, own_digest)
                 if peer not in self._features:
                     nursery.start_soon(self._query_features, peer)
 
     async def refresh_alerts(self, peers: Iterable[str], timeout_s: float) -> set[str]:
         """Query the local alerts of ``peers`` now, and return the peers that sent them in time."""
-        responded: set[str] = set()
+        responsive_peers: set[str] = set()
 
         async def refresh(peer: str) -> None:
             with suppress(CommandRefused, msgspec.MsgspecError), trio.move_on_after(timeout_s):
                 self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
-                responded.add(peer)
+                responsive_peers.add(peer)
 
         async with trio.open_nursery() as nursery:
             for peer in peers:
                 nursery.start_soon(refresh, peer)
-        return responded
+        return responsive_peers
 
     async def _query_features(self, peer: str) -> None:
         # Do not remember a failure, so that the next poll asks again. The cause may be a timeout,
         # rather than an older release that does not know the query.
         with suppress(CommandRefused, msgspec.MsgspecError):
-            self._features[peer] = _features(await self._query_peer(peer, FEATURES))
+            self._features[peer] = _decode_features(await self._query_peer(peer, FEATURES))
 
-    async def _poll_peer(self, peer: str, theirs: str, ours: str) -> None:
+    async def _poll_peer(self, peer: str, peer_digest: str, ours: str) -> None:
         # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
             self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
-            if theirs == ours or (peer, theirs, ours) in self._differences:
+            if peer_digest == ours or (peer, peer_digest, ours) in self._differences:
                 return
-            parts = _parts(await self._query_peer(peer, CONFIGURATION))
-            mine = await trio.to_thread.run_sync(self.parts)
-            known = {k: difference for k, difference in self._differences.items() if k[0] != peer}
+            parts = _parts(await self._query_peer(peer, CONFIGURATION_PATH))
+            own_parts = await trio.to_thread.run_sync(self.parts)
+            cache = {k: difference for k, difference in self._differences.items() if k[0] != peer}
             self._differences = {
-                **known,
-                (peer, theirs, ours): _describe_differences(parts, mine, peer, self._me),
+                **cache,
+                (peer, peer_digest, ours): _describe_differences(parts, own_parts, peer, self._me),
             }
 
-    def difference(self, peer: str, theirs: str, ours: str) -> str:
+    def difference(self, peer: str, peer_digest: str, own_digest: str) -> str:
         """Describe how the configurations with these digests differ, or return "" if unknown."""
-        return self._differences.get((peer, theirs, ours), "")
+        return self._differences.get((peer, peer_digest, own_digest), "")
 
-    async def answer(self, path: str, alerts: OwnAlerts) -> bytes:
+    async def handle_query(self, path: str, alerts: OwnAlerts) -> bytes:
         """Return the response to another member's query for our alerts or configuration."""
         if path == ALERTS:
             await trio.lowlevel.checkpoint()
@@ -166,21 +166,21 @@ def _item_name(subject: str, item: str) -> str:
     return "[guard]" if subject == "guard" else subject
 
 
-def _describe_differences(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
+def _describe_differences(peer_parts: Parts, own_parts: Parts, peer: str, me: str) -> str:
     """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
     found = []
-    for subject in sorted({*theirs, *ours}):
-        there, here = theirs.get(subject), ours.get(subject)
-        if there is None or here is None:
-            found.append(f"only {me if there is None else peer} has {subject}")
+    for subject in sorted({*peer_parts, *own_parts}):
+        peer_items, own_items = peer_parts.get(subject), own_parts.get(subject)
+        if peer_items is None or own_items is None:
+            found.append(f"only {me if peer_items is None else peer} has {subject}")
             continue
-        for item in sorted({*there, *here}):
-            if item not in here or item not in there:
-                found.append(f"only {peer if item in there else me} has {item} in {subject}")
-            elif there[item] != here[item]:
+        for item in sorted({*peer_items, *own_items}):
+            if item not in own_items or item not in peer_items:
+                found.append(f"only {peer if item in peer_items else me} has {item} in {subject}")
+            elif peer_items[item] != own_items[item]:
                 found.append(f"the settings of {_item_name(subject, item)} differ")
     if not found:
         return "only the order of their entries differs"
-    more = len(found) - SHOWN_MAX
-    rest = "there is 1 more difference" if more == 1 else f"there are {more} more differences"
-    return "; ".join([*found[:SHOWN_MAX], *([rest] if more > 0 else [])])
+    excess = len(found) - DIFFERENCES_SHOWN_MAX
+    suffix = "there is 1 more difference" if excess == 1 else f"there are {excess} more differences"
+    return "; ".join([*found[:DIFFERENCES_SHOWN_MAX], *([suffix] if excess > 0 else [])])

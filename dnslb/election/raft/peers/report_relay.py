@@ -20,13 +20,13 @@ from dnslb.election.raft.network.peer_messages import (
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
 from dnslb.model.sanitize_text import bounded_message
-from dnslb.model.votes.health import UNKNOWN, VOTE_WORDS, Report
+from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
 
 AGENTS_MAX = 256
-VIA = "member "
-GONE_S = 10.0
+VIA_PREFIX = "member "
+DISCONNECT_GRACE_S = 10.0
 """A member's own health checks stop counting once it has been disconnected for this long, since it
 may have failed together with the endpoints that it checked. A restart takes less time.
 """
@@ -36,7 +36,7 @@ may have failed together with the endpoints that it checked. A restart takes les
 class _PeerMonitors:
     """The lists of health checks exchanged with one peer, needed to decode relayed votes."""
 
-    sent: MonitorList | None = None
+    sent_monitors: MonitorList | None = None
     """The list of health checks that we last sent to the peer."""
     ids: tuple[str, ...] = ()
     """The health check ids that the peer last sent to us, in the order of the votes in
@@ -50,14 +50,14 @@ class _PeerMonitors:
     """Our own list of health checks at the time when ``positions`` was computed."""
 
 
-class _Received(NamedTuple):
+class _ReceivedReport(NamedTuple):
     """A relayed report as it arrived, which may have votes for health checks that we lack."""
 
     peer: str
-    lists: _PeerMonitors
+    peer_monitors: _PeerMonitors
     """A copy of the lists that were exchanged with the peer at that time."""
     message: RelayedReport
-    at: Now
+    received_at: Now
 
 
 @dataclass(eq=False)
@@ -73,27 +73,27 @@ class ReportRelay:
     clock: Clock
     send: Callable[[str, PeerMessage], None]
     _peers: dict[str, _PeerMonitors] = field(default_factory=dict)
-    _newest: dict[str, Report] = field(default_factory=dict)
+    _newest_reports: dict[str, Report] = field(default_factory=dict)
     _arrived: dict[str, Report] = field(default_factory=dict)
     _last_relayed: dict[str, Report] = field(default_factory=dict)
-    _received: dict[str, _Received] = field(default_factory=dict)
-    _filled: trio.Event = field(default_factory=trio.Event)
+    _received: dict[str, _ReceivedReport] = field(default_factory=dict)
+    _report_arrived: trio.Event = field(default_factory=trio.Event)
     _monitors: Watched[MonitorList] | None = None
-    _gone_at: dict[str, float] = field(default_factory=dict)
+    _expiry_by_peer: dict[str, float] = field(default_factory=dict)
 
     # -------------------------------------------------------------------------------- sending
 
     def connected(self, peer: str) -> None:
         """Send the latest report of each agent to a newly connected peer."""
         self._peers[peer] = _PeerMonitors()
-        self._gone_at.pop(peer, None)
-        for report in self._newest.values():
+        self._expiry_by_peer.pop(peer, None)
+        for report in self._newest_reports.values():
             self._send_report(peer, report)
 
     def disconnected(self, peer: str) -> None:
         self._peers.pop(peer, None)
-        self._gone_at[peer] = self.clock.now().mono + GONE_S
-        self._filled.set()
+        self._expiry_by_peer[peer] = self.clock.now().mono + DISCONNECT_GRACE_S
+        self._report_arrived.set()
 
     def relay(self, report: Report) -> None:
         """Relay a report to all other members.
@@ -101,21 +101,21 @@ class ReportRelay:
         Reports that were relayed to us are skipped, as are those from a store that all members
         read.
         """
-        if report.via.startswith(VIA) or report.stored:
+        if report.via.startswith(VIA_PREFIX) or report.stored:
             return
-        if report.agent not in self._newest and len(self._newest) >= AGENTS_MAX:
+        if report.agent not in self._newest_reports and len(self._newest_reports) >= AGENTS_MAX:
             return
-        self._newest[report.agent] = report
+        self._newest_reports[report.agent] = report
         for peer in self._peers:
             self._send_report(peer, report)
 
     def _send_report(self, peer: str, report: Report) -> None:
-        one = self._peers[peer]
-        if one.sent is not report.monitors:
-            one.sent = report.monitors
+        peer_monitors = self._peers[peer]
+        if peer_monitors.sent_monitors is not report.monitors:
+            peer_monitors.sent_monitors = report.monitors
             self.send(peer, MonitorIdsMessage(report.monitors.ids))
         now = self.clock.now()
-        told_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
+        reported_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
         reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
         messages = {index: encode_reason(reason) for index, reason in reasons}
         self.send(
@@ -124,7 +124,7 @@ class ReportRelay:
                 report.agent,
                 report.votes,
                 max(0.0, now.mono - report.seen_mono),
-                told_age_s,
+                reported_age_s,
                 report.complete,
                 messages,
             ),
@@ -144,12 +144,12 @@ class ReportRelay:
         if message.agent not in self._arrived and len(self._arrived) >= AGENTS_MAX:
             return
         now = self.clock.now()
-        report = self._to_report(_Received(peer, one, message, now), self._monitors.value)
+        report = self._to_report(_ReceivedReport(peer, one, message, now), self._monitors.value)
         self._arrived[message.agent] = report
         if message.agent in self._last_relayed or len(self._last_relayed) < AGENTS_MAX:
             self._last_relayed[message.agent] = report
-            self._received[message.agent] = _Received(peer, replace(one), message, now)
-        self._filled.set()
+            self._received[message.agent] = _ReceivedReport(peer, replace(one), message, now)
+        self._report_arrived.set()
 
     @property
     def latest_reports(self) -> tuple[Report, ...]:
@@ -160,84 +160,84 @@ class ReportRelay:
         """
         return tuple(self._last_relayed.values())
 
-    def _to_report(self, received: _Received, ours: MonitorList) -> Report:
-        peer, one, message, now = received
-        if one.positions is None or one.positions_for is not ours:
-            theirs = {id_: index for index, id_ in enumerate(one.ids)}
+    def _to_report(self, received: _ReceivedReport, own_monitors: MonitorList) -> Report:
+        peer, peer_monitors, message, now = received
+        if peer_monitors.positions is None or peer_monitors.positions_for is not own_monitors:
+            peer_index_by_id = {id_: index for index, id_ in enumerate(peer_monitors.ids)}
             # If the peer does not know a check's full id, try its id without the service. Older
             # releases use one monitor for both a service check and a plain TCP check of the same
             # port.
-            one.positions = tuple(
-                theirs.get(id_, theirs.get(monitor.id))
-                for id_, monitor in zip(ours.ids, ours.monitors, strict=True)
+            peer_monitors.positions = tuple(
+                peer_index_by_id.get(id_, peer_index_by_id.get(monitor.id))
+                for id_, monitor in zip(own_monitors.ids, own_monitors.monitors, strict=True)
             )
-            one.positions_for = ours
-        positions = one.positions
-        known = len(VOTE_WORDS)
+            peer_monitors.positions_for = own_monitors
+        positions = peer_monitors.positions
+        vote_value_count = len(VOTE_STATES)
         votes = bytes(
-            UNKNOWN if at is None or message.votes[at] >= known else message.votes[at]
-            for at in positions
+            UNKNOWN if pos is None or message.votes[pos] >= vote_value_count else message.votes[pos]
+            for pos in positions
         )
-        own_index = {at: index for index, at in enumerate(positions) if at is not None}
+        own_index = {pos: index for index, pos in enumerate(positions) if pos is not None}
         return Report(
             agent=message.agent,
-            monitors=ours,
+            monitors=own_monitors,
             votes=votes,
             reasons={
-                own_index[at]: decode_reason(line)
-                for at, text in message.messages.items()
-                if at in own_index and (line := bounded_message(text))
+                own_index[position]: decode_reason(line)
+                for position, text in message.messages.items()
+                if position in own_index and (line := bounded_message(text))
             },
             arrived_mono=now.mono,
             arrived_wall=now.wall,
             complete=message.complete and None not in positions,
             age_s=message.age_s,
             sent_wall=None if message.told_age_s is None else now.wall - message.told_age_s,
-            via=f"{VIA}{peer}",
+            via=f"{VIA_PREFIX}{peer}",
         )
 
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
         self._monitors = monitors
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow, monitors, monitors.revision)
+            nursery.start_soon(self._watch_monitors, monitors, monitors.revision)
             await self._deliver_arrivals(deliver)
 
-    async def _follow(self, monitors: Watched[MonitorList], revision: int) -> None:
+    async def _watch_monitors(self, monitors: Watched[MonitorList], revision: int) -> None:
         """Deliver a report again, with its age, if it has votes for checks that were added here.
 
         A peer that reloaded first has already sent them, and its next report may be 10 s away.
         """
         while True:
             await monitors.wait_changed(revision)
-            revision, ours = monitors.revision, monitors.value
-            for agent, received in self._received.items():
+            revision, own_monitors = monitors.revision, monitors.value
+            for agent, received_report in self._received.items():
                 last = self._last_relayed[agent]
-                if last.cut_off or last.monitors is ours:
+                if last.cut_off or last.monitors is own_monitors:
                     continue
-                report = self._to_report(received, ours)
-                votes = zip(ours.monitors, report.votes, strict=True)
-                if any(v != UNKNOWN and one not in last.monitors.index_of for one, v in votes):
+                report = self._to_report(received_report, own_monitors)
+                votes = zip(own_monitors.monitors, report.votes, strict=True)
+                if any(v != UNKNOWN and check not in last.monitors.index_of for check, v in votes):
                     self._last_relayed[agent] = self._arrived[agent] = report
-                    self._filled.set()
+                    self._report_arrived.set()
 
     async def _deliver_arrivals(self, deliver: Deliver) -> None:
         while True:
-            with trio.CancelScope(deadline=min(self._gone_at.values(), default=math.inf)):
-                await self._filled.wait()
-            self._filled = trio.Event()
+            with trio.CancelScope(deadline=min(self._expiry_by_peer.values(), default=math.inf)):
+                await self._report_arrived.wait()
+            self._report_arrived = trio.Event()
             self._expire_disconnected()
-            arrived, self._arrived = self._arrived, {}
-            for report in arrived.values():
+            reports, self._arrived = self._arrived, {}
+            for report in reports.values():
                 await deliver(report)
 
     def _expire_disconnected(self) -> None:
-        """Invalidate the health votes of each member that has been disconnected for `GONE_S`.
+        """Invalidate the health votes of each member disconnected for `DISCONNECT_GRACE_S`.
 
         This is done by delivering the member's last report again, with ``cut_off`` set.
         """
         now = self.clock.now().mono
-        for peer in [peer for peer, at in self._gone_at.items() if at <= now]:
-            del self._gone_at[peer]
-            last = self._last_relayed.get(peer)
-            if last is not None and last.via == f"{VIA}{peer}":
-                self._last_relayed[peer] = self._arrived[peer] = replace(last, cut_off=True)
+        for peer in [peer for peer, expiry in self._expiry_by_peer.items() if expiry <= now]:
+            del self._expiry_by_peer[peer]
+            last_report = self._last_relayed.get(peer)
+            if last_report is not None and last_report.via == f"{VIA_PREFIX}{peer}":
+                self._last_relayed[peer] = self._arrived[peer] = replace(last_report, cut_off=True)

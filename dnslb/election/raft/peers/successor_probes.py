@@ -47,18 +47,18 @@ class RaftSuccessors:
                 # Releases before 0.4.0 reject this request, so they are never chosen as successor.
                 log.debug("%s did not probe the providers: %s", peer, error)
 
-        ranked = await self.elector.rank_successors()
+        ranked_peers = await self.elector.rank_successors()
         with trio.move_on_after(ROUND_S):
             async with trio.open_nursery() as nursery:
-                for peer in ranked:
+                for peer in ranked_peers:
                     nursery.start_soon(probe_peer, peer)
-        return {peer: replies[peer] for peer in ranked if peer in replies}
+        return {peer: replies[peer] for peer in ranked_peers if peer in replies}
 
     async def hand_over(self, member: str) -> str:
         successor, _ = await self.elector.hand_over(member)
         return successor
 
-    async def answer(self, parameters: Mapping[str, str]) -> bytes:
+    async def handle_probe_request(self, parameters: Mapping[str, str]) -> bytes:
         """Serve the leader's probe request. Raises `CommandRefused` if it is malformed."""
         try:
             request = msgspec.json.decode(parameters.get(_REQUEST, ""), type=ProbeRequest)

@@ -23,7 +23,7 @@ async def rank_successors(
     if len(voters) < 2:
         return list(voters)
     # The regular poll is too slow for a member that handed over a moment ago.
-    responded = await poller.refresh_alerts(voters, 2 * member.settings.timings.heartbeat_s)
+    responsive_peers = await poller.refresh_alerts(voters, 2 * member.settings.timings.heartbeat_s)
 
     def rank(voter: str) -> tuple[bool, bool, bool, int, str]:
         is_impaired = any(
@@ -31,6 +31,6 @@ async def rank_successors(
             for alert in poller.alerts.get(voter, ())
         )
         is_current = voter in with_active_config
-        return not is_impaired, voter in responded, is_current, member.match_of(voter), voter
+        return not is_impaired, voter in responsive_peers, is_current, member.match_of(voter), voter
 
     return sorted(voters, key=rank, reverse=True)

@@ -81,7 +81,7 @@ class ClusterStatus:
         """Send status messages to the peers and update ``alerts``, until cancelled."""
         skips = 0
         while True:
-            started = self._node.clock.now().mono
+            started_mono = self._node.clock.now().mono
             self.shared_alerts.send_changes()
             self.liveness.send_progress()
             if not skips:
@@ -92,7 +92,7 @@ class ClusterStatus:
             # Stalls do not add up, so that an overloaded member still updates its alerts.
             if skips:
                 skips -= 1
-            elif self._node.clock.now().mono - started > REPORT_AGE_S_MAX:
+            elif self._node.clock.now().mono - started_mono > REPORT_AGE_S_MAX:
                 skips = SETTLE_UPDATES
 
     async def poll_peers(self) -> None:
@@ -106,31 +106,31 @@ class ClusterStatus:
 
     def _evaluate_alerts(self) -> AlertsByKey:
         """Return the alerts that apply now. Later steps depend on what earlier ones have added."""
-        node, now, rows = self._node, self._node.clock.now().mono, AlertsByKey()
-        local, peers = self._local_alerts, self._peer_alerts
-        removed, is_clone = (
+        node, now, alerts = self._node, self._node.clock.now().mono, AlertsByKey()
+        local_alerts, peers = self._local_alerts, self._peer_alerts
+        removal_key, is_clone = (
             (Kind.RAFT_REMOVED, node.member.id),
-            node.transport.runs.objection is not None,
+            node.transport.clone_detector.objection is not None,
         )
-        local.add_membership_alert(rows, now)
-        if removed not in rows and not is_clone:
-            peers.add_member_alerts(rows, now, self._firing_subjects.get(Kind.CONFIG_DIFFERS, ()))
-        peers.add_failure_tolerance_alert(rows, now)
-        local.add_instability_alert(rows)
-        self.shared_alerts.add_leader_alerts(rows, now, self.leader_changes.elected_at)
-        if removed not in rows:
-            peers.keep_unresolved_member_alerts(rows, now)
+        local_alerts.add_membership_alert(alerts, now)
+        if removal_key not in alerts and not is_clone:
+            peers.add_member_alerts(alerts, now, self._firing_subjects.get(Kind.CONFIG_DIFFERS, ()))
+        peers.add_failure_tolerance_alert(alerts, now)
+        local_alerts.add_instability_alert(alerts)
+        self.shared_alerts.add_leader_alerts(alerts, now, self.leader_changes.elected_at)
+        if removal_key not in alerts:
+            peers.keep_unresolved_member_alerts(alerts, now)
         if not is_clone:
-            local.add_address_alert(rows)
-        return rows
+            local_alerts.add_address_alert(alerts)
+        return alerts
 
     def _update_alerts(self, alerts: Alerts) -> None:
         rows = self._evaluate_alerts()
         for kind in {*self._firing_subjects, *(kind for kind, _ in rows)}:
-            current = {subject for row, subject in rows if row == kind}
-            for subject in self._firing_subjects.get(kind, set()) - current:
+            current_subjects = {subject for alert_kind, subject in rows if alert_kind == kind}
+            for subject in self._firing_subjects.get(kind, set()) - current_subjects:
                 alerts.clear(kind, subject)
-            self._firing_subjects[kind] = current
+            self._firing_subjects[kind] = current_subjects
         for (kind, subject), (severity, sentence, step, facts) in rows.items():
             alerts.put(severity, kind, subject, sentence, step, facts)
 

@@ -32,18 +32,18 @@ REFUSALS_MAX = 64
 
 
 def disconnected_pairs(
-    voters: Collection[str], reaches: Mapping[str, Collection[str]]
+    voters: Collection[str], peers_of: Mapping[str, Collection[str]]
 ) -> frozenset[frozenset[str]]:
     """Return the pairs of voters that are not connected to each other.
 
-    ``reaches`` maps each voter that has reported to the voters that it reaches. If neither voter of
-    a pair has reported, they count as connected: unknown is not down.
+    ``peers_of`` maps each voter that has reported to the voters that it reaches. If neither voter
+    of a pair has reported, they count as connected: unknown is not down.
     """
     pairs = set()
-    for one, other in combinations(sorted(voters), 2):
-        reports = [b in reaches[a] for a, b in ((one, other), (other, one)) if a in reaches]
+    for voter, peer in combinations(sorted(voters), 2):
+        reports = [b in peers_of[a] for a, b in ((voter, peer), (peer, voter)) if a in peers_of]
         if reports and not all(reports):
-            pairs.add(frozenset((one, other)))
+            pairs.add(frozenset((voter, peer)))
     return frozenset(pairs)
 
 
@@ -56,16 +56,16 @@ def irreplaceable_voters(
     the current leader.
     """
 
-    def could_lead(one: str, lost: str) -> bool:
-        reached = [
-            a for a in voters if a not in (one, lost) and frozenset((a, one)) not in unreached
+    def could_lead(voter: str, lost: str) -> bool:
+        reachable_voters = [
+            a for a in voters if a not in (voter, lost) and frozenset((a, voter)) not in unreached
         ]
-        return len(reached) + 1 >= majority(len(voters))
+        return len(reachable_voters) + 1 >= majority(len(voters))
 
     return tuple(
-        lost
-        for lost in sorted(voters)
-        if not any(could_lead(one, lost) for one in voters if one != lost)
+        failed_id
+        for failed_id in sorted(voters)
+        if not any(could_lead(voter, failed_id) for voter in voters if voter != failed_id)
     )
 
 
@@ -76,14 +76,14 @@ class PeerContact:
     None means unknown.
     """
 
-    heard_s: float | None = None
+    last_seen_s: float | None = None
     """Seconds since the leader last heard from the member, or since we last heard from the leader.
     """
     match: int | None = None
     """The highest log index known to be replicated on the member."""
     lag: int | None = None
     """How many entries the member is behind the leader."""
-    reached: bool | None = None
+    is_reachable: bool | None = None
 
 
 class PeerLiveness:
@@ -98,7 +98,7 @@ class PeerLiveness:
         self._node = node
         self._send = send
         self._progress: dict[str, MemberProgress] = {}
-        self._progress_from, self._progress_at, self._progress_last = "", 0.0, 0
+        self._progress_from, self._progress_at, self._leader_last_index = "", 0.0, 0
         self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
 
     @property
@@ -112,40 +112,40 @@ class PeerLiveness:
         The leader also sends each member's replication progress.
         """
         member = self._node.member
-        members = {one.id for one in member.configuration.members}
+        members = {server.id for server in member.configuration.members}
         reachable = ReachablePeersMessage(tuple(sorted(self.responsive_peers() & members)))
         for peer in self._node.transport.peers:
             if self._node.peer_command_version(peer) >= REACHABLE_PEERS_SINCE:
                 self._send(peer, reachable)
         if member.role != "leader":
             return
-        contacts = {one.id: self.contact_of(one.id) for one in member.configuration.members}
-        rows = tuple(
-            MemberProgress(name, known.heard_s, known.match or 0, known.reached)
-            for name, known in contacts.items()
+        contacts = {entry.id: self.contact_of(entry.id) for entry in member.configuration.members}
+        progress = tuple(
+            MemberProgress(name, contact.last_seen_s, contact.match or 0, contact.is_reachable)
+            for name, contact in contacts.items()
             if name != member.id
         )
         for peer in self._node.transport.peers:
-            self._send(peer, ClusterProgressMessage(member.log.last, rows))
+            self._send(peer, ClusterProgressMessage(member.log.last, progress))
 
     def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
-        self._progress = {row.id: row for row in progress.rows}
-        self._progress_from, self._progress_last = peer, progress.last
+        self._progress = {entry.id: entry for entry in progress.rows}
+        self._progress_from, self._leader_last_index = peer, progress.last
         self._progress_at = self._node.clock.now().mono
 
-    def receive_reachable(self, peer: str, reached: ReachablePeersMessage) -> None:
-        self._reachable_by_peer[peer] = reached
+    def receive_reachable(self, peer: str, message: ReachablePeersMessage) -> None:
+        self._reachable_by_peer[peer] = message
 
     def disconnected(self, peer: str) -> None:
         self._reachable_by_peer.pop(peer, None)
 
     def peers_reaching(self, name: str) -> tuple[str, ...]:
         """Return the other members that report being in contact with the member ``name``."""
-        responsive = self.responsive_peers()
+        responsive_peers = self.responsive_peers()
         return tuple(
             peer
-            for peer, one in self._reachable_by_peer.items()
-            if peer in responsive and name in one.ids
+            for peer, message in self._reachable_by_peer.items()
+            if peer in responsive_peers and name in message.ids
         )
 
     def responsive_peers(self) -> set[str]:
@@ -158,8 +158,8 @@ class PeerLiveness:
             peer
             for peer in node.transport.peers
             if node.peer_command_version(peer) < REACHABLE_PEERS_SINCE
-            or (heard_at := node.heard_at(peer)) is None
-            or now - heard_at <= REPORT_AGE_S_MAX
+            or (last_seen_at := node.last_seen_at(peer)) is None
+            or now - last_seen_at <= REPORT_AGE_S_MAX
         }
 
     def connected_voters(self) -> frozenset[str]:
@@ -169,14 +169,14 @@ class PeerLiveness:
 
     def unconnected_voter_pairs(self) -> frozenset[frozenset[str]]:
         """Return the pairs of voters that are known not to reach each other."""
-        member, responsive = self._node.member, self.responsive_peers()
-        reaches: dict[str, Collection[str]] = {
-            peer: reached.ids
-            for peer, reached in self._reachable_by_peer.items()
-            if peer in responsive
+        member, responsive_peers = self._node.member, self.responsive_peers()
+        peers_of: dict[str, Collection[str]] = {
+            peer: message.ids
+            for peer, message in self._reachable_by_peer.items()
+            if peer in responsive_peers
         }
-        reaches[member.id] = responsive
-        return disconnected_pairs(member.configuration.voters, reaches)
+        peers_of[member.id] = responsive_peers
+        return disconnected_pairs(member.configuration.voters, peers_of)
 
     def contact_of(self, name: str) -> PeerContact:
         """Return the reachability and replication progress of the member ``name``."""
@@ -185,48 +185,48 @@ class PeerLiveness:
         if member.role == "leader":
             if name == member.id:
                 return PeerContact(None, ours, 0, True)
-            match, heard_at = member.match_of(name), member.replication.heard_at(name)
-            heard_s, reached = self._contact(heard_at, name)
+            match, last_seen_at = member.match_of(name), member.replication.heard_at(name)
+            last_seen_s, is_reachable = self._contact(last_seen_at, name)
             # Until a member responds, a new leader knows nothing about its log.
-            lag = None if heard_at is None else max(0, ours - match)
-            return PeerContact(heard_s, match, lag, reached)
+            lag = None if last_seen_at is None else max(0, ours - match)
+            return PeerContact(last_seen_s, match, lag, is_reachable)
         row = self._progress.get(name) if self._has_progress(now) else None
-        last = self._progress_last
+        last = self._leader_last_index
         if name == member.id:
             return PeerContact(None, ours, max(0, last - row.match) if row else None, True)
         if name == member.leader:
-            heard_s, reached = self._contact(member.elections.last_contact_at, name)
-            return PeerContact(heard_s, reached=reached)
+            last_seen_s, is_reachable = self._contact(member.elections.last_contact_at, name)
+            return PeerContact(last_seen_s, is_reachable=is_reachable)
         if row is None:
-            return PeerContact(reached=self._is_heard(name, now))
+            return PeerContact(is_reachable=self._is_responsive(name, now))
         if row.age_s is None:
-            return PeerContact(match=row.match, reached=row.reached)
-        heard_s = row.age_s + now - self._progress_at
-        return PeerContact(heard_s, row.match, max(0, last - row.match), row.reached)
+            return PeerContact(match=row.match, is_reachable=row.reached)
+        last_seen_s = row.age_s + now - self._progress_at
+        return PeerContact(last_seen_s, row.match, max(0, last - row.match), row.reached)
 
-    def _contact(self, heard_at: float | None, name: str) -> tuple[float | None, bool | None]:
+    def _contact(self, last_seen_at: float | None, name: str) -> tuple[float | None, bool | None]:
         """Return the age of the last contact, and whether the member is reachable.
 
         Reachability is unknown (None) for a connected member that has not responded yet.
         """
-        if heard_at is None:
+        if last_seen_at is None:
             return None, None if name in self._node.transport.peers else False
-        heard_s = max(0.0, self._node.clock.now().mono - heard_at)
-        return heard_s, heard_s <= self.lost_after_s
+        last_seen_s = max(0.0, self._node.clock.now().mono - last_seen_at)
+        return last_seen_s, last_seen_s <= self.lost_after_s
 
-    def _is_heard(self, name: str, now: float) -> bool | None:
+    def _is_responsive(self, name: str, now: float) -> bool | None:
         """Return whether the member is reachable, judging by its messages to this member.
 
         Returns None if it is connected but quiet: it may be suspended, or just idle.
         """
         if name not in self._node.transport.peers:
             return False
-        heard_at = self._node.heard_at(name)
-        return True if heard_at is not None and now - heard_at <= self.lost_after_s else None
+        seen_at = self._node.last_seen_at(name)
+        return True if seen_at is not None and now - seen_at <= self.lost_after_s else None
 
     def _has_progress(self, now: float) -> bool:
-        fresh = now - self._progress_at <= REPORT_AGE_S_MAX
-        return fresh and self._progress_from == self._node.member.leader
+        is_fresh = now - self._progress_at <= REPORT_AGE_S_MAX
+        return is_fresh and self._progress_from == self._node.member.leader
 
 
 class ConnectionFailures:
@@ -245,11 +245,11 @@ class ConnectionFailures:
         A recent error response is more informative than a later timeout, so it is not overwritten.
         """
         now = self._clock.now().mono
-        if failure.copy:
+        if failure.is_clone:
             self.clones[peer] = (now, failure)
             return
-        at, before = self.refusals.get(peer, (-math.inf, failure))
-        if before.responded and not failure.responded and now - at <= REFUSED_S:
+        failed_at, previous_failure = self.refusals.get(peer, (-math.inf, failure))
+        if previous_failure.responded and not failure.responded and now - failed_at <= REFUSED_S:
             return
         if len(self.refusals) < REFUSALS_MAX or peer in self.refusals:
             self.refusals[peer] = (now, failure)
@@ -263,5 +263,5 @@ class ConnectionFailures:
     def expire(self, now: float) -> None:
         """Forget the failures that are older than `REFUSED_S`."""
         for failures in (self.refusals, self.clones):
-            for peer in [peer for peer, (at, _) in failures.items() if now - at > REFUSED_S]:
+            for peer in [peer for peer, (mono, _) in failures.items() if now - mono > REFUSED_S]:
                 del failures[peer]

@@ -16,10 +16,10 @@ class LeaderChanges:
     """
 
     def __init__(
-        self, node: RaftNode, note: EventRecorder, on_new_leader: Callable[[str], None]
+        self, node: RaftNode, record_event: EventRecorder, on_new_leader: Callable[[str], None]
     ) -> None:
         self._node = node
-        self._note = note
+        self._note = record_event
         self._on_new_leader = on_new_leader
         self._last_seen: tuple[Role, int, str | None] | None = None
         # The most recent leader, or "" if there has been none, and its term.
@@ -30,11 +30,11 @@ class LeaderChanges:
     def after_event(self) -> None:
         """Log changes of leader and membership. Call this after every event of the node."""
         member = self._node.member
-        role, term, leader = known = (member.role, member.term, member.leader)
-        if known == self._last_seen:
+        role, term, leader = state = (member.role, member.term, member.leader)
+        if state == self._last_seen:
             return
-        old_role, _, old_leader = self._last_seen or known
-        self._last_seen = known
+        old_role, _, old_leader = self._last_seen or state
+        self._last_seen = state
         if old_leader is not None and leader is None:
             self.lost_at = self._node.clock.now().mono
         if old_role == "leader" and role != "leader":

@@ -44,17 +44,17 @@ when the members respond to each other too slowly. Leadership transfers do not c
 class StoppedSibling:
     """A stopped member in a sibling directory, which may be this member under an earlier name."""
 
-    left: SiblingMember
+    member: SiblingMember
     """The stopped member."""
-    was_asked_to_bootstrap: bool
+    is_bootstrap_requested: bool
     """Whether this member was asked to bootstrap a cluster."""
 
     def why_not_bootstrapped(self, member_id: str) -> str:
-        left = self.left
+        member = self.member
         return (
             f"{member_id} will not bootstrap a cluster or update DNS, because it may be an "
-            f"existing member that was renamed: {left.directory} contains the state of the "
-            f"stopped cluster member {left.id}"
+            f"existing member that was renamed: {member.directory} contains the state of the "
+            f"stopped cluster member {member.id}"
         )
 
 
@@ -77,7 +77,7 @@ class LocalAlerts:
     def add_membership_alert(self, rows: AlertsByKey, now: float) -> None:
         """Add the first reason why this member does not take part in a working cluster, if any."""
         member, me = self.node.member, self.me
-        if (objection := self.node.transport.runs.objection) is not None:
+        if (objection := self.node.transport.clone_detector.objection) is not None:
             sentence = (
                 "this process is running on an outdated copy of the state directory of "
                 f"{me.id}, and is excluded from the cluster: {objection}"
@@ -88,8 +88,8 @@ class LocalAlerts:
             )
             rows[Kind.RAFT_COPY, me.id] = AlertText("critical", sentence, step)
         elif member.role == "waiting":
-            if (waiting := self._waiting_alert()) is not None:
-                rows[Kind.RAFT_WAITING, me.id] = waiting
+            if (waiting_alert := self._waiting_alert()) is not None:
+                rows[Kind.RAFT_WAITING, me.id] = waiting_alert
         elif (removal := self.removals.own_removal_message) is not None:
             step = (
                 "to retire this member, stop it and move its state directory away. To add it "
@@ -98,24 +98,24 @@ class LocalAlerts:
             rows[Kind.RAFT_REMOVED, me.id] = AlertText("warning", removal, step, self._facts_to_add)
         elif member.leader is None and now - self.leader_changes.lost_at > self._leaderless_s():
             rows[Kind.RAFT_NO_LEADER, me.id] = self._no_leader_alert()
-        elif (first := self.bootstrap.waiting_alert()) is not None:
-            rows[Kind.RAFT_WAITING, me.id] = first
+        elif (bootstrap_alert := self.bootstrap.waiting_alert()) is not None:
+            rows[Kind.RAFT_WAITING, me.id] = bootstrap_alert
 
-    def add_instability_alert(self, rows: AlertsByKey) -> None:
+    def add_instability_alert(self, alerts: AlertsByKey) -> None:
         """Add an alert if this leader keeps losing its lease, or elections keep recurring."""
         member, key = self.node.member, (Kind.RAFT_SLOW, self.me.id)
         if self.is_lease_unstable():
             lease_s = member.settings.timings.lease_s
-            rows[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
+            alerts[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
         self._terms.append(member.elections.unplanned_term)
         if (terms := len({*self._terms})) > TERMS_MAX:
-            rows[key] = alert_text.frequent_elections_alert(terms, TERMS_S, is_wan=self._is_wan)
+            alerts[key] = alert_text.frequent_elections_alert(terms, TERMS_S, is_wan=self._is_wan)
 
-    def add_address_alert(self, rows: AlertsByKey) -> None:
+    def add_address_alert(self, alerts: AlertsByKey) -> None:
         """Add an alert if the cluster expects this member at another address."""
         me = self.me
         if (old := self._outdated_address()) is not None:
-            rows[Kind.RAFT_ADDRESS, me.id] = AlertText(
+            alerts[Kind.RAFT_ADDRESS, me.id] = AlertText(
                 "warning",
                 f"--raft-address is {me.address}, but the other members expect {me.id} at {old}",
                 self._step_to_new_address(old),
@@ -124,8 +124,8 @@ class LocalAlerts:
 
     def _outdated_address(self) -> str | None:
         """Return this member's address in the cluster configuration, if it has moved since."""
-        ours = self.node.member.configuration.find(self.me.id)
-        return None if ours is None or ours.address == self.me.address else ours.address
+        server = self.node.member.configuration.find(self.me.id)
+        return None if server is None or server.address == self.me.address else server.address
 
     @property
     def _command_to_add(self) -> str:
@@ -139,41 +139,41 @@ class LocalAlerts:
         return AlertFacts(command=self._command_to_add)
 
     def _waiting_alert(self) -> AlertText | None:
-        me, sibling = self.me, self.sibling
+        own_info, sibling = self.me, self.sibling
         if sibling is None and self.bootstrap.is_planned:
             return self.bootstrap.waiting_alert()
-        sentence = f"{me.id} is waiting to be added to a cluster; it does not vote until then"
+        sentence = f"{own_info.id} is waiting to be added to a cluster; it does not vote until then"
         step = f"run on a current member: {self._command_to_add}"
         if sibling is None:
             return AlertText("info", sentence, step, self._facts_to_add)
-        left = sibling.left
-        keep = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
-        if not sibling.was_asked_to_bootstrap:
+        left = sibling.member
+        keep_step = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
+        if not sibling.is_bootstrap_requested:
             sentence = (
                 f"{sentence}. {left.directory} contains the state of the stopped member {left.id}"
             )
-            return AlertText("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
-        step = f"{keep}; if it is a different member, give {me.id} its own --raft-dir"
-        return AlertText("critical", sibling.why_not_bootstrapped(me.id), step)
+            return AlertText("info", sentence, f"{keep_step}; otherwise {step}", self._facts_to_add)
+        step = f"{keep_step}; if it is a different member, give {own_info.id} its own --raft-dir"
+        return AlertText("critical", sibling.why_not_bootstrapped(own_info.id), step)
 
-    def _step_to_new_address(self, old: str) -> str:
-        me, member = self.me, self.node.member
+    def _step_to_new_address(self, old_address: str) -> str:
+        own_info, member = self.me, self.node.member
         if member.leader is None:
             return (
                 "the new address cannot be recorded while there is no leader. If several "
                 "members have moved, list every address change in raft-moved = "
-                f'["{old}={me.address}", ...] on each of them, and restart them'
+                f'["{old_address}={own_info.address}", ...] on each of them, and restart them'
             )
         # The leader cannot change its own address while there are other voters.
-        is_alone = member.configuration.voters == {me.id}
-        hands_over = member.role == "leader" and not is_alone
-        before = f"{alert_text.RAFT} leadership-transfer; then " if hands_over else ""
-        return f"run {before}{self._command_to_add}"
+        is_sole_voter = member.configuration.voters == {own_info.id}
+        needs_transfer = member.role == "leader" and not is_sole_voter
+        transfer_step = f"{alert_text.RAFT} leadership-transfer; then " if needs_transfer else ""
+        return f"run {transfer_step}{self._command_to_add}"
 
     def _leaderless_s(self) -> float:
         """Return how long the cluster may be without a leader before an alert fires."""
-        needed = majority(len(self.node.member.configuration.voters))
-        lacks_quorum = len(self.liveness.connected_voters()) < needed
+        quorum = majority(len(self.node.member.configuration.voters))
+        lacks_quorum = len(self.liveness.connected_voters()) < quorum
         return QUORUMLESS_S if self.leader_changes.last_leader and lacks_quorum else LEADERLESS_S
 
     @property
@@ -184,35 +184,35 @@ class LocalAlerts:
         configuration, peers = self.node.member.configuration, self.node.transport.peers
         voters = configuration.voters
         reached = voters & {self.me.id, *self.liveness.responsive_peers()}
-        missing: dict[str, ConnectionFailure] = {}
+        failures: dict[str, ConnectionFailure] = {}
         for one in sorted(voters - reached):
             state = "connected but not responding" if one in peers else "not connected"
-            missing[one] = self.failures.latest(one) or ConnectionFailure(f"{one} is {state}")
+            failures[one] = self.failures.latest(one) or ConnectionFailure(f"{one} is {state}")
 
         def failing(kind: str) -> list[str]:
-            return [one for one, failure in missing.items() if failure.kind == kind]
+            return [peer for peer, failure in failures.items() if failure.kind == kind]
 
-        needed = majority(len(voters))
-        addresses = {one.id: one.address for one in configuration.members}
-        row = alert_text.no_leader_alert(
+        quorum = majority(len(voters))
+        addresses = {server.id: server.address for server in configuration.members}
+        alert = alert_text.no_leader_alert(
             self.me.id,
             len(reached),
             len(voters),
-            needed,
-            missing,
-            causes=summarize_failures(missing, addresses),
-            replaced=failing("replaced"),
+            quorum,
+            failures,
+            causes=summarize_failures(failures, addresses),
+            replaced_ids=failing("replaced"),
             is_wan=self._is_wan,
         )
-        if elsewhere := failing("other-cluster"):
+        if foreign_peers := failing("other-cluster"):
             # The other members may have formed a new cluster, so do not advise reviving the old
             # one.
-            return row._replace(step=alert_text.left_behind_step(self.me.id, elsewhere[0]))
-        if (untrusted := failing("tls")) and len(reached) + len(untrusted) >= needed:
-            step = alert_text.check_certificates_step(*untrusted)
+            return alert._replace(step=alert_text.left_behind_step(self.me.id, foreign_peers[0]))
+        if (untrusted_peers := failing("tls")) and len(reached) + len(untrusted_peers) >= quorum:
+            step = alert_text.check_certificates_step(*untrusted_peers)
             # A connection that is closed without a response may only have reached a proxy.
-            is_certain = all(missing[one].responded for one in untrusted)
-            return row._replace(step=step if is_certain else f"{step}; otherwise {row.step}")
+            is_certain = all(failures[peer].responded for peer in untrusted_peers)
+            return alert._replace(step=step if is_certain else f"{step}; otherwise {alert.step}")
         if (old := self._outdated_address()) is None:
-            return row
-        return row._replace(step=f"{self._step_to_new_address(old)}; otherwise {row.step}")
+            return alert
+        return alert._replace(step=f"{self._step_to_new_address(old)}; otherwise {alert.step}")

@@ -50,7 +50,7 @@ class MemberList:
     def peer_digests(self) -> dict[str, str]:
         """Return the configuration digest of each connected peer that has announced one."""
         peers = self.node.transport.peers
-        return {peer: known.digest for peer, known in self.software.items() if peer in peers}
+        return {peer: software.digest for peer, software in self.software.items() if peer in peers}
 
     def agreed_digest(self, voters: Collection[str]) -> str:
         """Return our configuration digest if all voters are connected and share it, or else ""."""
@@ -61,22 +61,22 @@ class MemberList:
     def voters_with_other_config(self) -> list[str]:
         """Return the connected voters whose configuration differs from this member's."""
         digests, voters = self.peer_digests(), self.node.member.configuration.voters
-        return sorted(one for one in voters if digests.get(one, "") not in ("", self.digest))
+        return sorted(voter for voter in voters if digests.get(voter, "") not in ("", self.digest))
 
     def view(self) -> ClusterView:
         member = self.node.member
         configuration = member.configuration
         is_removed = self.removals.own_removal_message is not None
-        known = None if is_removed else member.leader
-        leader = configuration.find(known) if known is not None else None
+        leader_id = None if is_removed else member.leader
+        leader = configuration.find(leader_id) if leader_id is not None else None
         role: Role = "removed" if is_removed else member.role
         if self.dry_run:
             role = "dry-run"
-        views = [self._member_view(one, role) for one in configuration.members]
+        views = [self._member_view(server, role) for server in configuration.members]
         if configuration.find(member.id) is None:
-            me = self.me
+            info = self.me
             views.append(
-                MemberView(me.id, me.address, "nonvoter", role, True, me.version, self.digest)
+                MemberView(info.id, info.address, "nonvoter", role, True, info.version, self.digest)
             )
         return ClusterView(
             role=role,
@@ -86,28 +86,28 @@ class MemberList:
             cluster_id=configuration.cluster_id or None,
         )
 
-    def _member_view(self, one: RaftServer, ours: Role) -> MemberView:
-        """Return the status of one member; ``ours`` is this member's own role."""
+    def _member_view(self, server: RaftServer, own_role: Role) -> MemberView:
+        """Return the status of one member; ``own_role`` is this member's own role."""
         member = self.node.member
-        is_self = one.id == member.id
-        software = self.software.get(one.id, SoftwareInfoMessage("", ""))
+        is_self = server.id == member.id
+        software = self.software.get(server.id, SoftwareInfoMessage("", ""))
         if is_self:
             software = self.own_software
-        suffrage: Suffrage = one.suffrage
-        if suffrage == "nonvoter" and one.id in self.membership.staged:
+        suffrage: Suffrage = server.suffrage
+        if suffrage == "nonvoter" and server.id in self.membership.staged_ids:
             suffrage = "staging"
-        contact = self.liveness.contact_of(one.id)
-        role: Role = "leader" if one.id == member.leader else "follower"
+        contact = self.liveness.contact_of(server.id)
+        role: Role = "leader" if server.id == member.leader else "follower"
         return MemberView(
-            id=one.id,
-            address=one.address,
+            id=server.id,
+            address=server.address,
             suffrage=suffrage,
-            role=ours if is_self else role,
+            role=own_role if is_self else role,
             is_self=is_self,
             version=software.version,
             config_digest=software.digest,
-            last_contact_s=contact.heard_s,
+            last_contact_s=contact.last_seen_s,
             match_index=contact.match,
             lag=contact.lag,
-            reached=None if self.dry_run and not is_self else contact.reached,
+            reached=None if self.dry_run and not is_self else contact.is_reachable,
         )

@@ -53,7 +53,7 @@ class PeerAlerts:
         # The kinds of alert that can be evaluated only over a connection to their subject.
         self._peer_kinds: set[str] = {Kind.CONFIG_DIFFERS, Kind.RAFT_REFUSED, Kind.RAFT_CLOCK}
         # For each unreachable member, the alert that was last shown about it.
-        self._unreachable: dict[str, AlertText] = {}
+        self._unreachable_alerts: dict[str, AlertText] = {}
         self._no_tolerance_since = self.node.clock.now().mono
         self._no_tolerance_alert: AlertText | None = None
 
@@ -68,71 +68,71 @@ class PeerAlerts:
         ``differing`` holds the subjects of the configuration alerts that are already firing.
         """
         configuration = self.node.member.configuration
-        members = {one.id for one in configuration.members}
+        members = {server.id for server in configuration.members}
         self.failures.expire(now)
-        for gone in self._member_since.keys() - members:
-            self.failures.forget(gone)
-        self._member_since = {one: self._member_since.get(one, now) for one in members}
+        for removed_id in self._member_since.keys() - members:
+            self.failures.forget(removed_id)
+        self._member_since = {peer: self._member_since.get(peer, now) for peer in members}
         self._add_config_alerts(rows, members, differing)
-        rows.update(((Kind.RAFT_CLOCK, one), text) for one, text in self.clocks.alerts())
-        for one in configuration.members:
-            if one.id != self._me:
-                self._add_polled_alerts(rows, one.id)
-                self._add_unreachable_alert(rows, one, now)
+        rows.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.clocks.alerts())
+        for server in configuration.members:
+            if server.id != self._me:
+                self._add_polled_alerts(rows, server.id)
+                self._add_unreachable_alert(rows, server, now)
         self._add_connection_alerts(rows)
 
-    def _add_polled_alerts(self, rows: AlertsByKey, peer: str) -> None:
+    def _add_polled_alerts(self, alerts: AlertsByKey, peer: str) -> None:
         """Add the alerts that a peer reports about itself."""
         for alert in self.poller.alerts.get(peer, ()):
             if alert.subject == peer:
                 self._peer_kinds.add(alert.kind)
                 sentence = f"{peer}: {alert.sentence}"
-                rows[PeerKind(alert.kind), peer] = AlertText(alert.severity, sentence, alert.next)
+                alerts[PeerKind(alert.kind), peer] = AlertText(alert.severity, sentence, alert.next)
 
-    def _add_unreachable_alert(self, rows: AlertsByKey, peer: RaftServer, now: float) -> None:
+    def _add_unreachable_alert(self, alerts: AlertsByKey, peer: RaftServer, now: float) -> None:
         """Add an alert if this is the leader, and the peer neither responds nor rejects it."""
         member = self.node.member
         if member.role != "leader":
             return
         failure = self.failures.latest(peer.id) or ConnectionFailure("reason unknown", False)
-        heard_at = member.replication.heard_at(peer.id)
-        since = self._member_since[peer.id] if heard_at is None else heard_at
+        last_reply_at = member.replication.heard_at(peer.id)
+        since_mono = self._member_since[peer.id] if last_reply_at is None else last_reply_at
         if (
             not failure.responded
-            and now - max(self.leader_changes.elected_at, since) > CONTACT_S_MAX
+            and now - max(self.leader_changes.elected_at, since_mono) > CONTACT_S_MAX
         ):
-            rows[Kind.RAFT_SILENT, peer.id] = alert_text.unreachable_member_alert(
+            alerts[Kind.RAFT_SILENT, peer.id] = alert_text.unreachable_member_alert(
                 peer.id,
                 peer.address,
                 failure.reason,
                 self._me,
-                heard_by=self.liveness.peers_reaching(peer.id),
-                copy_runs=peer.id in self.failures.clones,
+                reachable_from=self.liveness.peers_reaching(peer.id),
+                is_clone_running=peer.id in self.failures.clones,
                 known_step=failure.step,
             )
 
-    def _add_connection_alerts(self, rows: AlertsByKey) -> None:
+    def _add_connection_alerts(self, alerts: AlertsByKey) -> None:
         """Add the alerts about clones, and about other peers whose connections fail."""
         for peer, (_, failure) in self.failures.clones.items():
             step = (
                 f"stop the clone, and leave the real {peer} running. Do not use remove-server, "
                 f"which would remove the real {peer}"
             )
-            rows[Kind.RAFT_COPY, peer] = AlertText("warning", failure.sentence, step)
+            alerts[Kind.RAFT_COPY, peer] = AlertText("warning", failure.sentence, step)
         for peer, (_, failure) in self.failures.refusals.items():
-            if (Kind.RAFT_SILENT, peer) not in rows and peer not in self.node.transport.peers:
+            if (Kind.RAFT_SILENT, peer) not in alerts and peer not in self.node.transport.peers:
                 step = failure.step or alert_text.check_member_step(peer)
-                known = self.node.member.configuration.find(peer)
-                is_lost = failure.responded and known is not None
-                if known is not None and known.suffrage == "nonvoter":
+                server = self.node.member.configuration.find(peer)
+                is_lost = failure.responded and server is not None
+                if server is not None and server.suffrage == "nonvoter":
                     step = step.replace("add-voter", "add-nonvoter")
                 sentence = failure.sentence.removesuffix(".")
-                rows[Kind.RAFT_REFUSED, peer] = AlertText(
+                alerts[Kind.RAFT_REFUSED, peer] = AlertText(
                     "warning" if is_lost else "info", sentence, step
                 )
 
     def _add_config_alerts(
-        self, rows: AlertsByKey, members: Collection[str], firing: Collection[str]
+        self, rows: AlertsByKey, members: Collection[str], firing_subjects: Collection[str]
     ) -> None:
         """Add the alerts about connected members whose configuration differs from ours.
 
@@ -145,54 +145,54 @@ class PeerAlerts:
                 by_digest.setdefault(digest, []).append(peer)
         for digest, peers in by_digest.items():
             # An alert that is firing keeps its subject, or it would be logged as resolved.
-            subjects = [peer for peer in peers if peer in firing] or peers[:1]
+            subjects = [peer for peer in peers if peer in firing_subjects] or peers[:1]
             if self.node.member.role == "leader":
                 subjects = peers
             for peer in subjects:
-                same = peers if len(subjects) == 1 else [peer]
-                rows[Kind.CONFIG_DIFFERS, peer] = self._config_difference_alert(peer, digest, same)
+                group = peers if len(subjects) == 1 else [peer]
+                rows[Kind.CONFIG_DIFFERS, peer] = self._config_difference_alert(peer, digest, group)
 
     def _config_difference_alert(self, peer: str, digest: str, peers: Sequence[str]) -> AlertText:
         """Return the alert about ``peer``, which also stands for the others among ``peers``."""
-        me, leader, ours = self._me, self.node.member.leader, self.members.digest
-        leaders = self.members.software.get(leader or "")
-        outlier, others = join_words(peers), me
-        if leader != me and leaders and leaders.digest == digest:
+        local_id, leader, own_digest = self._me, self.node.member.leader, self.members.digest
+        leader_info = self.members.software.get(leader or "")
+        outlier, others = join_words(peers), local_id
+        if leader != local_id and leader_info and leader_info.digest == digest:
             outlier, others = others, outlier
         sentence = f"the configuration of {outlier} differs from that of {others}"
-        if known := self.poller.difference(peer, digest, ours):
-            sentence += f": {known}"
+        if difference := self.poller.difference(peer, digest, own_digest):
+            sentence += f": {difference}"
         step = "give all members the same configuration, then run dnslbctl reload on each"
-        if leader in (me, *peers):
+        if leader in (local_id, *peers):
             step += f"; {leader} is the leader"
-        elif leaders and (same := {ours: me, digest: peer}.get(leaders.digest)):
+        elif leader_info and (same := {own_digest: local_id, digest: peer}.get(leader_info.digest)):
             step += f"; {same} matches the leader {leader}"
         return AlertText("warning", sentence, step)
 
-    def add_failure_tolerance_alert(self, rows: AlertsByKey, now: float) -> None:
+    def add_failure_tolerance_alert(self, alerts: AlertsByKey, now: float) -> None:
         """Add an alert if the failure of one particular voter would cost the cluster its quorum.
 
         Only the leader has the information to determine this.
         """
         member = self.node.member
         voters = member.configuration.voters
-        unreached = self.liveness.unconnected_voter_pairs()
-        needed = irreplaceable_voters(voters, unreached)
+        broken_links = self.liveness.unconnected_voter_pairs()
+        critical_voters = irreplaceable_voters(voters, broken_links)
         # A cluster with two voters always depends on both, so an alert would add nothing.
-        if member.role != "leader" or len(voters) < 3 or not needed:
+        if member.role != "leader" or len(voters) < 3 or not critical_voters:
             self._no_tolerance_since, self._no_tolerance_alert = now, None
         elif len(self.liveness.connected_voters()) < majority(len(voters)):
             pass  # The quorum is already lost, and this member is about to step down.
         elif now - self._no_tolerance_since > RESERVE_S:
-            refused = (one for one in sorted(voters) if (Kind.RAFT_REFUSED, one) in rows)
-            rejected = [one for one in refused if self.failures.refusals[one][1].responded]
+            refused = (voter for voter in sorted(voters) if (Kind.RAFT_REFUSED, voter) in alerts)
+            rejected = [voter for voter in refused if self.failures.refusals[voter][1].responded]
             self._no_tolerance_alert = alert_text.no_failure_tolerance_alert(
-                needed, len(voters), majority(len(voters)), unreached, rejected
+                critical_voters, len(voters), majority(len(voters)), broken_links, rejected
             )
         if self._no_tolerance_alert is not None:
-            rows[Kind.RAFT_NO_RESERVE, "cluster"] = self._no_tolerance_alert
+            alerts[Kind.RAFT_NO_RESERVE, "cluster"] = self._no_tolerance_alert
 
-    def keep_unresolved_member_alerts(self, rows: AlertsByKey, now: float) -> None:
+    def keep_unresolved_member_alerts(self, alerts: AlertsByKey, now: float) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.
 
         Only a leader raises them, and a new one only after `CONTACT_S_MAX`. Dropping them in
@@ -200,12 +200,12 @@ class PeerAlerts:
         """
         member, leader_age_s = self.node.member, now - self.leader_changes.elected_at
         if member.leader is None or leader_age_s <= CONTACT_S_MAX + 2 * UPDATE_INTERVAL_S:
-            responsive = {*self.liveness.responsive_peers(), member.leader}
-            for peer, alert in self._unreachable.items():
-                if peer not in responsive and member.configuration.find(peer) is not None:
-                    rows.setdefault((Kind.RAFT_SILENT, peer), alert)
-        self._unreachable = {
+            responsive_peers = {*self.liveness.responsive_peers(), member.leader}
+            for peer, alert in self._unreachable_alerts.items():
+                if peer not in responsive_peers and member.configuration.find(peer) is not None:
+                    alerts.setdefault((Kind.RAFT_SILENT, peer), alert)
+        self._unreachable_alerts = {
             peer: alert
-            for (kind, peer), alert in rows.items()
+            for (kind, peer), alert in alerts.items()
             if kind == Kind.RAFT_SILENT and peer != self._me
         }

@@ -45,11 +45,11 @@ class SharedAlerts:
         self._poller = poller
         self._send = send
         # This member's own alerts. While it is the leader, the other members show them too.
-        self.own: Sequence[StatusAlert] = ()
+        self.own_alerts: Sequence[StatusAlert] = ()
         # For each peer, the alerts last sent to it, and whether their `AlertFacts` were sent too.
-        self._sent: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
+        self._last_sent: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # The member that last sent its alerts, and those alerts.
-        self._received: tuple[str, AlertsByKey] = ("", {})
+        self._received_alerts: tuple[str, AlertsByKey] = ("", {})
         self._received_predate_term = False
         # The leader whose alerts are shown, and the keys of those alerts.
         self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
@@ -64,62 +64,66 @@ class SharedAlerts:
 
     def set_own(self, alerts: Sequence[StatusAlert]) -> None:
         """Replace this member's alerts."""
-        if self._sent and alerts != self.own and _names(self.own) - _names(alerts):
+        if (
+            self._last_sent
+            and alerts != self.own_alerts
+            and _names(self.own_alerts) - _names(alerts)
+        ):
             self._name_dropped.set()
-        self.own = alerts
+        self.own_alerts = alerts
 
     def send_changes(self) -> None:
         """Send our root-cause alerts to the other members if they have changed and we lead."""
         if self._node.member.role != "leader":
-            self._sent = {}
+            self._last_sent = {}
             return
         wall, peers = self._node.clock.now().wall, self._node.transport.peers
-        rows = tuple(
-            row
-            for row in self.own
-            if row.part_of is None
-            and (row.severity != "info" or row.kind in (DRIFT_RESTORED, LONG_TTL))
+        alerts = tuple(
+            alert
+            for alert in self.own_alerts
+            if alert.part_of is None
+            and (alert.severity != "info" or alert.kind in (DRIFT_RESTORED, LONG_TTL))
         )[:ALERTS_MAX]
-        self._sent = {peer: sent for peer, sent in self._sent.items() if peer in peers}
+        self._last_sent = {peer: entry for peer, entry in self._last_sent.items() if peer in peers}
         for peer in peers:
             with_facts = self._poller.has_feature(peer, ALERT_FACTS)
-            if self._sent.get(peer) != (rows, with_facts):
-                self._sent[peer] = rows, with_facts
-                self._send(peer, _to_message(rows, wall, with_facts=with_facts))
+            if self._last_sent.get(peer) != (alerts, with_facts):
+                self._last_sent[peer] = alerts, with_facts
+                self._send(peer, _to_message(alerts, wall, with_facts=with_facts))
 
     def receive(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
         """Store the alerts of ``peer``, to be shown while it is the leader."""
-        received = _from_message(alerts)
-        if _names(self._received[1].values()) - _names(received.values()):
+        new_alerts = _from_message(alerts)
+        if _names(self._received_alerts[1].values()) - _names(new_alerts.values()):
             self._name_dropped.set()
-        self._received = (peer, received)
+        self._received_alerts = (peer, new_alerts)
         self._received_predate_term = False
 
-    def on_new_leader(self, previous: str) -> None:
+    def on_new_leader(self, previous_leader: str) -> None:
         # Do not discard the old alerts: up to 0.3.0, a leader that is quickly elected again sends
         # its alerts only if they have changed.
-        if self._received[0] == previous:
+        if self._received_alerts[0] == previous_leader:
             self._received_predate_term = True
-        self._sent = {}
+        self._last_sent = {}
 
-    def add_leader_alerts(self, rows: AlertsByKey, now: float, elected_at: float) -> None:
+    def add_leader_alerts(self, alerts: AlertsByKey, now: float, elected_at: float) -> None:
         """Add the current leader's alerts, and remember those that a former leader left behind."""
-        member, (sender, theirs) = self._node.member, self._received
-        leader, shown = self._shown_for_leader
-        if shown and leader != member.leader:
-            self._left_by_leader = (now, shown)
+        member, (sender, theirs) = self._node.member, self._received_alerts
+        leader, shown_keys = self._shown_for_leader
+        if shown_keys and leader != member.leader:
+            self._left_by_leader = (now, shown_keys)
         is_current = member.role != "leader" and sender == member.leader
-        added = {key: row for key, row in theirs.items() if is_current and key not in rows}
+        added = {key: alert for key, alert in theirs.items() if is_current and key not in alerts}
         if now - elected_at < _NEW_LEADER_SETTLE_S:
             recent = {} if self._received_predate_term else added
-            added = {key: row for key, row in recent.items() if key[0] not in _AGENT_KINDS}
+            added = {key: alert for key, alert in recent.items() if key[0] not in _AGENT_KINDS}
         self._shown_for_leader = (member.leader, set(added))
-        rows.update(added)
+        alerts.update(added)
 
     def ended_with_leader(self, kind: str, subject: str) -> bool:
         """Return whether the alert came from a leader that has only just been replaced or lost."""
-        at, keys = self._left_by_leader
-        return (kind, subject) in keys and self._node.clock.now().mono - at < _LEADER_CHANGE_S
+        ended_at, keys = self._left_by_leader
+        return (kind, subject) in keys and self._node.clock.now().mono - ended_at < _LEADER_CHANGE_S
 
 
 def _names(alerts: Iterable[StatusAlert | AlertText]) -> set[str]:
@@ -136,35 +140,35 @@ def _to_message(
     feature `ALERT_FACTS`.
     """
     if not with_facts:
-        return LeaderAlerts(tuple(_to_alert(one, wall) for one in alerts))
+        return LeaderAlerts(tuple(_to_alert(alert, wall) for alert in alerts))
     return LeaderAlertsWithFacts(
-        tuple((_to_alert(one, wall), _to_shared(one.facts)) for one in alerts)
+        tuple((_to_alert(alert, wall), _to_shared(alert.facts)) for alert in alerts)
     )
 
 
 def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
     """Return the alerts in a leader's message, keyed by kind and subject."""
-    rows: Sequence[tuple[Alert, SharedFacts | None]] = (
+    entries: Sequence[tuple[Alert, SharedFacts | None]] = (
         [(alert, None) for alert in message.rows]
         if isinstance(message, LeaderAlerts)
         else message.rows
     )
-    found: AlertsByKey = {}
-    for alert, facts in rows:
-        advice = AlertText(alert.severity, alert.sentence, alert.next, _from_shared(facts))
-        found.setdefault((PeerKind(alert.kind), alert.subject), advice)
-    return found
+    alerts_by_key: AlertsByKey = {}
+    for alert, facts in entries:
+        text = AlertText(alert.severity, alert.sentence, alert.next, _from_shared(facts))
+        alerts_by_key.setdefault((PeerKind(alert.kind), alert.subject), text)
+    return alerts_by_key
 
 
-def _to_alert(row: StatusAlert, wall: float) -> Alert:
+def _to_alert(alert: StatusAlert, wall: float) -> Alert:
     """Convert an alert to its wire form, truncating its fields to the size limits."""
     return Alert(
-        row.severity,
-        row.kind[:300],
-        row.subject[:300],
-        max(0.0, wall - row.since_wall),
-        row.sentence[:4000],
-        row.next[:4000],
+        alert.severity,
+        alert.kind[:300],
+        alert.subject[:300],
+        max(0.0, wall - alert.since_wall),
+        alert.sentence[:4000],
+        alert.next[:4000],
     )
 
 

@@ -37,38 +37,38 @@ async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: 
     ``execute`` runs a Raft command on the leader. Raises `CommandRefused` if the state is empty, so
     that an empty backup never replaces a good one.
     """
-    stale = await _why_stale(node, execute)
+    stale_reason = await _staleness_reason(node, execute)
     if is_empty(machine.state):
-        why = (
-            f" and may be out of date ({stale}); take the snapshot on another member"
-            if stale
+        detail = (
+            f" and may be out of date ({stale_reason}); take the snapshot on another member"
+            if stale_reason
             else ", because the cluster has stored nothing yet"
         )
         raise CommandRefused(
-            f"no snapshot was taken: {node.member.id} has no records or overrides{why}"
+            f"no snapshot was taken: {node.member.id} has no records or overrides{detail}"
         )
     wall = node.clock.now().wall
-    saved = SavedState(machine.state, saved_wall=wall, guard_wall=machine.composed_wall)
-    return Backup(state_codec.to_bytes(saved), stale)
+    saved_state = SavedState(machine.state, saved_wall=wall, guard_wall=machine.composed_wall)
+    return Backup(state_codec.to_bytes(saved_state), stale_reason)
 
 
-async def _why_stale(node: RaftNode, execute: Execute) -> str | None:
+async def _staleness_reason(node: RaftNode, execute: Execute) -> str | None:
     """Wait until this member has applied every committed log entry.
 
     Returns None on success, and otherwise the reason why its state may be outdated. The wait uses a
     barrier: an empty log entry that commits after all earlier ones, and that every release
     supports.
     """
-    why = f"no leader confirmed within {CONFIRM_S_MAX:g} s that this member is up to date"
+    reason = f"no leader confirmed within {CONFIRM_S_MAX:g} s that this member is up to date"
     with trio.move_on_after(CONFIRM_S_MAX):
         try:
             reply = await execute(ClusterCommand("barrier", (), "snapshot save"))
-        except CommandRefused as refused:
-            return str(refused).rstrip(".")
+        except CommandRefused as refusal:
+            return str(refusal).rstrip(".")
         index = reply.values["index"]
         assert isinstance(index, int)
-        why = f"{node.member.id} did not catch up with the leader within {CONFIRM_S_MAX:g} s"
-        while node.member.applied < index:
+        reason = f"{node.member.id} did not catch up with the leader within {CONFIRM_S_MAX:g} s"
+        while node.member.applied_index < index:
             await node.wait_event()
         return None
-    return why
+    return reason

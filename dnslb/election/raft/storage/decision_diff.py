@@ -36,11 +36,11 @@ from dnslb.model.state.stored_state import (
     WithdrawalWindow,
 )
 
-AGE_S_OFF_MAX = 0.5
+AGE_TOLERANCE_S = 0.5
 """When two versions of the state are compared, ages that differ by at most this many seconds count
 as equal. Small differences only reflect the delay in recording a decision.
 """
-ROWS_MAX = 2000
+STEP_ITEMS_MAX = 2000
 """The maximum number of changed items in one `DecisionStep`.
 
 A member needs about 20 ms to apply that many.
@@ -51,7 +51,7 @@ _OTHER_BALANCERS_KEY = ""
 The counts of all load balancers without a recent withdrawal are added up and stored under this one
 key.
 """
-_SAMPLE = 200
+_SAMPLE_SIZE = 200
 _Value = TypeVar("_Value")
 
 
@@ -95,27 +95,27 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         The ages in the result are measured at the diff's fixed reference time (the anchor), not at
         the present.
         """
-        old, past_s = checkpoint.guard, self.anchor_age_s
-        held = {
+        old_guard, past_s = checkpoint.guard, self.anchor_age_s
+        held_updates = {
             key: one and replace(one, age_s=one.age_s - past_s) for key, one in self.held.items()
         }
         flaps = {
-            member: one
+            member: row
             and decode_flaps(
-                StoredFlaps(one[0], None if one[1] is None else one[1] - past_s, one[2] - past_s)
+                StoredFlaps(row[0], None if row[1] is None else row[1] - past_s, row[2] - past_s)
             )
-            for member, one in self.flaps.items()
+            for member, row in self.flaps.items()
         }
-        kept_out = old.kept_out.difference(self.kept_out).union(
+        kept_out = old_guard.kept_out.difference(self.kept_out).union(
             member for member, is_kept in self.kept_out.items() if is_kept
         )
-        lost = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
+        loss_ages = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
         guard = GuardMemory(
-            self._window(old.window),
-            _merged(old.held, held),
-            _merged(old.flaps, flaps),
+            self._window(old_guard.window),
+            _merged(old_guard.held, held_updates),
+            _merged(old_guard.flaps, flaps),
             self.episodes,
-            _merged(old.lost, lost),
+            _merged(old_guard.lost, loss_ages),
             kept_out,
         )
         return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
@@ -127,26 +127,26 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
             old = WithdrawalWindow(self.window_age_s - self.anchor_age_s, {})
         base = {**old.base, **self.base}
         base.pop(_OTHER_BALANCERS_KEY, None)
-        others = self.published - sum(base.values())
-        if others > 0:
-            base[_OTHER_BALANCERS_KEY] = others
+        other_count = self.published - sum(base.values())
+        if other_count > 0:
+            base[_OTHER_BALANCERS_KEY] = other_count
         return WithdrawalWindow(old.age_s, base, old.withdrawn | self.withdrawn.keys())
 
     def split(self, wall: float) -> Iterator[DecisionStep]:
-        """Split the diff into steps of at most `ROWS_MAX` items, all recorded at time ``wall``."""
-        rest = {name: iter(getattr(self, name).items()) for name in _ROWS}
-        count = sum(len(getattr(self, name)) for name in _ROWS)
+        """Split the diff into steps of at most `STEP_ITEMS_MAX` items, recorded at ``wall``."""
+        iterators = {name: iter(getattr(self, name).items()) for name in _MAPPING_FIELDS}
+        count = sum(len(getattr(self, name)) for name in _MAPPING_FIELDS)
         step = self
-        for _ in range(0, max(1, count), ROWS_MAX):
-            capacity, rows = ROWS_MAX, {}
-            for name, left in rest.items():
-                rows[name] = dict(islice(left, capacity))
-                capacity -= len(rows[name])
-            yield with_(step, **rows)
+        for _ in range(0, max(1, count), STEP_ITEMS_MAX):
+            capacity, fields = STEP_ITEMS_MAX, {}
+            for name, iterator in iterators.items():
+                fields[name] = dict(islice(iterator, capacity))
+                capacity -= len(fields[name])
+            yield with_(step, **fields)
             step = with_(self, since_wall=wall, anew=False)
 
 
-_ROWS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
+_MAPPING_FIELDS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
 
 
 def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: float) -> DecisionStep:
@@ -155,22 +155,22 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
     The ages in ``old`` are measured at a fixed earlier reference time (the anchor), not at the
     present.
     """
-    new = record.guard
-    past_s = _anchor_age_s(old, new)
-    flaps = _changes(old.flaps, new.flaps, partial(_is_same_flaps, past_s))
+    new_guard = record.guard
+    shift_s = _anchor_age_s(old, new_guard)
+    flaps = _changes(old.flaps, new_guard.flaps, partial(_is_same_flaps, shift_s))
     step = DecisionStep(
         since_wall,
-        past_s,
-        new.episodes,
-        held=_changes(old.held, new.held, partial(_is_same_hold, past_s)),
-        flaps={member: _to_row(one) for member, one in flaps.items()},
-        lost=_changes(old.lost, new.lost, partial(_is_older, past_s)),
+        shift_s,
+        new_guard.episodes,
+        held=_changes(old.held, new_guard.held, partial(_is_same_hold, shift_s)),
+        flaps={member: _to_row(history) for member, history in flaps.items()},
+        lost=_changes(old.lost, new_guard.lost, partial(_is_older, shift_s)),
         owned=dict(record.owned),
         places=_order_zone_locations(encode_places(record.places, record.naming)),
-        kept_out=dict.fromkeys(old.kept_out - new.kept_out, False)
-        | dict.fromkeys(new.kept_out - old.kept_out, True),
+        kept_out=dict.fromkeys(old.kept_out - new_guard.kept_out, False)
+        | dict.fromkeys(new_guard.kept_out - old.kept_out, True),
     )
-    return _with_window(step, old.window, new.window)
+    return _with_window(step, old.window, new_guard.window)
 
 
 def _with_window(
@@ -202,17 +202,17 @@ def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
     """
     increases = [
         new.lost[member] - age_s
-        for member, age_s in islice(old.lost.items(), _SAMPLE)
+        for member, age_s in islice(old.lost.items(), _SAMPLE_SIZE)
         if member in new.lost
     ]
     increases += [
-        new.flaps[member].changed_age_s - one.changed_age_s
-        for member, one in islice(old.flaps.items(), _SAMPLE)
+        new.flaps[member].changed_age_s - flaps.changed_age_s
+        for member, flaps in islice(old.flaps.items(), _SAMPLE_SIZE)
         if member in new.flaps
     ]
     increases += [
-        new.held[key].age_s - one.age_s
-        for key, one in islice(old.held.items(), _SAMPLE)
+        new.held[key].age_s - hold.age_s
+        for key, hold in islice(old.held.items(), _SAMPLE_SIZE)
         if key in new.held
     ]
     if old.window and new.window:
@@ -241,7 +241,7 @@ def _order_zone_locations(locations: Mapping[str, str]) -> dict[str, str]:
 def _is_older(by_s: float, before_s: float | None, after_s: float | None) -> bool:
     if before_s is None or after_s is None:
         return before_s is after_s
-    return -AGE_S_OFF_MAX <= before_s + by_s - after_s <= AGE_S_OFF_MAX
+    return -AGE_TOLERANCE_S <= before_s + by_s - after_s <= AGE_TOLERANCE_S
 
 
 def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
@@ -250,16 +250,16 @@ def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
     return encode_flaps(flaps).count, flaps.returned_age_s, flaps.changed_age_s
 
 
-def _is_same_hold(past_s: float, old: HeldWithdrawals, new: HeldWithdrawals) -> bool:
+def _is_same_hold(shift_s: float, old: HeldWithdrawals, new: HeldWithdrawals) -> bool:
     is_same = (old.episode, old.addresses) == (new.episode, new.addresses)
-    return is_same and _is_older(past_s, old.age_s, new.age_s)
+    return is_same and _is_older(shift_s, old.age_s, new.age_s)
 
 
-def _is_same_flaps(past_s: float, old: Flaps, new: Flaps) -> bool:
+def _is_same_flaps(shift_s: float, old: Flaps, new: Flaps) -> bool:
     return (
         (old.count, old.failures) == (new.count, new.failures)
-        and _is_older(past_s, old.changed_age_s, new.changed_age_s)
-        and _is_older(past_s, old.returned_age_s, new.returned_age_s)
+        and _is_older(shift_s, old.changed_age_s, new.changed_age_s)
+        and _is_older(shift_s, old.returned_age_s, new.returned_age_s)
     )
 
 
@@ -267,14 +267,14 @@ def _changes(
     old: Mapping[Any, _Value], new: Mapping[Any, _Value], is_same: Callable[[_Value, _Value], bool]
 ) -> dict[Any, _Value | None]:
     """Return None for each removed key, followed by the new and changed items."""
-    changed = {key: one for key, one in new.items() if key not in old or not is_same(old[key], one)}
-    return {key: None for key in old if key not in new} | changed
+    updates = {key: one for key, one in new.items() if key not in old or not is_same(old[key], one)}
+    return {key: None for key in old if key not in new} | updates
 
 
-def _merged(old: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
+def _merged(base: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
     if not changes:
-        return old
-    merged = {**old, **changes}
+        return base
+    merged = {**base, **changes}
     for key, value in changes.items():
         if value is None:
             del merged[key]

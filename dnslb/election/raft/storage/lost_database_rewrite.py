@@ -14,7 +14,7 @@ from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.state_directory_monitor import CHECK_EVERY_S, StateDirectoryMonitor
+from dnslb.election.state_directory_monitor import CHECK_INTERVAL_S, StateDirectoryMonitor
 from dnslb.errors import CommandRefused
 from dnslb.net.clock import next_tick
 
@@ -48,23 +48,23 @@ class MemberFiles:
         if self._store.is_in_place():
             return None
         log = self._node.member.log
-        kept = self._store.rewrite(log.hard_state, tuple(log.entries), log.snapshot)
+        backup_path = self._store.rewrite(log.hard_state, tuple(log.entries), log.snapshot)
         # If the directory was moved away, it is now a stale copy. Announce a new run id, so that
         # the other members reject any process that is started on that copy.
         self._node.renew_run()
-        return kept
+        return backup_path
 
 
 async def hand_over_on_directory_conflict(
-    watch: StateDirectoryMonitor, node: RaftNode, elector: RaftElector
+    monitor: StateDirectoryMonitor, node: RaftNode, elector: RaftElector
 ) -> None:
     """Transfer the leadership whenever another process has locked our state directory.
 
     Runs forever.
     """
     while True:
-        await trio.sleep_until(next_tick(CHECK_EVERY_S))
-        if watch.is_taken and node.member.role == "leader":
+        await trio.sleep_until(next_tick(CHECK_INTERVAL_S))
+        if monitor.is_taken and node.member.role == "leader":
             # If no member can take over, the state directory alert stays active and the loop
             # retries.
             with contextlib.suppress(CommandRefused):

@@ -37,17 +37,17 @@ class LostCluster:
     epoch: int
     me: RaftServer
     """The surviving member."""
-    others: tuple[RaftServer, ...]
+    other_members: tuple[RaftServer, ...]
     """The other members of the lost cluster.
 
     This includes members that the latest configuration has dropped, if an earlier configuration may
     still be in effect on other machines.
     """
     term: int
-    commit: int
+    commit_index: int
     """The highest log index known to be committed."""
-    last: int
-    """The last log index. Entries after ``commit`` may or may not have been committed."""
+    last_index: int
+    """The last log index. Entries after ``commit_index`` may or may not have been committed."""
     last_term: int
 
 
@@ -56,34 +56,34 @@ def inspect_lost_cluster(log: RaftLog, member_id: str) -> LostCluster:
 
     Raises `CommandRefused` if the cluster cannot be recovered from this member.
     """
-    newest, hard_state = log.configuration, log.hard_state
-    if not newest.cluster_id:
+    newest_config, hard_state = log.configuration, log.hard_state
+    if not newest_config.cluster_id:
         raise CommandRefused(
             f"{member_id} does not belong to a cluster yet, so there is nothing to recover. To "
             "add it to an existing cluster, use `dnslbctl raft add-voter`. To create a new "
             "cluster, start it with --raft-bootstrap."
         )
-    known: dict[str, RaftServer] = {}
+    servers_by_id: dict[str, RaftServer] = {}
     for configuration in _configurations(log):
-        known |= {one.id: one for one in configuration.members}
-    me = known.pop(member_id, None)
-    if me is None:
+        servers_by_id |= {server.id: server for server in configuration.members}
+    survivor = servers_by_id.pop(member_id, None)
+    if survivor is None:
         raise CommandRefused(
             f"{member_id} is not a member of the cluster stored in this state directory "
-            f"(members: {', '.join(known)}). Check --instance-id and --raft-dir. If "
+            f"(members: {', '.join(servers_by_id)}). Check --instance-id and --raft-dir. If "
             f"{member_id} was removed, run the recovery on another member."
         )
-    if newest.voters == {member_id}:
+    if newest_config.voters == {member_id}:
         raise CommandRefused(
             f"There is nothing to recover: {member_id} is the only voter of cluster "
-            f"{newest.cluster_id}, so it has a quorum by itself. Start it normally."
+            f"{newest_config.cluster_id}, so it has a quorum by itself. Start it normally."
         )
-    others = tuple(known[one] for one in sorted(known))
+    other_members = tuple(servers_by_id[server_id] for server_id in sorted(servers_by_id))
     return LostCluster(
-        newest.cluster_id,
-        newest.epoch,
-        me,
-        others,
+        newest_config.cluster_id,
+        newest_config.epoch,
+        survivor,
+        other_members,
         hard_state.term,
         hard_state.commit,
         log.last,
@@ -94,15 +94,15 @@ def inspect_lost_cluster(log: RaftLog, member_id: str) -> LostCluster:
 def _configurations(log: RaftLog) -> list[RaftConfiguration]:
     """Return the latest committed configuration, followed by all later ones."""
     commit = log.hard_state.commit
-    later = (configuration_change(one.command) for one in log.entries if one.position > commit)
-    _, committed = log.configuration_at(commit)
-    return [committed, *(change.new for change in later if change is not None)]
+    changes = (configuration_change(one.command) for one in log.entries if one.position > commit)
+    _, committed_config = log.configuration_at(commit)
+    return [committed_config, *(change.new for change in changes if change is not None)]
 
 
 def recover_cluster(
-    log: RaftLog, me: RaftServer, *, cluster_id: str, incarnation: str, epoch: int
+    log: RaftLog, survivor: RaftServer, *, cluster_id: str, incarnation: str, epoch: int
 ) -> WriteBatch:
-    """Return the write batch that makes ``me`` the only voter of a new cluster.
+    """Return the write batch that makes ``survivor`` the only voter of a new cluster.
 
     ``incarnation`` and ``cluster_id`` must be new random hexadecimal strings.
 
@@ -112,14 +112,14 @@ def recover_cluster(
     kept, since any entry may have been committed, and losing a pause is worse than keeping an
     uncommitted one.
     """
-    member = replace(me, suffrage="voter", incarnation=incarnation)
+    member = replace(survivor, suffrage="voter", incarnation=incarnation)
     configuration = RaftConfiguration(cluster_id, epoch, (member,))
     # Use a new term, so that no other log can contain the same entry.
     term = log.hard_state.term + 1
     change = configuration_command(ConfigurationChange(RaftConfiguration(), configuration))
     entry = RaftEntry(change, log.last + 1, term)
     hard_state = structs.replace(
-        log.hard_state, term=term, voted=me.id, commit=entry.position, cluster_id=cluster_id
+        log.hard_state, term=term, voted=survivor.id, commit=entry.position, cluster_id=cluster_id
     )
     snapshot = log.snapshot
     if snapshot is not None:
@@ -134,18 +134,18 @@ def recover_cluster(
     )
 
 
-def restore(saved: SavedState, me: RaftServer, *, cluster_id: str, epoch: int) -> WriteBatch:
+def restore(saved: SavedState, server: RaftServer, *, cluster_id: str, epoch: int) -> WriteBatch:
     """Return the write batch that restores a backup into an empty directory.
 
-    ``me`` becomes the only voter of a new cluster. Its incarnation and ``cluster_id`` must be new
-    random hexadecimal strings.
+    ``server`` becomes the only voter of a new cluster. Its incarnation and ``cluster_id`` must be
+    new random hexadecimal strings.
     """
     checkpoint = saved.state.checkpoint
-    zones = {owned.zone for owned in checkpoint.owned.values()} | checkpoint.places.keys()
+    zones = {rrset.zone for rrset in checkpoint.owned.values()} | checkpoint.places.keys()
     machine = ReplicatedStateMachine()
-    machine.state, machine.marked = saved.state, frozenset(zones)
-    machine.language, machine.composed_wall = DELTA_SINCE, saved.guard_wall
-    configuration = RaftConfiguration(cluster_id, epoch, (me,))
+    machine.state, machine.marked_zones = saved.state, frozenset(zones)
+    machine.version_in_use, machine.composed_wall = DELTA_SINCE, saved.guard_wall
+    configuration = RaftConfiguration(cluster_id, epoch, (server,))
     entry = bootstrap_entry(configuration)
     index = entry.position
     return WriteBatch(
@@ -154,7 +154,7 @@ def restore(saved: SavedState, me: RaftServer, *, cluster_id: str, epoch: int) -
         entries=(entry,),
         hard_state=HardState(commit=index, cluster_id=cluster_id),
         snapshot=RaftSnapshot(index, entry.term, configuration, index, machine.save()()),
-        incarnation=me.incarnation,
+        incarnation=server.incarnation,
     )
 
 

@@ -39,16 +39,16 @@ def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
     except OSError:
         return
     for directory in (raft_dir / name for name in names):
-        if (directory / DATABASE_NAME).is_file() and (found := _read(directory)) is not None:
-            yield found
+        if (directory / DATABASE_NAME).is_file() and (sibling := _read(directory)) is not None:
+            yield sibling
 
 
 def _read(directory: Path) -> SiblingMember | None:
     try:
         used_at = max(path.stat().st_mtime for path in directory.glob(f"{DATABASE_NAME}*"))
-        with tempfile.TemporaryDirectory() as scratch:
-            copy_store(directory, Path(scratch))
-            log = RaftLog(SqliteStore(Path(scratch)))
+        with tempfile.TemporaryDirectory() as temp_dir:
+            copy_store(directory, Path(temp_dir))
+            log = RaftLog(SqliteStore(Path(temp_dir)))
             log.close()
     except (OSError, ValueError, StoreError, RaftInvariantError):
         return None
@@ -64,8 +64,8 @@ def previous_member_id(raft_dir: Path, address: str) -> str | None:
 
     The result is cached, so that a configuration reload gets the same id.
     """
-    ours = [one for one in sibling_members(raft_dir) if one.address == address]
-    return max(ours, key=lambda one: one.used_at).id if ours else None
+    matches = [sibling for sibling in sibling_members(raft_dir) if sibling.address == address]
+    return max(matches, key=lambda sibling: sibling.used_at).id if matches else None
 
 
 def last_stopped_sibling(directory: Path) -> SiblingMember | None:
@@ -73,5 +73,5 @@ def last_stopped_sibling(directory: Path) -> SiblingMember | None:
 
     It may be this member under an earlier name.
     """
-    found = [one for one in sibling_members(directory.parent) if not is_in_use(one.directory)]
-    return max(found, key=lambda one: one.used_at, default=None)
+    found = [entry for entry in sibling_members(directory.parent) if not is_in_use(entry.directory)]
+    return max(found, key=lambda sibling: sibling.used_at, default=None)

@@ -35,10 +35,10 @@ from dnslb.net.system.file_io_timeouts import sync_directory
 
 DATABASE_NAME = "raft.sqlite"
 APPLICATION_ID = 0x646E736C
-FORMAT = 1
-FORGET_ENTRIES_MAX = 256
-FORGET_BYTES_MAX = 1024 * 1024
-COPIES_MAX = 20
+FORMAT_VERSION = 1
+DELETE_ENTRIES_MAX = 256
+DELETE_BYTES_MAX = 1024 * 1024
+COPY_ATTEMPTS_MAX = 20
 
 _SCHEMA = """
 create table log (
@@ -75,8 +75,8 @@ class _HardStateRow(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
-_contents = msgspec.msgpack.Decoder(_HardStateRow)
-_snapshots = msgspec.msgpack.Decoder(RaftSnapshot)
+_hard_state_decoder = msgspec.msgpack.Decoder(_HardStateRow)
+_snapshot_decoder = msgspec.msgpack.Decoder(RaftSnapshot)
 
 
 class SqliteStore:
@@ -103,17 +103,17 @@ class SqliteStore:
             raise StoreError(f"The Raft store {self.path} cannot be opened: {e}.") from e
         try:
             self._prepare()
-            self._stored = self._read()
+            self._stored_member = self._read()
         except BaseException:
             self._database.close()
             raise
-        self._accepted = dict(self._stored.accepted)
+        self._accepted_runs = dict(self._stored_member.accepted_runs)
         self._stamps = self._read_stamps()
         self._was_changed_externally = False
 
     def load(self) -> StoredMember:
         """Return the contents of the database as of when it was opened."""
-        return self._stored
+        return self._stored_member
 
     def close(self) -> None:
         self._fatal_error = self._fatal_error or "it is closed"
@@ -135,18 +135,18 @@ class SqliteStore:
             execute("pragma synchronous = full")
             execute("pragma cell_size_check = on")
             execute("begin exclusive")
-            [application] = execute("pragma application_id").fetchone()
+            [application_id] = execute("pragma application_id").fetchone()
             [tables] = execute("select count(*) from sqlite_schema").fetchone()
-            if (application, tables) == (0, 0):
+            if (application_id, tables) == (0, 0):
                 for statement in filter(str.strip, _SCHEMA.split(";")):
                     execute(statement)
                 execute(f"pragma application_id = {APPLICATION_ID}")
-                execute(f"pragma user_version = {FORMAT}")
+                execute(f"pragma user_version = {FORMAT_VERSION}")
                 self._write_hard_state(secrets.token_hex(8), HardState())
-            elif application != APPLICATION_ID:
+            elif application_id != APPLICATION_ID:
                 raise StoreError(f"{self.path} is another program's database: {_advice()}")
             [version] = execute("pragma user_version").fetchone()
-            if version == FORMAT:
+            if version == FORMAT_VERSION:
                 for statement in filter(str.strip, _RUNS_SCHEMA.split(";")):
                     execute(statement)
             execute("commit")
@@ -155,19 +155,19 @@ class SqliteStore:
         with self._translate_read_errors():
             execute = self._database.execute
             [version] = execute("pragma user_version").fetchone()
-            if version != FORMAT:
+            if version != FORMAT_VERSION:
                 raise StoreError(
                     f"The Raft store {self.path} has format {version}, but this dnslb reads "
-                    f"format {FORMAT}: run the dnslb version that wrote it."
+                    f"format {FORMAT_VERSION}: run the dnslb version that wrote it."
                 )
             [integrity] = execute("pragma quick_check(1)").fetchone()
             if integrity != "ok":
                 raise self._corruption_error(integrity)
             rows = execute("select content, digest from facts").fetchall()
-            content = _contents.decode(self._verified_content(rows, "facts") or b"")
+            content = _hard_state_decoder.decode(self._verified_content(rows, "facts") or b"")
             rows = execute("select content, digest from snapshot").fetchall()
-            taken = self._verified_content(rows, "snapshot")
-            snapshot = None if taken is None else _snapshots.decode(taken)
+            snapshot_bytes = self._verified_content(rows, "snapshot")
+            snapshot = None if snapshot_bytes is None else _snapshot_decoder.decode(snapshot_bytes)
             entries = []
             for index, term, command, digest in execute(
                 "select position, term, command, digest from log order by position"
@@ -175,30 +175,30 @@ class SqliteStore:
                 if _entry_digest(index, term, command) != digest:
                     raise self._corruption_error(f"checksum mismatch in entry {index}")
                 entries.append(RaftEntry(command, index, term))
-            accepted = self._read_runs()
-            stored = StoredMember(
-                content.incarnation, content.facts, tuple(entries), snapshot, accepted
+            accepted_runs = self._read_runs()
+            stored_member = StoredMember(
+                content.incarnation, content.facts, tuple(entries), snapshot, accepted_runs
             )
-            if (reason := _find_inconsistency(stored)) is not None:
+            if (reason := _find_inconsistency(stored_member)) is not None:
                 raise self._corruption_error(reason)
             self._incarnation = content.incarnation
-            self._oldest = entries[0].position if entries else 0
-            return stored
+            self._oldest_index = entries[0].position if entries else 0
+            return stored_member
 
     def _read_runs(self) -> dict[str, AcceptedRun]:
         """Load our own run ids, and return the accepted run ids of the other members."""
         execute = self._database.execute
-        accepted = {}
-        self._runs: set[str] = set()
+        accepted_runs = {}
+        self._run_ids: set[str] = set()
         for run, digest in execute("select run, digest from runs"):
             if _digest(run) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids")
-            self._runs.add(run)
+            self._run_ids.add(run)
         for member, incarnation, run, digest in execute("select * from accepted"):
             if _digest(member, incarnation, run) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids of other members")
-            accepted[member] = AcceptedRun(incarnation, run)
-        return accepted
+            accepted_runs[member] = AcceptedRun(incarnation, run)
+        return accepted_runs
 
     def _verified_content(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
         """Return the checksum-verified content of a single-row table, or None if it is empty."""
@@ -228,7 +228,7 @@ class SqliteStore:
         return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_advice()}")
 
     def has_run(self, run: str) -> bool:
-        return run in self._runs
+        return run in self._run_ids
 
     # ----------------------------------------------------------------- files that have vanished
 
@@ -252,26 +252,26 @@ class SqliteStore:
         path to which an existing database was moved, if there was one. Raises `StoreError` on
         failure; the open database then stays in use, unless the new one is already in place.
         """
-        first = entries[0].position
+        first_index = entries[0].position
         content = WriteBatch(
-            first, first, entries, hard_state, snapshot, self._incarnation,
-            tuple(self._runs), self._accepted,
+            first_index, first_index, entries, hard_state, snapshot, self._incarnation,
+            tuple(self._run_ids), self._accepted_runs,
         )  # fmt: skip
         directory = self.path.parent
         try:
-            with tempfile.TemporaryDirectory(prefix=".rewrite-", dir=directory) as scratch:
-                os.close(open_for_owner(Path(scratch), os.O_RDONLY | os.O_DIRECTORY))
-                with contextlib.closing(SqliteStore(Path(scratch))) as new:
-                    new.commit(content)
-                if Path(f"{new.path}-wal").exists():
+            with tempfile.TemporaryDirectory(prefix=".rewrite-", dir=directory) as temp_dir:
+                os.close(open_for_owner(Path(temp_dir), os.O_RDONLY | os.O_DIRECTORY))
+                with contextlib.closing(SqliteStore(Path(temp_dir))) as new_store:
+                    new_store.commit(content)
+                if Path(f"{new_store.path}-wal").exists():
                     # A leftover WAL file is the only sign that closing failed to merge it into the
                     # database.
                     raise StoreError(
                         f"{self.path} cannot be written completely; check the disk and its free "
                         "space."
                     )
-                kept = _move_database_to_backup(self.path)
-                os.rename(new.path, self.path)
+                backup_path = _move_database_to_backup(self.path)
+                os.rename(new_store.path, self.path)
             sync_directory(directory)
         except OSError as e:
             raise StoreError(f"{self.path} cannot be written: {e.strerror}.") from e
@@ -280,7 +280,7 @@ class SqliteStore:
         self._fatal_error = "it could not be opened after it was rewritten"
         self._open()
         self._fatal_error = None
-        return kept
+        return backup_path
 
     # ------------------------------------------------------------------------------- writing
 
@@ -300,7 +300,7 @@ class SqliteStore:
                     (content, zlib.crc32(content)),
                 )
             execute("delete from log where position >= ?", (batch.rewrite_from,))
-            oldest = self._delete_compacted(batch.first)
+            oldest_index = self._delete_compacted(batch.first)
             self._database.executemany(
                 "insert into log values (?, ?, ?, ?)",
                 (
@@ -309,19 +309,19 @@ class SqliteStore:
                 ),
             )
             self._database.executemany(
-                "insert into runs values (?, ?)", ((run, _digest(run)) for run in batch.runs)
+                "insert into runs values (?, ?)", ((run, _digest(run)) for run in batch.run_ids)
             )
             self._database.executemany(
                 "insert or replace into accepted values (?, ?, ?, ?)",
-                ((one, *run, _digest(one, *run)) for one, run in batch.accepted.items()),
+                ((peer, *run, _digest(peer, *run)) for peer, run in batch.accepted_runs.items()),
             )
             incarnation = batch.incarnation or self._incarnation
             if batch.hard_state is not None:
                 self._write_hard_state(incarnation, batch.hard_state)
             execute("commit")
-            self._incarnation, self._oldest = incarnation, oldest
-            self._runs.update(batch.runs)
-            self._accepted.update(batch.accepted)
+            self._incarnation, self._oldest_index = incarnation, oldest_index
+            self._run_ids.update(batch.run_ids)
+            self._accepted_runs.update(batch.accepted_runs)
             self._note_own_write()
         except sqlite3.Error as e:
             self._fatal_error = str(e)
@@ -338,31 +338,31 @@ class SqliteStore:
 
         Also records whether one of the files was deleted or replaced since the previous call.
         """
-        before, self._stamps = self._stamps, self._read_stamps()
+        old_stamps, self._stamps = self._stamps, self._read_stamps()
         self._was_changed_externally |= any(
-            old is not None and (new is None or new.inode != old.inode)
-            for old, new in zip(before, self._stamps, strict=True)
+            old_stamp is not None and (new_stamp is None or new_stamp.inode != old_stamp.inode)
+            for old_stamp, new_stamp in zip(old_stamps, self._stamps, strict=True)
         )
 
-    def _delete_compacted(self, first: int) -> int:
-        """Delete a limited batch of entries before ``first``; return the oldest remaining index.
+    def _delete_compacted(self, first_index: int) -> int:
+        """Delete a limited batch of entries before ``first_index``; return the oldest index left.
 
         Deleting a long log at once would delay heartbeats. The leftover entries are harmless, and
         later commits delete them.
         """
-        if self._oldest >= first:
-            return self._oldest
+        if self._oldest_index >= first_index:
+            return self._oldest_index
         execute = self._database.execute
-        size, end = 0, first
-        oldest = "select position, length(command) from log where position < ? order by position"
+        size, end_index = 0, first_index
+        query = "select position, length(command) from log where position < ? order by position"
         for position, length in execute(
-            f"{oldest} limit {FORGET_ENTRIES_MAX}", (first,)
+            f"{query} limit {DELETE_ENTRIES_MAX}", (first_index,)
         ).fetchall():
-            size, end = size + length, position + 1
-            if size >= FORGET_BYTES_MAX:
+            size, end_index = size + length, position + 1
+            if size >= DELETE_BYTES_MAX:
                 break
-        execute("delete from log where position < ?", (end,))
-        return end
+        execute("delete from log where position < ?", (end_index,))
+        return end_index
 
     def _write_hard_state(self, incarnation: str, hard_state: HardState) -> None:
         content = _encode(_HardStateRow(incarnation, hard_state))
@@ -382,27 +382,27 @@ def why_no_store(directory: Path) -> str | None:
     try:
         database = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", timeout=0, uri=True)
         with contextlib.closing(database):
-            [application] = database.execute("pragma application_id").fetchone()
+            [application_id] = database.execute("pragma application_id").fetchone()
     except sqlite3.Error:
         return None
-    if application == APPLICATION_ID:
+    if application_id == APPLICATION_ID:
         return None
     return f"{path} was not written by dnslb, or its initialization never finished."
 
 
-def copy_store(directory: Path, to: Path) -> None:
+def copy_store(directory: Path, destination: Path) -> None:
     """Copy a member's database for inspection, even while that member is running.
 
     No member may ever run on the copy. Does nothing if there is no database yet. Raises
     `StoreError` on failure.
     """
-    paths = [directory / f"{DATABASE_NAME}{end}" for end in ("", "-wal")]
+    paths = [directory / f"{DATABASE_NAME}{suffix}" for suffix in ("", "-wal")]
     try:
-        for _ in range(COPIES_MAX):
-            before = _versions(paths)
-            for path in before:
-                shutil.copyfile(path, to / path.name)
-            if _versions(paths) == before:
+        for _ in range(COPY_ATTEMPTS_MAX):
+            initial_versions = _file_versions(paths)
+            for path in initial_versions:
+                shutil.copyfile(path, destination / path.name)
+            if _file_versions(paths) == initial_versions:
                 return
     except OSError as e:
         raise StoreError(f"The Raft store {paths[0]} cannot be copied: {e.strerror}.") from e
@@ -411,14 +411,14 @@ def copy_store(directory: Path, to: Path) -> None:
     )
 
 
-def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
+def _file_versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
     """Return the inode, size and modification time of each path that exists."""
-    found = {}
+    versions = {}
     for path in paths:
         with contextlib.suppress(FileNotFoundError):
             status = path.stat()
-            found[path] = (status.st_ino, status.st_size, status.st_mtime_ns)
-    return found
+            versions[path] = (status.st_ino, status.st_size, status.st_mtime_ns)
+    return versions
 
 
 def _move_database_to_backup(path: Path) -> Path | None:
@@ -426,14 +426,14 @@ def _move_database_to_backup(path: Path) -> Path | None:
 
     The database is moved first: left without its WAL, it would look like a valid older state.
     """
-    kept = path.with_name(path.name + REPLACED_SUFFIX)
+    backup_path = path.with_name(path.name + REPLACED_SUFFIX)
     if exists := path.exists():
-        Path(f"{kept}-wal").unlink(missing_ok=True)
-        os.rename(path, kept)
+        Path(f"{backup_path}-wal").unlink(missing_ok=True)
+        os.rename(path, backup_path)
         with contextlib.suppress(FileNotFoundError):
-            os.rename(f"{path}-wal", f"{kept}-wal")
+            os.rename(f"{path}-wal", f"{backup_path}-wal")
     Path(f"{path}-wal").unlink(missing_ok=True)
-    return kept if exists else None
+    return backup_path if exists else None
 
 
 def _make_file(path: Path) -> None:
@@ -453,15 +453,15 @@ def _digest(*texts: str) -> int:
     return zlib.crc32(" ".join(texts).encode())
 
 
-def _find_inconsistency(stored: StoredMember) -> str | None:
+def _find_inconsistency(member: StoredMember) -> str | None:
     """Return why the stored log, snapshot and hard state are inconsistent, or None."""
-    entries, hard_state, snapshot = stored.entries, stored.hard_state, stored.snapshot
+    entries, hard_state, snapshot = member.entries, member.hard_state, member.snapshot
     if not entries:
-        empty = snapshot is None and hard_state == HardState()
-        return None if empty else "its log is missing"
-    for before, after in pairwise(entries):
-        if after.position != before.position + 1 or after.term < before.term:
-            return f"entry {after.position} of term {after.term} follows {before.position}"
+        is_empty = snapshot is None and hard_state == HardState()
+        return None if is_empty else "its log is missing"
+    for entry, next_entry in pairwise(entries):
+        if next_entry.position != entry.position + 1 or next_entry.term < entry.term:
+            return f"entry {next_entry.position} of term {next_entry.term} follows {entry.position}"
     first, last = entries[0], entries[-1]
     if snapshot is None and first.position != 1:
         return (

@@ -127,7 +127,7 @@ DELTA_SINCE = 4
 It also added the zones' locations and the addresses withdrawn as unhealthy to the recorded
 decisions. Version 3 was never released, and lacks some of these fields.
 """
-KNOWN_TO_ALL = 2
+BASELINE_VERSION = 2
 """The highest Raft command version that every release supports.
 
 The leader can propose such commands without waiting for each member to announce its version. A
@@ -183,7 +183,7 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
             return SetOverrides(tuple(map(encode_override, change.overrides)))
         case ClearOverrides():
             return ClearOverrides(
-                tuple((lb, encode_stored_subject(one)) for lb, one in change.keys)
+                tuple((lb, encode_stored_subject(subject)) for lb, subject in change.keys)
             )
         case _:
             return change
@@ -196,12 +196,12 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
             # Auto-detected checks are encoded as discovered endpoints. A leader on an older release
             # cannot tell them apart and may remove both in one command, so split that command in
             # two.
-            found = {
+            targets = {
                 source: endpoints
                 for source, endpoints in change.found.items()
                 if not is_auto_check_source(source)
             }
-            return (*([RecordDiscovered(found)] if found else []), RecordAutoChecks(checks))
+            return (*([RecordDiscovered(targets)] if targets else []), RecordAutoChecks(checks))
         case StoredDecisions():
             return (decode_decisions(change),)
         case StoredSettlement():
@@ -250,26 +250,26 @@ def commands_for_older_members(
     state. If that state is too large, its flap histories are dropped. If it is still too large, its
     address counts per load balancer are replaced by their total.
     """
-    plain = without_new_fields(changes)
-    record = plain[0]
-    if len(plain) > 1 or not isinstance(record, RecordDecisions) or _fits_in_entry(record):
-        yield plain
+    legacy_changes = without_new_fields(changes)
+    record = legacy_changes[0]
+    if len(legacy_changes) > 1 or not isinstance(record, RecordDecisions) or _fits_in_entry(record):
+        yield legacy_changes
         return
     guard = record.guard
-    if not _fits_in_entry(guard, leaves=_RESERVED_BYTES):
+    if not _fits_in_entry(guard, reserved_bytes=_RESERVED_BYTES):
         guard = replace(guard, flaps={})
-    if guard.window and not _fits_in_entry(guard, leaves=_RESERVED_BYTES):
-        total = {"": sum(guard.window.base.values())}
-        guard = replace(guard, window=replace(guard.window, base=total))
-    waiting = [dict(record.owned)]
-    while waiting:
-        owned = waiting.pop()
-        one = replace(record, owned=owned, guard=guard)
-        if len(owned) < 2 or _fits_in_entry(one):
-            yield (one,)
+    if guard.window and not _fits_in_entry(guard, reserved_bytes=_RESERVED_BYTES):
+        total_base = {"": sum(guard.window.base.values())}
+        guard = replace(guard, window=replace(guard.window, base=total_base))
+    pending_chunks = [dict(record.owned)]
+    while pending_chunks:
+        chunk = pending_chunks.pop()
+        partial_record = replace(record, owned=chunk, guard=guard)
+        if len(chunk) < 2 or _fits_in_entry(partial_record):
+            yield (partial_record,)
         else:
-            rows = iter(owned.items())
-            waiting += [dict(islice(rows, len(owned) // 2)), dict(rows)]
+            items = iter(chunk.items())
+            pending_chunks += [dict(islice(items, len(chunk) // 2)), dict(items)]
 
 
 _RESERVED_BYTES = COMMAND_BYTES_MAX // 4
@@ -278,20 +278,20 @@ guard's state.
 """
 
 
-def _fits_in_entry(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
+def _fits_in_entry(value: RecordDecisions | GuardMemory, reserved_bytes: int = 1024) -> bool:
     encoded = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
-    return len(_encode(encoded)) <= COMMAND_BYTES_MAX - leaves
+    return len(_encode(encoded)) <= COMMAND_BYTES_MAX - reserved_bytes
 
 
-def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> bytes:
-    """Encode changes as a command from the process with nonce ``by``, at wall time ``wall``.
+def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, wall: float) -> bytes:
+    """Encode changes as a command from the process with nonce ``proposer``, at wall time ``wall``.
 
     Raises `StoreError` if the command would not decode to the same changes.
     """
     try:
         sent = map(_encode_change, changes)
-        listed = [(_NAMES[type(one)], msgspec.Raw(_encode(one))) for one in sent]
-        data = _encode(_Command(by, wall, listed))
+        named_changes = [(_NAMES[type(change)], msgspec.Raw(_encode(change))) for change in sent]
+        data = _encode(_Command(proposer, wall, named_changes))
         if from_bytes(data)[2] != changes:
             raise StoreError(
                 "The change was not saved because of an internal encoding error; please "
@@ -306,7 +306,7 @@ def split_command(data: bytes, *, by: str, wall: float) -> tuple[bytes, ...]:
     """Split an encoded command into `CommandPart` commands if it is too large for one entry."""
     if len(data) <= PART_BYTES_MAX:
         return (data,)
-    pieces = [data[at : at + PART_BYTES_MAX] for at in range(0, len(data), PART_BYTES_MAX)]
+    pieces = [data[start : start + PART_BYTES_MAX] for start in range(0, len(data), PART_BYTES_MAX)]
     parts = (CommandPart(number, len(pieces), piece) for number, piece in enumerate(pieces, 1))
     return tuple(_encode(_Command(by, wall, [("part", msgspec.Raw(_encode(p)))])) for p in parts)
 
@@ -315,8 +315,8 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
     """Decode a command into (proposer's nonce, wall time, changes). Raises `InvalidValue`."""
     try:
         command = _command(data)
-        sent = [_decoders[name](bytes(raw)) for name, raw in command.changes]
-        changes = tuple(one for change in sent for one in _decode_change(change))
+        wire_changes = [_decoders[name](bytes(raw)) for name, raw in command.changes]
+        changes = tuple(item for change in wire_changes for item in _decode_change(change))
     except (msgspec.MsgspecError, ValueError, KeyError, RecursionError) as e:
         raise InvalidValue(f"invalid command (supported version: {COMMAND_VERSION}): {e}") from e
     return command.by, command.wall, changes
@@ -328,16 +328,16 @@ class ReplicatedStateMachine:
     def __init__(self) -> None:
         self.state = StoredState()
         # The zones whose ownership markers have held a token of this cluster.
-        self.marked: frozenset[str] = frozenset()
+        self.marked_zones: frozenset[str] = frozenset()
         # The highest command version that the cluster has ever used. All members supported that
         # version at the time, and members added later must support it too.
-        self.language = 1
+        self.version_in_use = 1
         # Incremented on every change of the state.
         self.version = 0
         # The nonce of the process that proposed the latest change; "" after loading a snapshot.
-        self.by = ""
+        self.proposer = ""
         # Incremented on every change of the withdrawal guard's state.
-        self.composed = 0
+        self.decision_count = 0
         # The proposer's wall clock time at the latest change of the guard's state.
         self.composed_wall = 0.0
         # The ages in the withdrawal guard's state are all measured at one reference time, which
@@ -351,11 +351,11 @@ class ReplicatedStateMachine:
         If another command interrupts a split one, the proposer lost its leadership, and the parts
         received so far are dropped.
         """
-        before, self._parts = self._parts, ()
-        by, wall, changes = from_bytes(data)
+        earlier_parts, self._parts = self._parts, ()
+        proposer, wall, changes = from_bytes(data)
         if len(changes) == 1 and isinstance(part := changes[0], CommandPart):
-            self.language = max(self.language, version_needed(changes))
-            parts = (*before, part) if part.number > 1 else (part,)
+            self.version_in_use = max(self.version_in_use, version_needed(changes))
+            parts = (*earlier_parts, part) if part.number > 1 else (part,)
             if part.number != len(parts) or part.count != parts[0].count:
                 raise InvalidValue(
                     "a large change was split over several Raft log entries, and its earlier "
@@ -364,12 +364,12 @@ class ReplicatedStateMachine:
             if part.number < part.count:
                 self._parts = parts
                 return self.state
-            by, wall, changes = from_bytes(b"".join(one.data for one in parts))
-        state, marked, decided = self.state, self.marked, False
+            proposer, wall, changes = from_bytes(b"".join(piece.data for piece in parts))
+        state, marked_zones, has_decisions = self.state, self.marked_zones, False
         anchor_age_s = self.anchor_age_s
         for change in changes:
             if isinstance(change, RecordMarkers):
-                marked |= frozenset(change.zones)
+                marked_zones |= frozenset(change.zones)
             elif isinstance(change, CommandPart):
                 raise InvalidValue(
                     "invalid Raft log entry: it contains both a fragment of a large change "
@@ -381,17 +381,17 @@ class ReplicatedStateMachine:
                         "the change was computed from an outdated version of the replicated state"
                     )
                 state = replace(state, checkpoint=change.apply(state.checkpoint))
-                decided, anchor_age_s = True, change.anchor_age_s
+                has_decisions, anchor_age_s = True, change.anchor_age_s
             else:
                 state = state.apply(change)
                 if isinstance(change, RecordDecisions):
-                    decided, anchor_age_s = True, 0.0
-        self.state, self.marked = state, marked
-        self.language = max(self.language, version_needed(changes))
+                    has_decisions, anchor_age_s = True, 0.0
+        self.state, self.marked_zones = state, marked_zones
+        self.version_in_use = max(self.version_in_use, version_needed(changes))
         self.version += 1
-        self.by = by
-        if decided:
-            self.composed += 1
+        self.proposer = proposer
+        if has_decisions:
+            self.decision_count += 1
             self.composed_wall, self.anchor_age_s = wall, anchor_age_s
         return state
 
@@ -401,12 +401,12 @@ class ReplicatedStateMachine:
 
     def save(self) -> Callable[[], bytes]:
         # These values are immutable, so another thread can safely encode them.
-        saved = SavedState(self.state, guard_wall=self.composed_wall)
-        marked, language = self.marked, self.language
+        saved_state = SavedState(self.state, guard_wall=self.composed_wall)
+        marked, version = self.marked_zones, self.version_in_use
         # Older releases cannot read a snapshot with these two newer fields, so omit them until the
         # cluster has used a command version above 2.
-        new = (self._parts, self.anchor_age_s) if language > 2 else ()
-        return lambda: _encode((state_codec.to_bytes(saved), sorted(marked), language, *new))
+        new = (self._parts, self.anchor_age_s) if version > 2 else ()
+        return lambda: _encode((state_codec.to_bytes(saved_state), sorted(marked), version, *new))
 
     def load(self, state: bytes) -> None:
         """Replace the state with that of a snapshot. Raises `StoreError` if it is unreadable."""
@@ -414,13 +414,13 @@ class ReplicatedStateMachine:
             snapshot = _snapshot(state)
         except (msgspec.MsgspecError, ValueError, RecursionError) as e:
             raise StoreError(f"The snapshot of the replicated state cannot be read: {e}.") from e
-        saved = state_codec.from_bytes(snapshot.saved, "The snapshot of the replicated state")
-        self.state, self.marked = saved.state, frozenset(snapshot.marked)
-        self.language, self._parts = snapshot.language, snapshot.parts
+        saved_state = state_codec.from_bytes(snapshot.saved, "The snapshot of the replicated state")
+        self.state, self.marked_zones = saved_state.state, frozenset(snapshot.marked)
+        self.version_in_use, self._parts = snapshot.language, snapshot.parts
         self.version += 1
-        self.by = ""
-        self.composed += 1
-        self.composed_wall, self.anchor_age_s = saved.guard_wall, snapshot.anchor_age_s
+        self.proposer = ""
+        self.decision_count += 1
+        self.composed_wall, self.anchor_age_s = saved_state.guard_wall, snapshot.anchor_age_s
 
 
 class RaftStateStore:
@@ -452,9 +452,9 @@ class RaftStateStore:
         later is taken to be new, because the leader's clock may differ from ours.
         """
         machine = self._machine
-        if machine.composed == self._composed:
+        if machine.decision_count == self._composed:
             return
-        self._composed = machine.composed
+        self._composed = machine.decision_count
         now = self._node.clock.now()
         age_s = 0.0
         if 0 < machine.composed_wall < self._start_wall:
@@ -480,7 +480,7 @@ class RaftStateStore:
         if machine.version == self._seen_version or self._publish is None:
             return
         self._seen_version = machine.version
-        if machine.by != self._nonce or self._lost_track:
+        if machine.proposer != self._nonce or self._lost_track:
             self._publish(machine.state, self._guard_age_s)
 
     async def run(self, publish_state: PublishState) -> None:
@@ -510,24 +510,24 @@ class RaftStateStore:
         (see `decision_diff`).
         """
         adds_checks = any(
-            isinstance(one, RecordAutoChecks) and any(one.ways.values()) for one in changes
+            isinstance(change, RecordAutoChecks) and any(change.ways.values()) for change in changes
         )
-        if adds_checks and (older := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
+        if adds_checks and (older_members := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
             raise StoreError(
                 "Auto-detected checks cannot be saved, because the dnslb version on "
-                f"{', '.join(older)} is too old to support them: upgrade dnslb there."
+                f"{', '.join(older_members)} is too old to support them: upgrade dnslb there."
             )
         wall = self._node.clock.now().wall
         for step in self._to_commands(changes, wall):
-            finished = await self._commit_command(step, wall)
-        return finished
+            result = await self._commit_command(step, wall)
+        return result
 
     def _to_commands(
         self, changes: tuple[ReplicatedChange, ...], wall: float
     ) -> Iterable[tuple[ReplicatedChange, ...]]:
         """Convert the changes into a sequence of commands that all members support."""
         machine = self._machine
-        if self._node.members_lacking_version(DELTA_SINCE, machine.language):
+        if self._node.members_lacking_version(DELTA_SINCE, machine.version_in_use):
             return commands_for_older_members(changes)
         if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
             return ((step,) for step in machine.as_diff(changes[0]).split(wall))
@@ -536,39 +536,39 @@ class RaftStateStore:
     async def _commit_command(
         self, changes: tuple[ReplicatedChange, ...], wall: float
     ) -> ProposalResult:
-        if not self._node.member.ready:
+        if not self._node.member.is_ready:
             raise StoreError("This member is not the leader, so nothing was changed.")
         due = self._machine.state.operator.revision + 1
-        if any(isinstance(one, CommandRecord) and one.revision != due for one in changes):
+        if any(isinstance(change, CommandRecord) and change.revision != due for change in changes):
             # The command was validated in an earlier term, and another leader has run since.
             raise StoreError("The leader changed in the meantime, so nothing was changed.")
-        by, in_use = self._nonce, max(self._machine.language, KNOWN_TO_ALL)
-        parts: tuple[bytes, ...] = (to_bytes(changes, by=by, wall=wall),)
+        proposer, base_version = self._nonce, max(self._machine.version_in_use, BASELINE_VERSION)
+        parts: tuple[bytes, ...] = (to_bytes(changes, proposer=proposer, wall=wall),)
         version = version_needed(changes)
-        if not self._node.members_lacking_version(DELTA_SINCE, in_use):
-            parts = split_command(parts[0], by=by, wall=wall)
+        if not self._node.members_lacking_version(DELTA_SINCE, base_version):
+            parts = split_command(parts[0], by=proposer, wall=wall)
             version = version if len(parts) == 1 else DELTA_SINCE
         try:
-            finished = await await_outcome(
-                self._node, lambda: self._node.propose(*parts, version=version, in_use=in_use)
+            result = await await_outcome(
+                self._node, lambda: self._node.propose(*parts, version=version, in_use=base_version)
             )
         except CommandRefused as error:
             raise StoreError(f"Nothing was changed: {error}") from error
-        if finished is None:
+        if result is None:
             self._lost_track = True
             raise StoreUncertain(
                 "Leadership was lost before the change was committed: it may or may not have "
                 "been applied."
             )
-        if finished.outcome == "replaced":
+        if result.outcome == "replaced":
             raise StoreError(
                 "The change was not applied: a new leader took over before a quorum had "
                 "confirmed it."
             )
-        if finished.outcome == "unknown":
+        if result.outcome == "unknown":
             raise StoreUncertain(
                 "The change may or may not have been applied: check before you retry."
             )
-        if isinstance(finished.result, Exception):
-            raise StoreError(f"Nothing was changed: {finished.result}") from finished.result
-        return finished
+        if isinstance(result.result, Exception):
+            raise StoreError(f"Nothing was changed: {result.result}") from result.result
+        return result

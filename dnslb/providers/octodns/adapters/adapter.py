@@ -3,7 +3,7 @@
 octoDNS assumes that it owns the whole zone, so its provider classes drop whatever its data model
 cannot represent. An adapter inspects the API objects that the class has already fetched, and
 patches individual methods of one instance. It relies on the internals of the version listed in
-`write_behaviour.KNOWN`.
+`write_behaviour.KNOWN_CLASSES`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
-from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
 
 WITHDRAWN_MAX = 100
@@ -49,7 +49,7 @@ class Adapter:
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         """Return whether a failure with this HTTP status and exception is permanent."""
-        return status in DENIED
+        return status in DENIED_STATUSES
 
     def patch_method(self, owner: Any, method: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.
@@ -57,27 +57,27 @@ class Adapter:
         Raises `ProviderRefusal` if there is no such method, because the adapter's fix would then
         silently have no effect.
         """
-        original = getattr(owner, method, None)
-        if not callable(original):
+        original_method = getattr(owner, method, None)
+        if not callable(original_method):
             raise ProviderRefusal(
                 f"this version of {type(self.instance).__name__} is not supported (it has no "
                 f"{method}); install the version that docs/providers/octodns.md lists"
             )
         setattr(owner, method, replacement)
-        return original
+        return original_method
 
     def remember_attributes(
-        self, name: str, present: Mapping[str, Attributes], proxied: bool = False
+        self, name: str, by_address: Mapping[str, Attributes], proxied: bool = False
     ) -> None:
-        """Store the attributes of the ``present`` addresses.
+        """Store the attributes of the addresses in ``by_address``.
 
         The stored attributes of withdrawn addresses are kept.
         """
-        if not present:
+        if not by_address:
             return
         known = self.metadata.get(name, RecordMetadata()).attributes
-        withdrawn = [item for item in known.items() if item[0] not in present][-WITHDRAWN_MAX:]
-        self.metadata[name] = RecordMetadata({**dict(withdrawn), **present}, proxied)
+        withdrawn = [item for item in known.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
+        self.metadata[name] = RecordMetadata({**dict(withdrawn), **by_address}, proxied)
 
     def attributes_of(self, name: str, address: str) -> Attributes | None:
         """Return the last known attributes of an address record, or None if it was never read."""

@@ -15,7 +15,7 @@ from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
@@ -46,10 +46,10 @@ class CloudflareAdapter(Adapter):
                     self._records[record["id"]] = {**record, "name": name}
                     by_name.setdefault(name, []).append(record)
         for name, records in by_name.items():
-            present = {_address(record): _attributes(record) for record in records}
+            by_address = {_address(record): _attributes(record) for record in records}
             # One proxied record makes Cloudflare proxy all addresses of the name.
             self.remember_attributes(
-                name, present, any(record.get("proxied") for record in records)
+                name, by_address, any(record.get("proxied") for record in records)
             )
         return replace(
             contents,
@@ -60,7 +60,7 @@ class CloudflareAdapter(Adapter):
 
     def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
         name = edit.key.name
-        if edit.proxied and not any(one["name"] == name for one in self._records.values()):
+        if edit.proxied and not any(record["name"] == name for record in self._records.values()):
             self.metadata[name] = RecordMetadata(
                 self.metadata.get(name, RecordMetadata()).attributes, True
             )
@@ -69,7 +69,7 @@ class CloudflareAdapter(Adapter):
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
-        return status == 400 or status in DENIED
+        return status == 400 or status in DENIED_STATUSES
 
     def _is_proxied(self, name: str) -> bool:
         return name in self.metadata and self.metadata[name].proxied
@@ -82,18 +82,18 @@ class CloudflareAdapter(Adapter):
         if method == "PUT" and record is not None:
             return self._update(path, record, data)
         if method == "DELETE" and record is not None:
-            self._hand_over_proxy(path.rpartition("/")[0], record)
+            self._transfer_proxy_flag(path.rpartition("/")[0], record)
             del self._records[record["id"]]
         return self._send(method, path, **options)
 
     def _create(self, path: str, data: ApiRecord) -> Any:
         name = data["name"]
-        new = {key: value for key, value in data.items() if key not in _ATTRIBUTES}
-        new |= self.attributes_of(name, _address(data)) or {}
+        new_record = {key: value for key, value in data.items() if key not in _ATTRIBUTES}
+        new_record |= self.attributes_of(name, _address(data)) or {}
         if self._is_proxied(name):
-            new |= {"proxied": True, "ttl": AUTO_TTL}
-        response = self._send("POST", path, data=new)
-        self._records[response["result"]["id"]] = {**new, "id": response["result"]["id"]}
+            new_record |= {"proxied": True, "ttl": AUTO_TTL}
+        response = self._send("POST", path, data=new_record)
+        self._records[response["result"]["id"]] = {**new_record, "id": response["result"]["id"]}
         return response
 
     def _update(self, path: str, record: ApiRecord, data: ApiRecord) -> Any:
@@ -102,26 +102,26 @@ class CloudflareAdapter(Adapter):
         If the record gets another address, it also gets the comment, tags and settings that this
         address last had, if they are known.
         """
-        wanted: ApiRecord = {} if record.get("proxied") else {"ttl": data["ttl"]}
+        new_fields: ApiRecord = {} if record.get("proxied") else {"ttl": data["ttl"]}
         if _address(data) != _address(record):
-            wanted["content"] = data["content"]
-            if (own := self.attributes_of(record["name"], _address(data))) is not None:
+            new_fields["content"] = data["content"]
+            if (attributes := self.attributes_of(record["name"], _address(data))) is not None:
                 cleared = {"comment": "", "tags": [], "settings": _disabled_settings(record)}
-                wanted |= {key: cleared[key] for key in _attributes(record)} | dict(own)
-        patch = {key: value for key, value in wanted.items() if record.get(key) != value}
+                new_fields |= {key: cleared[key] for key in _attributes(record)} | dict(attributes)
+        patch = {key: value for key, value in new_fields.items() if record.get(key) != value}
         record |= patch
         return self._send("PATCH", path, data=patch) if patch else None
 
-    def _hand_over_proxy(self, collection: str, removed: ApiRecord) -> None:
+    def _transfer_proxy_flag(self, collection: str, old_record: ApiRecord) -> None:
         """Keep a name behind Cloudflare's proxy when its only proxied record is about to be
         deleted, by marking another of its records as proxied.
         """
-        at_name = (one for one in self._records.values() if one["name"] == removed["name"])
-        others = [one for one in at_name if one is not removed]
-        if removed.get("proxied") and others and not any(one.get("proxied") for one in others):
+        name_records = (one for one in self._records.values() if one["name"] == old_record["name"])
+        siblings = [record for record in name_records if record is not old_record]
+        if old_record.get("proxied") and siblings and not any(r.get("proxied") for r in siblings):
             patch = {"proxied": True, "ttl": AUTO_TTL}
-            self._send("PATCH", f"{collection}/{others[0]['id']}", data=patch)
-            others[0] |= patch
+            self._send("PATCH", f"{collection}/{siblings[0]['id']}", data=patch)
+            siblings[0] |= patch
 
 
 def _address(record: ApiRecord) -> str:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 
 
 class DesecAdapter(Adapter):
     def minimum_ttl(self, zone: str) -> int:
         domains = self.instance.desec_api.get_domains()
-        return max((int(one["minimum_ttl"]) for one in domains if one["name"] == zone), default=0)
+        return max((int(d["minimum_ttl"]) for d in domains if d["name"] == zone), default=0)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
-        return status == 400 or status in DENIED
+        return status == 400 or status in DENIED_STATUSES

@@ -12,7 +12,7 @@ from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.common.service_zone import ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
 TTL_MIN_S = 60
@@ -38,32 +38,32 @@ class HetznerAdapter(Adapter):
                 f"{self._zone.name} is a secondary zone at Hetzner, which accepts no changes; "
                 "configure dnslb to write to its primary server"
             )
-        refused = dict(contents.refused)
+        blockers = dict(contents.refused)
         comments: dict[str, dict[str, dict[str, str]]] = {}
         for rrset in self._rrsets:
-            name = self._absolute(rrset.name)
+            name = self._absolute_name(rrset.name)
             if name not in names or rrset.type not in MANAGED_RTYPES:
                 continue
             for record in rrset.records:
                 address = address_of(record.value, rrset.type) or record.value
-                own = {"comment": record.comment} if record.comment else {}
-                comments.setdefault(name, {})[address] = own
+                attributes = {"comment": record.comment} if record.comment else {}
+                comments.setdefault(name, {})[address] = attributes
             if (rrset.protection or {}).get("change"):
-                refused[name] = Blocker(
+                blockers[name] = Blocker(
                     f"{name} {rrset.type} is protected against changes at Hetzner",
                     "disable the protection of that RRset",
                 )
-        for name, present in comments.items():
-            self.remember_attributes(name, present)
-        return replace(contents, refused=refused)
+        for name, by_address in comments.items():
+            self.remember_attributes(name, by_address)
+        return replace(contents, refused=blockers)
 
     def minimum_ttl(self, zone: str) -> int:
         return TTL_MIN_S
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
-        return status in (400, 422) or status in DENIED
+        return status in (400, 422) or status in DENIED_STATUSES
 
-    def _absolute(self, name: str) -> str:
+    def _absolute_name(self, name: str) -> str:
         return absolute_name("" if name == "@" else name, self._zone.name)
 
     def _list_rrsets(self, zone: Any) -> list[Any]:
@@ -81,7 +81,7 @@ class HetznerAdapter(Adapter):
         """
 
         def record(value: str) -> Any:
-            attributes = self.attributes_of(self._absolute(name), str(value)) or {}
+            attributes = self.attributes_of(self._absolute_name(name), str(value)) or {}
             return self._record_class(value=value, **attributes)
 
         self._client._ZoneRecord = record

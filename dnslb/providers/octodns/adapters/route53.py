@@ -8,7 +8,7 @@ from typing import Any
 
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.route53.codec import SIMPLE_FIELDS, unescape_name
 from dnslb.providers.route53.routing import routing_blocker
 
@@ -27,21 +27,21 @@ class Route53Adapter(Adapter):
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
         """Block names with a routing policy, for which octoDNS shows at most one record set."""
-        refused, records = dict(contents.refused), list(contents.records)
+        blockers, records = dict(contents.refused), list(contents.records)
         for rrset in self.instance._load_records(self.instance._get_zone_id(zone.name)):
             name = unescape_name(rrset["Name"])
             blocker = routing_blocker(name, rrset["Type"], rrset.keys() - SIMPLE_FIELDS)
             if name in names and blocker is not None:
-                refused[name] = blocker
+                blockers[name] = blocker
                 # dnslb cannot manage this record set, but clients still receive its addresses, so
                 # the status must show them.
                 records += (
-                    ServiceRecord(name, rrset["Type"], rrset["TTL"], one["Value"])
-                    for one in rrset.get("ResourceRecords", ())
+                    ServiceRecord(name, rrset["Type"], rrset["TTL"], entry["Value"])
+                    for entry in rrset.get("ResourceRecords", ())
                 )
-        return replace(contents, records=records, refused=refused)
+        return replace(contents, records=records, refused=blockers)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         # Check the error code: throttling and PriorRequestNotComplete also return HTTP 400.
         code = getattr(error, "response", {}).get("Error", {}).get("Code")
-        return status in DENIED or code in ("InvalidChangeBatch", "InvalidInput")
+        return status in DENIED_STATUSES or code in ("InvalidChangeBatch", "InvalidInput")

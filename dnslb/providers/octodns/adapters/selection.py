@@ -14,7 +14,7 @@ from dnslb.providers.octodns.adapters.rfc2136 import Rfc2136Adapter
 from dnslb.providers.octodns.adapters.route53 import Route53Adapter
 from dnslb.providers.octodns.class_loader import method_implementer, short_name
 
-_CLOUDFLARE = {
+_CLOUDFLARE_DEFAULTS = {
     "min_ttl": 60,
     "retry_period": 1,
     # Retry once, because Cloudflare sporadically returns 403 for a valid token.
@@ -24,8 +24,8 @@ _CLOUDFLARE = {
 }
 DEFAULTS: dict[str, Mapping[str, object]] = {
     # Turn off page rules: reading them needs a permission that a DNS-only API token lacks.
-    "octodns_cloudflare.CloudflareProvider": {**_CLOUDFLARE, "pagerules": False},
-    "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE,
+    "octodns_cloudflare.CloudflareProvider": {**_CLOUDFLARE_DEFAULTS, "pagerules": False},
+    "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE_DEFAULTS,
     "octodns_desec.DesecProvider": {"retries": 2, "backoff": 1, "max_sleep": 5, "timeout": 5},
 }
 """Timeout and retry settings that suit a failover. The defaults of octoDNS are meant for batch
@@ -48,8 +48,8 @@ def with_defaults(kind: type, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return ``settings`` plus those of dnslb's defaults that the installed class accepts."""
     defaults = DEFAULTS.get(method_implementer(kind, "__init__"), {})
     constructors = [vars(base)["__init__"] for base in kind.__mro__ if "__init__" in vars(base)]
-    accepted = {name for one in constructors for name in inspect.signature(one).parameters}
-    return {key: value for key, value in defaults.items() if key in accepted} | dict(settings)
+    parameters = {name for init in constructors for name in inspect.signature(init).parameters}
+    return {key: value for key, value in defaults.items() if key in parameters} | dict(settings)
 
 
 def adapter_for(kind: type, settings: Mapping[str, Any]) -> type[Adapter]:

@@ -14,9 +14,9 @@ from dnslb.sources.prober.result import CheckFailed, failed
 
 RECEIVED_BYTES_MAX = 65_536
 CLOSE_S_MAX = 0.1
-"""How long `Connection.close_politely` waits for the server to close its side."""
+"""How long `Connection.close_gracefully` waits for the server to close its side."""
 CLOSED = failed("the server closed the connection")
-TOO_LONG = failed(f"no valid response in the first {RECEIVED_BYTES_MAX // 1024} KiB")
+RESPONSE_TOO_LONG = failed(f"no valid response in the first {RECEIVED_BYTES_MAX // 1024} KiB")
 _CHUNK_BYTES = 4096
 
 
@@ -30,7 +30,7 @@ class Connection:
         self.sock = sock
         self.buffer = bytearray()
         """The data that has been received but not yet consumed."""
-        self._received = 0
+        self._received_bytes = 0
 
     async def send(self, data: bytes) -> None:
         """Send ``data``. A short message is sent without a checkpoint."""
@@ -46,11 +46,11 @@ class Connection:
 
     async def receive_more(self) -> None:
         """Append at least one byte to ``buffer``."""
-        if self._received >= RECEIVED_BYTES_MAX:
-            raise CheckFailed(TOO_LONG)
+        if self._received_bytes >= RECEIVED_BYTES_MAX:
+            raise CheckFailed(RESPONSE_TOO_LONG)
         if not (data := await self._receive()):
             raise CheckFailed(CLOSED)
-        self._received += len(data)
+        self._received_bytes += len(data)
         self.buffer += data
 
     async def _receive(self) -> bytes:
@@ -83,7 +83,7 @@ class Connection:
             await self.receive_more()
         return (await self.read(end + 1)).rstrip(b"\r\n")
 
-    async def close_politely(self, goodbye: bytes, until: float) -> None:
+    async def close_gracefully(self, goodbye: bytes, until: float) -> None:
         """Send ``goodbye`` and FIN, then discard input until the server closes or ``until`` passes.
 
         Closing with unread data would send a reset, which servers log as an error.

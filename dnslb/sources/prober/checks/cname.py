@@ -37,7 +37,7 @@ LOOKUPS_MAX = 20
 ADDRESSES_MAX = 16
 """The maximum number of addresses that are checked per address family."""
 
-_Waiting = Callable[[], AbstractContextManager[None]]
+_WaitScope = Callable[[], AbstractContextManager[None]]
 
 
 class _Resolution(NamedTuple):
@@ -59,7 +59,7 @@ class _Host:
 
     resolution: _Resolution | None = None
     expires_at: float = -math.inf
-    refreshed: trio.Event | None = None
+    refresh_done: trio.Event | None = None
     """Set when the lookup in flight ends; None if there is no such lookup."""
     waits_until: float = -math.inf
     queried_at: float = -math.inf
@@ -77,7 +77,7 @@ class HostAddresses:
     """The addresses of a monitor's host."""
 
     addresses: tuple[str, ...] = ()
-    passed: dict[Monitor, str] = field(default_factory=dict)
+    passing_address: dict[Monitor, str] = field(default_factory=dict)
     """For each monitor of this host and port, the address that passed its last check."""
 
 
@@ -95,7 +95,7 @@ class TargetResolver:
         self._resolver = resolver or SystemResolver()
         self._limiter = trio.CapacityLimiter(LOOKUPS_MAX)
         self._hosts: dict[str, _Host] = {}
-        self._checked: dict[tuple[str, int], HostAddresses] = {}
+        self._by_server: dict[tuple[str, int], HostAddresses] = {}
         # For each published name, its targets and the host and port at which each is checked.
         self._targets: dict[str, dict[str, tuple[str, int]]] = {}
 
@@ -104,22 +104,22 @@ class TargetResolver:
 
         Returns the resolved addresses, each with its port, of the hosts that remain.
         """
-        self._checked = {server: one for server, one in self._checked.items() if server in servers}
+        self._by_server = {server: v for server, v in self._by_server.items() if server in servers}
         self._targets = {
             name: kept
             for name, targets in self._targets.items()
             if (kept := {target: server for target, server in targets.items() if server in servers})
         }
-        oldest = mono_s() - TTL_S_MAX
+        cutoff_at = mono_s() - TTL_S_MAX
         self._hosts = {
             name: host
             for name, host in self._hosts.items()
-            if host.refreshed is not None or host.expires_at > oldest
+            if host.refresh_done is not None or host.expires_at > cutoff_at
         }
-        return {(a, port) for (_, port), one in self._checked.items() for a in one.addresses}
+        return {(a, port) for (_, port), entry in self._by_server.items() for a in entry.addresses}
 
     async def find(
-        self, monitor: Monitor, waiting: _Waiting = nullcontext
+        self, monitor: Monitor, waiting: _WaitScope = nullcontext
     ) -> HostAddresses | CheckResult:
         """Return the addresses to check, or the check's result if the lookups already decide it.
 
@@ -128,69 +128,69 @@ class TargetResolver:
         assert monitor.cname is not None
         name, target = monitor.cname.name, monitor.cname.target
         self._targets.setdefault(name, {})[target] = monitor.host, monitor.port
-        found = await self._resolve(target, waiting)
-        if name in found.aliases:
-            shown = target.removesuffix(".")
-            return _unresolved(f"{shown} points back to {name}, which would be a CNAME loop")
-        if result := await self._find_wildcard_loop(name, target, found, waiting):
+        lookup = await self._resolve(target, waiting)
+        if name in lookup.aliases:
+            target_name = target.removesuffix(".")
+            return _unresolved(f"{target_name} points back to {name}, which would be a CNAME loop")
+        if result := await self._find_wildcard_loop(name, target, lookup, waiting):
             return result
-        if result := await self._result_without_addresses(name, target, found, waiting):
+        if result := await self._result_without_addresses(name, target, lookup, waiting):
             return result
         if monitor.host != target:
             if rtype_of(monitor.host) != "CNAME":
                 return HostAddresses((monitor.host,))
-            found = await self._resolve(monitor.host, waiting)
-            if result := await self._result_without_addresses(name, monitor.host, found, waiting):
+            lookup = await self._resolve(monitor.host, waiting)
+            if result := await self._result_without_addresses(name, monitor.host, lookup, waiting):
                 # Only the monitor's host is unresolvable, not the target. Report an ordinary
                 # failure, so that `force-up` can still publish the target.
                 return failed(result.reason.detail) if result.healthy is False else result
-        checked = self._checked.setdefault((monitor.host, monitor.port), HostAddresses())
-        checked.addresses = found.addresses
-        return checked
+        entry = self._by_server.setdefault((monitor.host, monitor.port), HostAddresses())
+        entry.addresses = lookup.addresses
+        return entry
 
     async def _result_without_addresses(
-        self, name: str, host: str, found: _Resolution, waiting: _Waiting
+        self, name: str, host: str, lookup: _Resolution, wait_scope: _WaitScope
     ) -> CheckResult | None:
         """Return the check's result if the lookup of ``host`` failed or found no address; else
         None.
 
         ``name`` is the published name.
         """
-        if not found.error:
-            if found.addresses:
+        if not lookup.error:
+            if lookup.addresses:
                 return None
             return _unresolved(f"{host.removesuffix('.')} has no A or AAAA record")
-        cached = self._hosts.get(host, _Host())
-        since = cached.failing_since
-        if since is None or not await self._resolves_any(name, since, waiting):
-            cached.others_resolved_at.pop(name, None)
+        cached_host = self._hosts.get(host, _Host())
+        failing_since = cached_host.failing_since
+        if failing_since is None or not await self._resolves_any(name, failing_since, wait_scope):
+            cached_host.others_resolved_at.pop(name, None)
         # Another target resolves, but the resolver may have only just recovered. Report this host
         # as down only if a later lookup of it fails too.
-        elif cached.queried_at > cached.others_resolved_at.setdefault(name, mono_s()):
-            return _unresolved(f"{host.removesuffix('.')} {found.error}")
-        return not_checked(f"{host.removesuffix('.')} {found.error}")
+        elif cached_host.queried_at > cached_host.others_resolved_at.setdefault(name, mono_s()):
+            return _unresolved(f"{host.removesuffix('.')} {lookup.error}")
+        return not_checked(f"{host.removesuffix('.')} {lookup.error}")
 
-    async def _resolves_any(self, name: str, since: float, waiting: _Waiting) -> bool:
+    async def _resolves_any(self, name: str, since: float, waiting: _WaitScope) -> bool:
         """Return whether a target of ``name`` resolved in a lookup that started after ``since``.
 
         An older success does not prove that the resolver still works. If there are only older ones,
         the most recently resolved target is looked up again.
         """
-        resolved = {
+        resolved_hosts = {
             target: host
             for target in self._targets.get(name, ())
             if (host := self._hosts.get(target)) and host.resolution and host.resolution.addresses
         }
-        if not resolved:
+        if not resolved_hosts:
             return False
-        target, host = max(resolved.items(), key=lambda item: item[1].queried_at)
+        target, host = max(resolved_hosts.items(), key=lambda item: item[1].queried_at)
         if host.queried_at >= since:
             return True
         host.expires_at = min(host.expires_at, since)
         return bool((await self._resolve(target, waiting)).addresses) and host.queried_at >= since
 
     async def _find_wildcard_loop(
-        self, name: str, target: str, found: _Resolution, waiting: _Waiting
+        self, name: str, target: str, lookup: _Resolution, wait_scope: _WaitScope
     ) -> CheckResult | None:
         """Detect a ``target`` that resolves only because it matches the wildcard ``name`` itself.
 
@@ -201,48 +201,48 @@ class TargetResolver:
         To tell whether a name has a record of its own, a subdomain of it is looked up: a wildcard
         matches nothing below a name that exists (RFC 4592).
         """
-        chain = (target.removesuffix("."), *found.aliases) if name.startswith("*.") else ()
-        for alias in (one for one in chain[:-1] if one.endswith(name[1:])):
-            subdomain_resolution = await self._resolve(f"dnslb-probe.{alias}.", waiting)
+        chain = (target.removesuffix("."), *lookup.aliases) if name.startswith("*.") else ()
+        for alias in (link for link in chain[:-1] if link.endswith(name[1:])):
+            subdomain_resolution = await self._resolve(f"dnslb-probe.{alias}.", wait_scope)
             if subdomain_resolution.aliases:
-                published = (await self._resolve(f"{name}.", waiting)).aliases[:1]
+                published_aliases = (await self._resolve(f"{name}.", wait_scope)).aliases[:1]
                 leads_to = subdomain_resolution.aliases[0]
-                if leads_to in published or f"{leads_to}." in self._targets.get(name, ()):
+                if leads_to in published_aliases or f"{leads_to}." in self._targets.get(name, ()):
                     return _unresolved(
                         f"{alias} has no record of its own and resolves through the wildcard "
                         f"{name}, which would be a CNAME loop"
                     )
-            elif subdomain_resolution.error and not found.error:
+            elif subdomain_resolution.error and not lookup.error:
                 return not_checked(
                     f"cannot rule out a CNAME loop, because the test name dnslb-probe.{alias} "
                     f"{subdomain_resolution.error}"
                 )
         return None
 
-    async def _resolve(self, name: str, waiting: _Waiting) -> _Resolution:
+    async def _resolve(self, name: str, wait_scope: _WaitScope) -> _Resolution:
         if self._nursery is None:
             return await self._look_up(name)
         host, now = self._hosts.setdefault(name, _Host()), mono_s()
-        if host.refreshed is None and now >= host.expires_at:
-            host.refreshed, host.waits_until = trio.Event(), now + WAIT_S
-            self._nursery.start_soon(self._refresh, name, host, host.refreshed)
-        if host.refreshed is not None and now < host.waits_until:
-            with waiting(), trio.move_on_at(host.waits_until):
-                await host.refreshed.wait()
+        if host.refresh_done is None and now >= host.expires_at:
+            host.refresh_done, host.waits_until = trio.Event(), now + WAIT_S
+            self._nursery.start_soon(self._refresh, name, host, host.refresh_done)
+        if host.refresh_done is not None and now < host.waits_until:
+            with wait_scope(), trio.move_on_at(host.waits_until):
+                await host.refresh_done.wait()
         return host.resolution or _Resolution(error="is still being looked up")
 
-    async def _refresh(self, name: str, host: _Host, refreshed: trio.Event) -> None:
+    async def _refresh(self, name: str, host: _Host, refresh_done: trio.Event) -> None:
         async with self._limiter:
             started_at = mono_s()
-            found = await self._look_up(name)
-        host.resolution, host.queried_at = found, started_at
-        if not found.error:
+            resolution = await self._look_up(name)
+        host.resolution, host.queried_at = resolution, started_at
+        if not resolution.error:
             host.failing_since, host.others_resolved_at = None, {}
         elif host.failing_since is None:
             host.failing_since = mono_s()
-        host.expires_at = mono_s() + min(max(found.ttl_s, TTL_S_MIN), TTL_S_MAX)
-        host.refreshed = None
-        refreshed.set()
+        host.expires_at = mono_s() + min(max(resolution.ttl_s, TTL_S_MIN), TTL_S_MAX)
+        host.refresh_done = None
+        refresh_done.set()
 
     async def _look_up(self, name: str) -> _Resolution:
         try:
@@ -254,12 +254,12 @@ class TargetResolver:
             with suppress(LookupFailed):
                 aliases = await self._resolver.find_aliases(name)
             return _Resolution(aliases=aliases, error=str(error))
-        if response.failed == "A":
+        if response.failed_rtype == "A":
             # The A lookup failed. Do not check only the IPv6 addresses: the target could then look
             # down although most clients reach it over IPv4.
             return _Resolution(aliases=response.aliases, error="cannot be looked up (A)")
-        ipv4 = [one for one in response.records if rtype_of(one) == "A"]
-        ipv6 = [one for one in response.records if rtype_of(one) == "AAAA"]
+        ipv4 = [address for address in response.records if rtype_of(address) == "A"]
+        ipv6 = [address for address in response.records if rtype_of(address) == "AAAA"]
         addresses = (*ipv4[:ADDRESSES_MAX], *ipv6[:ADDRESSES_MAX])
         return _Resolution(addresses, response.aliases, ttl_s=response.ttl_s)
 
@@ -301,19 +301,19 @@ async def check_any_address(
     over, so a healthy target normally gets one request per check.
     """
     addresses, results = host.addresses, dict[str, CheckResult]()
-    preferred, preferred_failed = host.passed.pop(monitor, None), trio.Event()
-    if preferred not in addresses:
+    preferred_address, preferred_failed = host.passing_address.pop(monitor, None), trio.Event()
+    if preferred_address not in addresses:
         preferred_failed.set()
 
     async def check_address(address: str) -> None:
-        if address != preferred:
+        if address != preferred_address:
             with trio.move_on_after(monitor.timeout_s / 2):
                 await preferred_failed.wait()
         results[address] = await check(replace(monitor, host=address, cname=None, hold=False))
         if results[address].healthy:
-            host.passed[monitor] = address
+            host.passing_address[monitor] = address
             nursery.cancel_scope.cancel()
-        elif address == preferred:
+        elif address == preferred_address:
             preferred_failed.set()
 
     async with trio.open_nursery() as nursery:
@@ -329,7 +329,7 @@ def _combine_failures(addresses: Sequence[str], results: dict[str, CheckResult])
     An address family of which nothing could be checked is ignored. Otherwise an agent without IPv6
     could never vote a dual-stack target down.
     """
-    down = [one for one in addresses if results[one].healthy is False]
-    families = {rtype_of(one) for one in down}
-    unchecked = [one for one in addresses if one not in down and rtype_of(one) in families]
-    return results[(unchecked or down or addresses)[0]]
+    down_addresses = [address for address in addresses if results[address].healthy is False]
+    families = {rtype_of(address) for address in down_addresses}
+    unchecked = [a for a in addresses if a not in down_addresses and rtype_of(a) in families]
+    return results[(unchecked or down_addresses or addresses)[0]]

@@ -20,9 +20,9 @@ from dnslb.net.dns import wire
 from dnslb.sources.prober.result import (
     SUCCESS,
     CheckResult,
+    delayed_error_result,
     failed,
-    failed_at_once,
-    failed_later,
+    immediate_error_result,
 )
 
 ATTEMPTS = 3
@@ -39,28 +39,28 @@ async def check(monitor: Monitor) -> CheckResult:
         request = wire.DnsRequest(wire.query(name, "A", message_id, recursion=True))
     else:
         # Ask for TXT, because caches keep an empty response for less time than an address.
-        fresh = f"dnslb-{secrets.token_hex(6)}.localhost"
-        request = wire.DnsRequest(wire.query(fresh, "TXT", message_id))
+        random_name = f"dnslb-{secrets.token_hex(6)}.localhost"
+        request = wire.DnsRequest(wire.query(random_name, "TXT", message_id))
     family = socket.AF_INET6 if ":" in monitor.host else socket.AF_INET
     try:
         sock = trio.socket.socket(family, socket.SOCK_DGRAM)
     except OSError as error:
-        return failed_at_once(error.errno or 0)
+        return immediate_error_result(error.errno or 0)
     with sock:
         try:
             await sock.connect((monitor.host, monitor.port))
         except OSError as error:
-            return failed_at_once(error.errno or 0)
+            return immediate_error_result(error.errno or 0)
         while True:
             try:
                 await sock.send(request.wire)
             except OSError as error:
-                return failed_at_once(error.errno or 0)
+                return immediate_error_result(error.errno or 0)
             try:
                 with trio.move_on_after(monitor.timeout_s / ATTEMPTS):
                     return _evaluate(await _receive(sock, request), request, name)
             except OSError as error:  # an ICMP error, such as "port unreachable"
-                return failed_later(error.errno or 0)
+                return delayed_error_result(error.errno or 0)
 
 
 async def _receive(sock: trio.socket.SocketType, request: wire.DnsRequest) -> bytes:

@@ -16,7 +16,7 @@ from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.system.subprocesses import run_command, without_secrets
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
-AT_ONCE_MAX = 16
+CONCURRENCY_MAX = 16
 """The maximum number of check commands that run concurrently."""
 
 
@@ -27,17 +27,17 @@ async def check(monitor: Monitor) -> CheckResult:
     """
     program = monitor.arguments[0]
     try:
-        end = await run_command(
+        outcome = await run_command(
             monitor.arguments, math.inf, environment=without_secrets(os.environ)
         )
     except (OSError, ValueError) as error:
-        why = (error.strerror if isinstance(error, OSError) else None) or str(error)
-        return not_checked(f"{program} cannot be started: {why}")
-    output = end.last_words.partition("|")[0].strip()  # strip performance data
-    if end.code == CRITICAL or end.code in monitor.dead_codes:
-        return failed(bounded_message(output or f"{program} exited with code {end.code}"))
-    if end.code == OK:
+        reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
+        return not_checked(f"{program} cannot be started: {reason}")
+    output = outcome.output_tail.partition("|")[0].strip()  # strip performance data
+    if outcome.code == CRITICAL or outcome.code in monitor.dead_codes:
+        return failed(bounded_message(output or f"{program} exited with code {outcome.code}"))
+    if outcome.code == OK:
         return SUCCESS
-    if end.code == WARNING:
+    if outcome.code == WARNING:
         return CheckResult(True, Reason("warning"))
-    return not_checked(f"{program} exited with code {end.code}{output and f': {output}'}")
+    return not_checked(f"{program} exited with code {outcome.code}{output and f': {output}'}")

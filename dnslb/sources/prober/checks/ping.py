@@ -14,14 +14,14 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import (
     SUCCESS,
     CheckResult,
-    failed_at_once,
-    failed_later,
+    delayed_error_result,
+    immediate_error_result,
     not_checked,
 )
 
 ATTEMPTS = 3
 """How often a request is sent within the timeout, so that one lost packet fails no check."""
-NOT_ALLOWED = not_checked(
+PING_NOT_ALLOWED = not_checked(
     "ping is not allowed for this process; add its group to the sysctl net.ipv4.ping_group_range"
 )
 _HEADER_BYTES = 8
@@ -33,22 +33,22 @@ _IPV6 = socket.AF_INET6, socket.IPPROTO_ICMPV6, 128
 
 async def check(monitor: Monitor) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
-    family, protocol, echo = _IPV6 if ":" in monitor.host else _IPV4
+    family, protocol, echo_type = _IPV6 if ":" in monitor.host else _IPV4
     try:
         sock = trio.socket.socket(family, socket.SOCK_DGRAM, protocol)
     except PermissionError:
-        return NOT_ALLOWED
+        return PING_NOT_ALLOWED
     except OSError as error:
-        return failed_at_once(error.errno or 0)
+        return immediate_error_result(error.errno or 0)
     with sock:
         try:
             await sock.connect((monitor.host, 0))
-            return await _exchange(sock, echo, monitor.timeout_s / ATTEMPTS)
+            return await _exchange(sock, echo_type, monitor.timeout_s / ATTEMPTS)
         except OSError as error:
-            return failed_at_once(error.errno or 0)
+            return immediate_error_result(error.errno or 0)
 
 
-async def _exchange(sock: trio.socket.SocketType, echo: int, wait_s: float) -> CheckResult:
+async def _exchange(sock: trio.socket.SocketType, echo_type: int, wait_s: float) -> CheckResult:
     """Send requests until any of them is answered. Raises `OSError` if one cannot be sent."""
     # The kernel reuses identifiers, and does not filter replies by sender. Without this payload, a
     # late reply to another host's check could pass this one.
@@ -56,11 +56,11 @@ async def _exchange(sock: trio.socket.SocketType, echo: int, wait_s: float) -> C
     sequence = 0
     while True:
         sequence += 1
-        await sock.send(bytes([echo, 0, 0, 0, 0, 0]) + sequence.to_bytes(2) + payload)
+        await sock.send(bytes([echo_type, 0, 0, 0, 0, 0]) + sequence.to_bytes(2) + payload)
         try:
             with trio.move_on_after(wait_s):
                 while (await sock.recv(_HEADER_BYTES + _PAYLOAD_BYTES))[_HEADER_BYTES:] != payload:
                     pass
                 return SUCCESS
         except OSError as error:  # an ICMP error, such as "administratively prohibited"
-            return failed_later(error.errno or 0)
+            return delayed_error_result(error.errno or 0)

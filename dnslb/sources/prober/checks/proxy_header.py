@@ -37,5 +37,5 @@ def send_header(sock: socket.socket, monitor: Monitor) -> None:
 def _text_header(sock: socket.socket) -> bytes:
     """Return a version 1 header with the connection's addresses; Postfix rejects ``UNKNOWN``."""
     family = "TCP6" if sock.family == socket.AF_INET6 else "TCP4"
-    own, peer = sock.getsockname(), sock.getpeername()
-    return f"PROXY {family} {own[0]} {peer[0]} {own[1]} {peer[1]}\r\n".encode()
+    local_address, peer = sock.getsockname(), sock.getpeername()
+    return f"PROXY {family} {local_address[0]} {peer[0]} {local_address[1]} {peer[1]}\r\n".encode()

@@ -136,9 +136,9 @@ def _check_type(protocol: Protocol) -> CheckType:
                 is_costly=True,
             )
         case "dns":
-            return _task(lambda monitor, _: dns.check(monitor))
+            return _task_type(lambda monitor, _: dns.check(monitor))
         case "ping":
-            return _task(lambda monitor, _: ping.check(monitor))
+            return _task_type(lambda monitor, _: ping.check(monitor))
         case "tls":
             return CheckType(
                 run=lambda monitor, c: tls.check(monitor, c.trust, c.services, c.progress),
@@ -170,37 +170,37 @@ def _check_type(protocol: Protocol) -> CheckType:
 def _service_type(name: Service) -> CheckType:
     match name:
         case "imap":
-            return _exchanging(imap.exchange)
+            return _exchange_type(imap.exchange)
         case "ldap":
-            return _exchanging(ldap.exchange)
+            return _exchange_type(ldap.exchange)
         case "mqtt":
-            return _exchanging(mqtt.exchange)
+            return _exchange_type(mqtt.exchange)
         case "mysql":
-            return _remembering(mysql.check)
+            return _stateful_type(mysql.check)
         case "postgres":
-            return _exchanging(postgres.exchange)
+            return _exchange_type(postgres.exchange)
         case "redis":
-            return _exchanging(redis.exchange, may_idle=True)
+            return _exchange_type(redis.exchange, may_idle=True)
         case "smtp":
-            return _exchanging(smtp.exchange)
+            return _exchange_type(smtp.exchange)
         case "ssh":
-            return _exchanging(ssh.exchange)
+            return _exchange_type(ssh.exchange)
         case _:
             assert_never(name)
 
 
-def _task(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -> CheckType:
+def _task_type(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -> CheckType:
     """Return the `CheckType` for a check that runs as a trio task, uses little CPU and needs no
     certificates.
     """
     return CheckType(run=run, runner="task", diagnose=None, needs_trust=False, is_costly=False)
 
 
-def _exchanging(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
-    return _remembering(partial(service_base.check, exchange, may_idle=may_idle))
+def _exchange_type(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
+    return _stateful_type(partial(service_base.check, exchange, may_idle=may_idle))
 
 
-def _remembering(
+def _stateful_type(
     check: Callable[[Monitor, ServerStates, CheckServices | None], Awaitable[CheckResult]],
 ) -> CheckType:
     async def run(monitor: Monitor, context: CheckContext) -> CheckResult:
@@ -209,7 +209,7 @@ def _remembering(
         with closing(ServerStates()) as servers:
             return await check(monitor, servers, context.services)
 
-    return _task(run)
+    return _task_type(run)
 
 
 def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
@@ -226,8 +226,8 @@ CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **{name: _check_type(name) for name in PROTOCOLS},
     **{name: _service_type(name) for name in SERVICES},
 }
-_SCRIPTED_TCP = _task(lambda monitor, c: tcp_script.check(monitor, c.services, c.progress))
-_PROXIED: Mapping[Protocol | Service, CheckType] = {
+_SCRIPTED_TCP = _task_type(lambda monitor, c: tcp_script.check(monitor, c.services, c.progress))
+_PROXIED_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **CHECK_TYPES,
     "tcp": _SCRIPTED_TCP,
     "http": replace(CHECK_TYPES["http"], runner="task"),
@@ -238,17 +238,17 @@ _PROXIED: Mapping[Protocol | Service, CheckType] = {
 def _check_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
     assert context.host is not None, "the caller resolves the target before the timeout starts"
     shared = context._replace(services=context.services and ConcurrentServices(context.services))
-    return check_any_address(monitor, context.host, lambda one: check_type_of(one).run(one, shared))
+    return check_any_address(monitor, context.host, lambda m: check_type_of(m).run(m, shared))
 
 
 _CNAME_TARGET_CHECKS: Mapping[Protocol | Service, CheckType] = {
     kind: replace(
-        plain,
+        base_type,
         run=_check_target,
-        runner="command" if plain.runner == "command" else "task",
+        runner="command" if base_type.runner == "command" else "task",
         diagnose=None,
     )
-    for kind, plain in CHECK_TYPES.items()
+    for kind, base_type in CHECK_TYPES.items()
 }
 """The check types for CNAME targets, which run the plain check on each of a target's addresses."""
 
@@ -259,15 +259,15 @@ def check_type_of(monitor: Monitor) -> CheckType:
         return _CNAME_TARGET_CHECKS[monitor.kind]
     if monitor.protocol == "tcp" and monitor.has_script:
         return _SCRIPTED_TCP
-    return (_PROXIED if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
+    return (_PROXIED_CHECK_TYPES if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
 
 
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
     """Run one check of any type outside the prober, within the monitor's timeout."""
     if monitor.cname is not None:
-        if isinstance(found := await TargetResolver().find(monitor), CheckResult):
-            return found
-        context = context._replace(host=found)
+        if isinstance(resolution := await TargetResolver().find(monitor), CheckResult):
+            return resolution
+        context = context._replace(host=resolution)
     progress = Progress()
     with trio.move_on_after(monitor.limit_s):
         return await check_type_of(monitor).run(monitor, context._replace(progress=progress))

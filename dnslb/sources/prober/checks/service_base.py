@@ -25,7 +25,7 @@ from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
-from dnslb.sources.prober.checks.spoken_protocols import ServerKey, SpokenProtocols
+from dnslb.sources.prober.checks.spoken_protocols import SeenProtocols, ServerKey
 from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, not_checked
 
@@ -41,7 +41,7 @@ class Reply(NamedTuple):
     """The outcome of an exchange in which the server has spoken the service's protocol."""
 
     result: CheckResult = SUCCESS
-    goodbye: bytes = b""
+    quit_message: bytes = b""
     """The message that ends the session."""
 
 
@@ -51,22 +51,22 @@ class Session(Connection):
     def __init__(self, sock: socket.socket, monitor: Monitor) -> None:
         super().__init__(sock)
         self.monitor = monitor
-        self.until = math.inf
+        self.deadline = math.inf
         """The check's `soft_deadline`."""
         self.scope = trio.CancelScope()
-        """The scope in which `judge` runs the exchange."""
-        self.provisional: Reply | None = None
+        """The scope in which `run_exchange` runs the exchange."""
+        self.fallback_reply: Reply | None = None
 
-    def settle_for(self, reply: Reply) -> None:
+    def set_fallback(self, reply: Reply) -> None:
         """Make ``reply`` the outcome unless the exchange returns before the soft deadline."""
-        self.provisional, self.scope.deadline = reply, self.until
+        self.fallback_reply, self.scope.deadline = reply, self.deadline
 
 
 Exchange = Callable[[Session], Awaitable[Reply]]
 """Talks to a server. Raises `CheckFailed` if the server does not reply in the protocol."""
 
 
-def quoted(text: bytes) -> str:
+def quote_error(text: bytes) -> str:
     """Return a server's error message in a form that is safe to show."""
     return f'"{bounded_message(text.decode(errors="replace"))[:_QUOTED_LENGTH_MAX]}"'
 
@@ -86,42 +86,42 @@ class ServerState:
     """The result of that login."""
     last_error: bytes = b""
     """The most recent error packet from a MySQL server."""
-    unfinished: Session | None = None
+    unfinished_session: Session | None = None
     """The connection of a check that timed out halfway through the protocol.
 
     The next check continues on it.
     """
     has_sent_login: bool = False
-    """Whether the login request has already been sent on the ``unfinished`` connection."""
+    """Whether the login request has already been sent on ``unfinished_session``."""
     lock: trio.Lock = field(default_factory=trio.Lock)
-    """The lock that a check holds while it uses the ``unfinished`` connection."""
+    """The lock that a check holds while it uses ``unfinished_session``."""
 
     def close(self) -> None:
-        """Close the ``unfinished`` connection, if any.
+        """Close ``unfinished_session``, if any.
 
         Any check that uses it must have been cancelled.
         """
-        if self.unfinished is not None:
-            self.unfinished.sock.close()
-        self.unfinished, self.has_sent_login = None, False
+        if self.unfinished_session is not None:
+            self.unfinished_session.sock.close()
+        self.unfinished_session, self.has_sent_login = None, False
 
 
 class ServerStates:
     """The `ServerState` of each checked server. It survives changes of a monitor's options."""
 
-    def __init__(self, spoken: SpokenProtocols | None = None) -> None:
-        self.spoken = spoken or SpokenProtocols()
+    def __init__(self, seen_protocols: SeenProtocols | None = None) -> None:
+        self.seen_protocols = seen_protocols or SeenProtocols()
         self._states: dict[ServerKey, ServerState] = {}
 
-    def of(self, monitor: Monitor) -> ServerState:
+    def state_for(self, monitor: Monitor) -> ServerState:
         key = key_of(monitor)
         if (state := self._states.get(key)) is None:
             state = self._states[key] = ServerState()
         return state
 
-    def retain(self, places: Container[tuple[str, int]]) -> None:
+    def retain(self, host_ports: Container[tuple[str, int]]) -> None:
         """Forget all servers except those at the given addresses and ports."""
-        for key in [key for key in self._states if key[:2] not in places]:
+        for key in [key for key in self._states if key[:2] not in host_ports]:
             self._states.pop(key).close()
 
     def close(self) -> None:
@@ -137,25 +137,27 @@ def soft_deadline(monitor: Monitor) -> float:
     return mono_s() + TIMEOUT_SHARE * monitor.limit_s
 
 
-async def judge(exchange: Exchange, session: Session, states: ServerStates, until: float) -> Reply:
+async def run_exchange(
+    exchange: Exchange, session: Session, states: ServerStates, until: float
+) -> Reply:
     """Run a protocol exchange on an open connection, and return its outcome.
 
     Silence or a foreign response fails the check only if the server has spoken the protocol before;
     the module's docstring explains why.
     """
     key, why = key_of(session.monitor), "no response in time"
-    has_spoken = key in states.spoken
-    session.until = until
-    with trio.CancelScope(deadline=math.inf if has_spoken else until) as session.scope:
+    has_responded = key in states.seen_protocols
+    session.deadline = until
+    with trio.CancelScope(deadline=math.inf if has_responded else until) as session.scope:
         try:
-            session.provisional = await exchange(session)
+            session.fallback_reply = await exchange(session)
         except CheckFailed as failure:
-            if has_spoken or session.provisional or failure.result.healthy is None:
+            if has_responded or session.fallback_reply or failure.result.healthy is None:
                 return Reply(failure.result)
             why = failure.result.message
-    if session.provisional is not None:
-        states.spoken.add(key)
-        return session.provisional
+    if session.fallback_reply is not None:
+        states.seen_protocols.add(key)
+        return session.fallback_reply
     if session.monitor.role is not None:
         return Reply(not_checked(f"the role is unknown: the server has never spoken Redis: {why}"))
     return Reply(CheckResult(True, Reason("connect-only", why)))
@@ -173,8 +175,8 @@ async def check(
 
     With ``may_idle``, a monitor that sets ``hold`` keeps its connection instead of saying goodbye.
     """
-    until = soft_deadline(monitor)
-    keeps = (
+    deadline = soft_deadline(monitor)
+    keep_open = (
         may_idle and bool(monitor.hold) and services is not None and services.begin(monitor.port)
     )
     try:
@@ -185,12 +187,12 @@ async def check(
     try:
         if services is not None:
             services.connected()
-        result, goodbye = await judge(exchange, connection, states, until)
-        if services is not None and keeps and result.healthy:
+        result, quit_message = await run_exchange(exchange, connection, states, deadline)
+        if services is not None and keep_open and result.healthy:
             services.keep(connection.sock)
             is_kept = True
         else:
-            await connection.close_politely(goodbye, until)
+            await connection.close_gracefully(quit_message, deadline)
         return result
     finally:
         if not is_kept:

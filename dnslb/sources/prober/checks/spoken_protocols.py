@@ -20,7 +20,7 @@ SERVERS_MAX = 40_000
 """How many servers are remembered. Beyond that, the oldest entries are dropped."""
 RETRY_S = 60.0
 _FILE_BYTES_MAX = 100 * SERVERS_MAX
-_GATHER_S = 0.2
+_SAVE_DELAY_S = 0.2
 """The minimum time between writes, so that the first checks of many servers share one."""
 
 ServerKey = tuple[str, int, str | None]
@@ -29,7 +29,7 @@ ServerKey = tuple[str, int, str | None]
 log = logging.getLogger(__name__)
 
 
-class SpokenProtocols:
+class SeenProtocols:
     """The set of servers that have spoken their protocol, stored in ``directory`` if given.
 
     A server stays in the set when its check is removed, because the monitor list is incomplete
@@ -39,7 +39,7 @@ class SpokenProtocols:
     def __init__(self, directory: Path | None = None) -> None:
         self._path = directory and directory / FILE_NAME
         self._servers = dict.fromkeys(_read(self._path) if self._path else ())
-        self._changed = trio.Event()
+        self._change_event = trio.Event()
 
     def __contains__(self, server: ServerKey) -> bool:
         return server in self._servers
@@ -49,15 +49,15 @@ class SpokenProtocols:
             self._servers[server] = None
             if len(self._servers) > SERVERS_MAX:
                 del self._servers[next(iter(self._servers))]
-            self._changed.set()
+            self._change_event.set()
 
     async def run(self) -> None:
         """Store each change until cancelled. A failed write is logged once, and retried."""
         has_failed = False
         while self._path is not None:
             if not has_failed:
-                await self._changed.wait()
-            self._changed = trio.Event()
+                await self._change_event.wait()
+            self._change_event = trio.Event()
             data = msgspec.json.encode(list(self._servers))
             try:
                 await trio.to_thread.run_sync(_write, self._path, data, abandon_on_cancel=True)
@@ -66,7 +66,7 @@ class SpokenProtocols:
                 if not has_failed:
                     _warn(self._path, f"cannot be written: {error.strerror}")
                 has_failed = True
-            await trio.sleep(RETRY_S if has_failed else _GATHER_S)
+            await trio.sleep(RETRY_S if has_failed else _SAVE_DELAY_S)
 
 
 def _read(path: Path) -> list[ServerKey]:
@@ -82,13 +82,13 @@ def _read(path: Path) -> list[ServerKey]:
 
 
 def _write(path: Path, data: bytes) -> None:
-    temporary = path.with_suffix(".new")
-    temporary.unlink(missing_ok=True)
-    with temporary.open("xb") as file:
+    temp_path = path.with_suffix(".new")
+    temp_path.unlink(missing_ok=True)
+    with temp_path.open("xb") as file:
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
-    temporary.replace(path)
+    temp_path.replace(path)
 
 
 def _warn(path: Path, problem: str) -> None:

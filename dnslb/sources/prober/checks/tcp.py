@@ -18,8 +18,8 @@ from dnslb.sources.prober.result import (
     SUCCESS,
     CheckFailed,
     CheckResult,
-    failed_at_once,
-    failed_later,
+    delayed_error_result,
+    immediate_error_result,
 )
 
 # A `struct linger` with a zero timeout, which makes close() send a reset; see socket(7).
@@ -44,7 +44,7 @@ def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
     try:
         sock = socket.socket(family, _STREAM)
     except OSError as error:
-        raise CheckFailed(failed_at_once(error.errno or 0)) from error
+        raise CheckFailed(immediate_error_result(error.errno or 0)) from error
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
         if half_open:
@@ -52,10 +52,10 @@ def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
         code = sock.connect_ex((host, port))
     except OSError as error:
         sock.close()
-        raise CheckFailed(failed_at_once(error.errno or 0)) from error
+        raise CheckFailed(immediate_error_result(error.errno or 0)) from error
     if code not in (0, errno.EINPROGRESS):
         sock.close()
-        raise CheckFailed(failed_at_once(code))
+        raise CheckFailed(immediate_error_result(code))
     return sock
 
 
@@ -63,9 +63,9 @@ def finish(sock: socket.socket, port: int) -> CheckResult:
     """Return the result of a connection attempt whose socket has become writable."""
     code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
     if code and code not in _RESET_AFTER_CONNECT:
-        return failed_later(code)
+        return delayed_error_result(code)
     if port >= _UNPRIVILEGED_PORT_MIN and _is_self_connected(sock, port):
-        return failed_later(errno.ECONNREFUSED)
+        return delayed_error_result(errno.ECONNREFUSED)
     return SUCCESS
 
 
@@ -75,8 +75,8 @@ def _is_self_connected(sock: socket.socket, port: int) -> bool:
     This happens if a local endpoint is down and the kernel picks its port as our source port.
     """
     try:
-        own = sock.getsockname()
-        return bool(own[1] == port and own == sock.getpeername())
+        local_address = sock.getsockname()
+        return bool(local_address[1] == port and local_address == sock.getpeername())
     except OSError:
         return False
 

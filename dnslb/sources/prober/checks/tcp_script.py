@@ -8,7 +8,7 @@ import socket
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.sanitize_text import excerpt
 from dnslb.sources.prober.checks import proxy_header, service_base
-from dnslb.sources.prober.checks.buffered_connection import CLOSED, TOO_LONG, Connection
+from dnslb.sources.prober.checks.buffered_connection import CLOSED, RESPONSE_TOO_LONG, Connection
 from dnslb.sources.prober.checks.services import mqtt
 from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, Progress, failed
@@ -21,15 +21,15 @@ _QUIT_COMMANDS = {
 }
 
 
-def goodbye_for(request: bytes, response: bytes) -> bytes:
+def quit_message_for(request: bytes, response: bytes) -> bytes:
     """Return the message that ends a session of a well-known protocol, or empty bytes.
 
     Without it, servers log a lost connection, which fail2ban can count as an attack.
     """
     if request:
-        is_session = request == mqtt.CONNECT and response == mqtt.ACCEPTED
+        is_session = request == mqtt.CONNECT and response == mqtt.CONNACK_ACCEPTED
         return mqtt.DISCONNECT if is_session else b""
-    return next((bye for hello, bye in _QUIT_COMMANDS.items() if response.startswith(hello)), b"")
+    return next((cmd for banner, cmd in _QUIT_COMMANDS.items() if response.startswith(banner)), b"")
 
 
 async def exchange(monitor: Monitor, progress: Progress | None, connection: Connection) -> bytes:
@@ -54,16 +54,16 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
         # running process closes its side in response to our FIN.
         if failure.result == CLOSED and monitor.send == END_OF_INPUT and not expected:
             return b""
-        if connection.buffer and failure.result in (CLOSED, TOO_LONG):
+        if connection.buffer and failure.result in (CLOSED, RESPONSE_TOO_LONG):
             raise CheckFailed(_mismatch(monitor, connection)) from failure
         raise
-    return goodbye_for(request, bytes(connection.buffer))
+    return quit_message_for(request, bytes(connection.buffer))
 
 
 def _mismatch(monitor: Monitor, connection: Connection) -> CheckResult:
-    words = excerpt(connection.buffer[:_EXCERPT_BYTES].decode(errors="replace"))
-    received = f'; received "{words}"' if words else ""
-    return failed(f"the response does not contain {monitor.expect_text[:80]!r}{received}")
+    snippet = excerpt(connection.buffer[:_EXCERPT_BYTES].decode(errors="replace"))
+    received_note = f'; received "{snippet}"' if snippet else ""
+    return failed(f"the response does not contain {monitor.expect_text[:80]!r}{received_note}")
 
 
 async def check(
@@ -73,9 +73,9 @@ async def check(
 
     A monitor with neither ``send`` nor ``expect-text`` only sends its PROXY header.
     """
-    until = service_base.soft_deadline(monitor)
+    deadline = service_base.soft_deadline(monitor)
     may_idle = bool(monitor.hold) and monitor.send != END_OF_INPUT
-    keeps = may_idle and services is not None and services.begin(monitor.port)
+    keep_open = may_idle and services is not None and services.begin(monitor.port)
     try:
         connection = Connection(await proxy_header.connect(monitor))
     except CheckFailed as failure:
@@ -84,12 +84,12 @@ async def check(
     try:
         if services is not None:
             services.connected()
-        goodbye = await exchange(monitor, progress, connection)
-        if services is not None and keeps:
+        quit_message = await exchange(monitor, progress, connection)
+        if services is not None and keep_open:
             services.keep(connection.sock)
             is_kept = True
         else:
-            await connection.close_politely(goodbye, until)
+            await connection.close_gracefully(quit_message, deadline)
         return SUCCESS
     except CheckFailed as failure:
         return failure.result

@@ -44,7 +44,7 @@ class _EncryptedConnection(Connection):
         except trio.BrokenResourceError as error:
             raise CheckFailed(http.result_of_broken_stream(error, self._monitor)) from error
 
-    async def close_politely(self, goodbye: bytes, until: float) -> None:
+    async def close_gracefully(self, goodbye: bytes, until: float) -> None:
         """Send ``goodbye``, then close_notify, then FIN. Failures no longer affect the result."""
         if goodbye:
             # Let the server respond and close first, or it logs that it could not write.
@@ -55,7 +55,7 @@ class _EncryptedConnection(Connection):
                     await self.receive_more()
         with contextlib.suppress(trio.BrokenResourceError):
             await self._stream.aclose()
-        await Connection(self.sock).close_politely(b"", until)
+        await Connection(self.sock).close_gracefully(b"", until)
 
 
 async def check(
@@ -70,16 +70,16 @@ async def check(
 
 async def run(
     monitor: Monitor,
-    trust: TrustStore,
+    trust_store: TrustStore,
     services: CheckServices | None,
     exchange: Callable[[Connection], Awaitable[bytes]],
 ) -> CheckResult:
     """Complete the TLS handshake, run ``exchange`` inside TLS, and send the goodbye it returns."""
-    until = service_base.soft_deadline(monitor)
+    deadline = service_base.soft_deadline(monitor)
     identity = None
     try:
-        context = trust.context_for(monitor)
-        identity = trust.identity_of(context)
+        context = trust_store.context_for(monitor)
+        identity = trust_store.identity_of(context)
         if services is not None:
             services.begin(monitor.port)
         with await proxy_header.connect(monitor) as sock:
@@ -87,17 +87,17 @@ async def run(
                 services.connected()
             # Use a duplicate of the socket, which stays open for `close_politely` whatever trio
             # does with the stream.
-            with trio.socket.from_stdlib_socket(sock.dup()) as copy:
+            with trio.socket.from_stdlib_socket(sock.dup()) as sock_copy:
                 stream = await http.handshake(
                     http.first_target(monitor),
-                    trio.SocketStream(copy),
+                    trio.SocketStream(sock_copy),
                     context,
                     services,
                     monitor,
                 )
-                trust.note_certificate(monitor, stream.getpeercert())
+                trust_store.note_certificate(monitor, stream.getpeercert())
                 connection = _EncryptedConnection(sock, stream, monitor)
-                await connection.close_politely(await exchange(connection), until)
+                await connection.close_gracefully(await exchange(connection), deadline)
     except FailedBeforeCertificate as failure:
         return failure.result
     except CheckFailed as failure:
@@ -112,4 +112,4 @@ async def run(
             identity.is_accepted = True
         return SUCCESS
     is_hang_up = result == CLOSED or result in http.HANG_UPS
-    return identity.judge_hang_up(result) if identity is not None and is_hang_up else result
+    return identity.classify_hang_up(result) if identity is not None and is_hang_up else result

@@ -47,8 +47,8 @@ def coalesced_phase(phase: float, monitor: Monitor, monitors: MonitorList) -> fl
     count_on_port = len(monitors.by_host_port[monitor.host, monitor.port])
     if count_on_port > COALESCED_PER_PORT_MAX:
         return None
-    is_plain = check_type_of(monitor).runner in ("epoll-tcp", "epoll-http")
-    step_s = LONE_CHECK_GRID_S if is_plain and count_on_port == 1 else COALESCED_GRID_S
+    uses_epoll = check_type_of(monitor).runner in ("epoll-tcp", "epoll-http")
+    step_s = LONE_CHECK_GRID_S if uses_epoll and count_on_port == 1 else COALESCED_GRID_S
     offset_s = phase * monitor.interval_s
     # Add a millisecond, so that rounding errors cannot move it to the previous grid point.
     return (offset_s - offset_s % step_s + 0.001) / monitor.interval_s
@@ -69,7 +69,7 @@ class Cadence:
         self._slot = 0
         self.next_at = origin_at
 
-    def take(self, now: float) -> int:
+    def advance(self, now: float) -> int:
         """Advance the schedule past ``now``, and return the number of checks that are skipped.
 
         If several checks were due, only one of them runs.
@@ -85,7 +85,7 @@ class Cadence:
         slot = max(self._slot, math.floor((now - self._origin_at) / self._interval_s)) + 1
         if self._origin_at + slot * self._interval_s <= now:
             slot += 1
-        skipped = slot - self._slot - 1
+        skipped_count = slot - self._slot - 1
         self._slot = slot
         self.next_at = self._origin_at + slot * self._interval_s
-        return skipped
+        return skipped_count

@@ -42,7 +42,7 @@ class LatenessDetector:
     """Detects that checks are falling behind schedule because this machine is overloaded."""
 
     def __init__(self) -> None:
-        self._started = self._missed = 0
+        self._started_total = self._missed = 0
         self._was_late = False
 
     def evaluate(self, counts: ProberCounts) -> str | None:
@@ -51,12 +51,12 @@ class LatenessDetector:
         Call this every `LATENESS_PERIOD_S`. Requiring two periods keeps a single stall from
         causing a warning.
         """
-        started, missed = counts.started - self._started, counts.missed - self._missed
-        self._started, self._missed = counts.started, counts.missed
-        was_late, self._was_late = self._was_late, missed > LATE_SHARE * started
+        new_starts, missed = counts.started - self._started_total, counts.missed - self._missed
+        self._started_total, self._missed = counts.started, counts.missed
+        was_late, self._was_late = self._was_late, missed > LATE_SHARE * new_starts
         if not (was_late and self._was_late):
             return None
         return (
-            f"health checks are falling behind: about {missed / (started + missed):.0%} of "
+            f"health checks are falling behind: about {missed / (new_starts + missed):.0%} of "
             "them are skipped because this machine is overloaded"
         )

@@ -24,8 +24,8 @@ class RateLimit:
     next_at: float = -NEVER
     """The earliest time at which the next event is allowed."""
 
-    def take(self, at: float) -> None:
-        self.next_at = max(self.next_at, at - self.burst_s) + 1 / self.rate
+    def take(self, use_at: float) -> None:
+        self.next_at = max(self.next_at, use_at - self.burst_s) + 1 / self.rate
 
 
 class ConcurrencyLimit:
@@ -42,7 +42,7 @@ class ConcurrencyLimit:
         # The number of started checks that wait in `HandshakeLimiter`. The prober sets it.
         self.backlog = 0
         # The number of TLS checks that have been started in this event loop iteration.
-        self.handshakes = 0
+        self.handshake_count = 0
         self._plain_queue: deque[Probe] = deque()
         self._tls_queue: deque[Probe] = deque()
 
@@ -82,5 +82,5 @@ class ConcurrencyLimit:
                     yield probe
 
     def _has_room(self, queue: deque[Probe]) -> bool:
-        has_cpu = queue is self._plain_queue or self.handshakes + self.backlog < HANDSHAKES_MAX
+        has_cpu = queue is self._plain_queue or self.handshake_count + self.backlog < HANDSHAKES_MAX
         return has_cpu and self.in_flight < self.in_flight_max

@@ -42,12 +42,12 @@ TRANSITIONS: dict[ProbeState, dict[ProbeEvent, ProbeState]] = {
 IN_FLIGHT: tuple[ProbeState, ...] = ("running", "overrun")
 
 NEVER = math.inf
-EARLY_S = 0.002
+EARLY_MARGIN_S = 0.002
 """Timers due within this time fire early, in the same event loop iteration.
 
 This saves a fifth of the cost of a check, and does not shift the schedule.
 """
-FOLLOW_UP_S = FAILURE_GAP_S + 1.5 * EARLY_S
+FOLLOW_UP_S = FAILURE_GAP_S + 1.5 * EARLY_MARGIN_S
 """The delay (53 ms) before an extra check that confirms a result and may change the vote."""
 RATE_LIMIT_WINDOW_S = 0.25
 """A check that starts within this time after a pass may exceed the server's rate limit."""
@@ -178,22 +178,22 @@ class Probe:
         check.began_at, check.deadline_at = now, now + self.monitor.timeout_s
         check.stalled_s = stalled_s
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
-        return self.cadence.take(now + EARLY_S)
+        return self.cadence.advance(now + EARLY_MARGIN_S)
 
-    def promote(self, second: Check, now: float) -> None:
+    def promote(self, second_check: Check, now: float) -> None:
         """Continue with a running second check, in place of any extra check that is requested."""
         self.transition("start")
         check = self.check
-        check.began_at, check.deadline_at = second.began_at, second.deadline_at
-        check.sent_at, check.stalled_s = second.sent_at, second.stalled_s
-        check.handle = second.handle
+        check.began_at, check.deadline_at = second_check.began_at, second_check.deadline_at
+        check.sent_at, check.stalled_s = second_check.sent_at, second_check.stalled_s
+        check.handle = second_check.handle
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
 
-    def defer_slot(self, until: float) -> int:
+    def defer_slot(self, resume_at: float) -> int:
         """Postpone one slot until the running check ends; return how many others are skipped."""
-        skipped = self.cadence.take(until) + (self.state == "overrun")
+        skipped_count = self.cadence.advance(resume_at) + (self.state == "overrun")
         self.transition("slot-due")
-        return skipped
+        return skipped_count
 
     def end(self, now: float) -> None:
         """End the check in flight, regardless of its outcome."""
@@ -211,9 +211,9 @@ class Probe:
         slot_at, extra_at = self.cadence.next_at, self.extra_check_at
         return slot_at if slot_at < extra_at else extra_at  # noqa: FURB136 (`min` is slow)
 
-    def request_check(self, at: float) -> None:
-        """Request an extra check no later than ``at``, without moving the regular slots."""
-        self.extra_check_at = min(self.extra_check_at, at)
+    def request_check(self, due_at: float) -> None:
+        """Request an extra check no later than ``due_at``, without moving the regular slots."""
+        self.extra_check_at = min(self.extra_check_at, due_at)
 
     def stagger(self, share: float, ahead_s: float, now: float) -> None:
         """Shift the regular slots by ``share`` of the interval; see `Schedule.stagger`."""
@@ -245,26 +245,26 @@ class Probe:
         """Return when to start a second check of a host that is down and unreachable."""
         if not self.is_unreachable or self.vote.value != DOWN:
             return NEVER
-        after_s = max(self.monitor.timeout_s / 2, self.retry_s(now))
-        return self.check.began_at + after_s if after_s < self.monitor.timeout_s else NEVER
+        delay_s = max(self.monitor.timeout_s / 2, self.retry_s(now))
+        return self.check.began_at + delay_s if delay_s < self.monitor.timeout_s else NEVER
 
     # ----------------------------------------------------------------- the check in flight
 
     def times_out_at(self, stalled_s: float) -> float:
-        """Return when the check in flight times out, plus `EARLY_S` so that it is never early.
+        """Return when the check in flight times out, plus `EARLY_MARGIN_S` to never be early.
 
         Once connected, a healthy server gets extra time in case it is reloading, and so does any
         server whose greeting may be delayed (``limit_s``, which is otherwise the timeout).
         """
-        check, at = self.check, self.check.deadline_at
+        check, deadline_at = self.check, self.check.deadline_at
         if check.handle is None and check.stalled_s == stalled_s:  # It is only just starting.
-            return at + EARLY_S
+            return deadline_at + EARLY_MARGIN_S
         if check.is_connected:
             limit_s = self.monitor.limit_s
             if self.vote.value == UP and not self.has_timed_out:
                 limit_s = max(limit_s, min(RELOAD_TIMEOUTS * self.monitor.timeout_s, RELOAD_S_MAX))
-            at = check.began_at + limit_s
-        return at + check.extension_s(stalled_s) + EARLY_S
+            deadline_at = check.began_at + limit_s
+        return deadline_at + check.extension_s(stalled_s) + EARLY_MARGIN_S
 
     def next_event_at(self, stalled_s: float) -> float:
         """Return when the check in flight times out, overruns a slot or needs a second check."""

@@ -39,22 +39,22 @@ class ReportDraft:
         # Whether a report should be sent now. The prober resets it.
         self.is_due = False
         # The probes that are down with a bad response and await diagnosis, with their reasons.
-        self.undiagnosed: dict[Probe, Reason] = {}
+        self.diagnosis_queue: dict[Probe, Reason] = {}
         self._probes: Collection[Probe] = ()
-        self._unchecked: set[Probe] = set()
+        self._unchecked_probes: set[Probe] = set()
         self._is_in_round = True
         self._early_reports = RateLimit(EARLY_REPORT_RATE_MAX)
 
     @property
     def is_complete(self) -> bool:
-        return not self._unchecked
+        return not self._unchecked_probes
 
-    def set_probes(self, probes: Collection[Probe], added: Iterable[Probe]) -> None:
-        """Switch to a new list of probes, of which ``added`` need their first check."""
+    def set_probes(self, probes: Collection[Probe], new_probes: Iterable[Probe]) -> None:
+        """Switch to a new list of probes, of which ``new_probes`` need their first check."""
         self._probes, self.is_due = probes, True
         self.votes = bytearray(probe.vote.value for probe in probes)
         self.reasons = {probe.index: probe.vote.reason for probe in probes if probe.vote.reason}
-        self._unchecked = self._unchecked.intersection(probes).union(added)
+        self._unchecked_probes = self._unchecked_probes.intersection(probes).union(new_probes)
         self._is_in_round &= not self.is_complete
         rate = EARLY_VOTES_RATE / max(len(probes), 1)
         self._early_reports.rate = min(max(rate, EARLY_REPORT_RATE_MIN), EARLY_REPORT_RATE_MAX)
@@ -63,12 +63,12 @@ class ReportDraft:
     def begin_round(self, probes: Collection[Probe]) -> None:
         """Begin a round unless one is in progress, so that rounds end despite frequent stalls."""
         if not self._is_in_round:
-            self._unchecked, self._is_in_round = set(probes), bool(probes)
+            self._unchecked_probes, self._is_in_round = set(probes), bool(probes)
         self.is_due |= not probes
 
     def mark_checked(self, probe: Probe) -> None:
-        if probe in self._unchecked:
-            self._unchecked.remove(probe)
+        if probe in self._unchecked_probes:
+            self._unchecked_probes.remove(probe)
             if self.is_complete:
                 self.is_due, self._is_in_round = True, False
 
@@ -97,14 +97,14 @@ class ReportDraft:
 
     def request_diagnosis(self, probe: Probe, reason: Reason) -> None:
         """Queue a bad response for diagnosis, once per outage."""
-        if probe.vote.was_diagnosed or len(self.undiagnosed) >= UNDIAGNOSED_MAX:
+        if probe.vote.was_diagnosed or len(self.diagnosis_queue) >= UNDIAGNOSED_MAX:
             return
         if is_worth_diagnosing(probe.monitor, reason, has_passed=probe.vote.has_passed):
-            self.undiagnosed[probe], probe.vote.was_diagnosed = reason, True
+            self.diagnosis_queue[probe], probe.vote.was_diagnosed = reason, True
 
     def add_diagnosis(self, probe: Probe, reason: Reason, cause: str | Reason, now: float) -> None:
         """Dequeue a failure, and report its cause if ``reason`` is still current."""
-        del self.undiagnosed[probe]
+        del self.diagnosis_queue[probe]
         if probe.state != "removed" and probe.vote.reason == reason:
             probe.vote.add_diagnosis(reason, cause)
             self.is_due = True

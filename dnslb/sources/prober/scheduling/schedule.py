@@ -31,12 +31,12 @@ from dnslb.model.balancers.auto_checks import is_page_check
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, LONG_STALL_S, UP
-from dnslb.sources.prober.result import AGAIN, REFUSED, CheckResult, RunningCheck, timed_out
+from dnslb.sources.prober.result import REFUSED, RETRY_RESULT, CheckResult, RunningCheck, timed_out
 from dnslb.sources.prober.scheduling.cadence import coalesced_phase, nth_phase
 from dnslb.sources.prober.scheduling.counts import ProberCounts
 from dnslb.sources.prober.scheduling.limits import ConcurrencyLimit, RateLimit
 from dnslb.sources.prober.scheduling.probe import (
-    EARLY_S,
+    EARLY_MARGIN_S,
     FOLLOW_UP_S,
     IN_FLIGHT,
     NEVER,
@@ -46,7 +46,7 @@ from dnslb.sources.prober.scheduling.probe import (
 )
 from dnslb.sources.prober.scheduling.report import ReportDraft
 from dnslb.sources.prober.scheduling.timers import Timers
-from dnslb.sources.prober.scheduling.vote import FAILING, NO_RESPONSE_YET, RISING
+from dnslb.sources.prober.scheduling.vote import FAILING_STATES, NO_RESPONSE_YET, RISING_STATES
 
 BATCH_MAX = 64
 """The maximum number of checks started per iteration, which blocks the event loop for a few ms."""
@@ -65,7 +65,7 @@ ROUND_SPEEDUP_MAX = 10.0
 """During a round, a server receives at most this many times its usual rate of checks."""
 SLOW_FACTOR = 3.0
 """A check counts as slow once it takes this many times as long as the previous one."""
-HUNG_S = 1.0
+HUNG_AFTER_S = 1.0
 """If dnslb itself has delayed a check, the server counts as slow only after this long."""
 
 
@@ -85,14 +85,14 @@ class Schedule:
         # The total time for which the event loop has been stalled.
         self.stalled_s = 0.0
         self._timers = Timers()
-        self._rechecks = RateLimit(RECHECK_RATE, RECHECK_BURST / RECHECK_RATE)
+        self._recheck_limit = RateLimit(RECHECK_RATE, RECHECK_BURST / RECHECK_RATE)
         self._retries = RateLimit(RETRY_RATE)
         self._port_rechecked_at: dict[tuple[str, int], float] = {}
-        self._prepared: dict[Monitor, Probe] = {}
+        self._prepared_probes: dict[Monitor, Probe] = {}
         self._count_by_interval: Counter[float] = Counter()
         self._stagger: tuple[float, float] | None = None
         # The checks that the next `process_due` returns for cancellation.
-        self._abandoned: list[RunningCheck] = []
+        self._abandoned_checks: list[RunningCheck] = []
 
     # -------------------------------------------------------------------- the monitor list
 
@@ -103,34 +103,34 @@ class Schedule:
         monitors.
         """
         for monitor in monitors:
-            if monitor not in self.probes and monitor not in self._prepared:
-                self._prepared[monitor] = self._new_probe(monitor, now)
+            if monitor not in self.probes and monitor not in self._prepared_probes:
+                self._prepared_probes[monitor] = self._new_probe(monitor, now)
 
     def set_monitors(self, monitors: MonitorList, now: float) -> list[RunningCheck]:
         """Switch to a new monitor list, and return the running checks that the caller must cancel.
 
         Monitors that are in both lists keep their state.
         """
-        previous, self.probes, self.monitors = self.probes, {}, monitors
-        added = []
+        old_probes, self.probes, self.monitors = self.probes, {}, monitors
+        new_probes = []
         for index, monitor in enumerate(monitors.monitors):
-            if (probe := previous.pop(monitor, None)) is None:
-                probe = self._prepared.get(monitor) or self._new_probe(monitor, now)
+            if (probe := old_probes.pop(monitor, None)) is None:
+                probe = self._prepared_probes.get(monitor) or self._new_probe(monitor, now)
                 if (phase := coalesced_phase(probe.phase, monitor, monitors)) is not None:
                     probe = Probe(monitor, phase, now)
                 if self._stagger is not None:
                     probe.stagger(*self._stagger, now)
                 if probe.state != "constant":
-                    added.append(probe)
+                    new_probes.append(probe)
             self.probes[monitor], probe.index = probe, index
-        cancelled: list[RunningCheck] = []
-        for probe in previous.values():
-            cancelled += self._end_check(probe, now)
+        checks_to_cancel: list[RunningCheck] = []
+        for probe in old_probes.values():
+            checks_to_cancel += self._end_check(probe, now)
             probe.transition("remove")
-        self._prepared, self._port_rechecked_at = {}, {}
-        self.report.set_probes(self.probes.values(), added)
-        self._check_soon(added, now)
-        return cancelled
+        self._prepared_probes, self._port_rechecked_at = {}, {}
+        self.report.set_probes(self.probes.values(), new_probes)
+        self._check_soon(new_probes, now)
+        return checks_to_cancel
 
     def stagger(self, share: float, ahead_s: float, now: float) -> None:
         """Shift all checks by ``share`` (0 to 1) of their interval, so that the agents take turns.
@@ -155,14 +155,14 @@ class Schedule:
         round_s = max(ROUND_S, len(probes) / ROUND_RATE)
         by_server = Counter((probe.monitor.host, probe.monitor.port) for probe in probes)
         for probe in probes:
-            monitor, at = probe.monitor, probe.next_at
-            if at > now + round_s:
+            monitor, due_at = probe.monitor, probe.next_at
+            if due_at > now + round_s:
                 # Keep many checks with long intervals from reaching one server at once.
                 usual_s = min(monitor.interval_s, by_server[monitor.host, monitor.port])
-                at = now + probe.phase * max(round_s, usual_s / ROUND_SPEEDUP_MAX)
-                probe.request_check(at)
+                due_at = now + probe.phase * max(round_s, usual_s / ROUND_SPEEDUP_MAX)
+                probe.request_check(due_at)
             if probe.state == "idle":
-                probe.timer_at = at
+                probe.timer_at = due_at
         self._timers.rebuild(self.probes.values())
 
     # --------------------------------------------------------------------- starting checks
@@ -178,34 +178,34 @@ class Schedule:
         flight. One call starts at most `BATCH_MAX` checks; call again while `next_at` is not in the
         future.
         """
-        cancelled, self._abandoned = self._abandoned, []
-        starting: list[Check] = []
-        timers, concurrency, horizon = self._timers, self.concurrency, now + EARLY_S
-        concurrency.handshakes = 0
+        checks_to_cancel, self._abandoned_checks = self._abandoned_checks, []
+        new_checks: list[Check] = []
+        timers, concurrency, horizon = self._timers, self.concurrency, now + EARLY_MARGIN_S
+        concurrency.handshake_count = 0
         if concurrency.can_dequeue():
             # Alternate which queue goes first, so that neither can take all of the limit.
-            queued = concurrency.dequeue(tls_first=self.counts.started % 2 == 1)
-            starting = [self._start(ready, now) for ready in islice(queued, BATCH_MAX)]
-        while len(starting) < BATCH_MAX and (probe := timers.pop_unanswered(now)):
+            probes = concurrency.dequeue(tls_first=self.counts.started % 2 == 1)
+            new_checks = [self._start(next_probe, now) for next_probe in islice(probes, BATCH_MAX)]
+        while len(new_checks) < BATCH_MAX and (probe := timers.pop_unanswered(now)):
             if probe.vote.value == UP:
                 probe.second_at = probe.check.began_at + SLOW_FACTOR * (probe.round_trip_s or 0.0)
                 if probe.second_at <= now:
-                    starting += self._start_second(probe, now)
+                    new_checks += self._start_second_check(probe, now)
             timers.set(probe, probe.next_event_at(self.stalled_s))
-        while len(starting) < BATCH_MAX and (probe := timers.pop_due(horizon)):
+        while len(new_checks) < BATCH_MAX and (probe := timers.pop_due(horizon)):
             if probe.state == "idle" and concurrency.admits(probe):
-                starting.append(self._start(probe, now))
+                new_checks.append(self._start(probe, now))
             elif probe.state == "idle":
                 self._enqueue(probe)
             elif probe.times_out_at(self.stalled_s) <= horizon:
-                cancelled += self._time_out(probe, now)
+                checks_to_cancel += self._time_out(probe, now)
             else:
                 if probe.second_at <= horizon:
-                    starting += self._start_second(probe, now)
+                    new_checks += self._start_second_check(probe, now)
                 if probe.cadence.next_at <= horizon:
                     self.counts.skipped += probe.defer_slot(horizon)
                 timers.set(probe, probe.next_event_at(self.stalled_s))
-        return cancelled, starting
+        return checks_to_cancel, new_checks
 
     def _enqueue(self, probe: Probe) -> None:
         self.counts.waited += 1
@@ -213,15 +213,15 @@ class Schedule:
         # A check is urgent if it may confirm a failure. A suspicion counts only after every monitor
         # has been checked once, because until then all monitors may be suspect.
         is_suspect = probe.suspected_at != NEVER and self.report.is_complete
-        self.concurrency.enqueue(probe, is_urgent=is_suspect or probe.vote.state in FAILING)
+        self.concurrency.enqueue(probe, is_urgent=is_suspect or probe.vote.state in FAILING_STATES)
 
     def _start(self, probe: Probe, now: float) -> Check:
         counts, concurrency = self.counts, self.concurrency
-        if missed := probe.start(now, self.stalled_s):
-            counts.skipped += missed
-            counts.missed += missed
+        if missed_count := probe.start(now, self.stalled_s):
+            counts.skipped += missed_count
+            counts.missed += missed_count
         counts.started += 1
-        concurrency.handshakes += probe.check_type.is_costly
+        concurrency.handshake_count += probe.check_type.is_costly
         concurrency.in_flight += 1
         if concurrency.in_flight > counts.in_flight_peak:  # noqa: PLR1730 (`max` is slow)
             counts.in_flight_peak = concurrency.in_flight
@@ -232,7 +232,7 @@ class Schedule:
             self._timers.new_checks.append((now, probe))
         return probe.check
 
-    def _start_second(self, probe: Probe, now: float) -> tuple[Check, ...]:
+    def _start_second_check(self, probe: Probe, now: float) -> tuple[Check, ...]:
         """Overlap the check of a slow healthy endpoint, or of an unreachable one, with a second.
 
         A slow endpoint is also reported, so that other agents check it. If its second check cannot
@@ -240,14 +240,14 @@ class Schedule:
         """
         is_down = probe.vote.value == DOWN
         probe.second_at = NEVER
-        if not self._may_start_second(probe, now):
-            if not is_down and now + HUNG_S < probe.check.deadline_at:
-                probe.second_at = now + HUNG_S
+        if not self._may_start_second_check(probe, now):
+            if not is_down and now + HUNG_AFTER_S < probe.check.deadline_at:
+                probe.second_at = now + HUNG_AFTER_S
             return ()
         if is_down:
             self._retries.take(now + RETRY_S)
         else:
-            self._rechecks.take(now)
+            self._recheck_limit.take(now)
             self.counts.rechecks += 1
         probe.vote.reason = probe.vote.reason or NO_RESPONSE_YET
         self.report.update(probe, now)
@@ -258,7 +258,7 @@ class Schedule:
         self.concurrency.in_flight += 1
         return (probe.second,)
 
-    def _may_start_second(self, probe: Probe, now: float) -> bool:
+    def _may_start_second_check(self, probe: Probe, now: float) -> bool:
         """Return whether the limits allow it, and the delay is the server's and not our own."""
         check, concurrency = probe.check, self.concurrency
         lacks_cpu = probe.check_type.is_costly and concurrency.is_overloaded
@@ -267,8 +267,8 @@ class Schedule:
         local_s = self.stalled_s - check.stalled_s + check.delayed_s
         if probe.vote.value == DOWN:
             return not local_s and self._retries.next_at <= now + RETRY_S + RETRY_BURST / RETRY_RATE
-        is_server_slow = not local_s or now - check.began_at - local_s >= HUNG_S
-        return is_server_slow and self._rechecks.next_at <= now
+        is_server_slow = not local_s or now - check.began_at - local_s >= HUNG_AFTER_S
+        return is_server_slow and self._recheck_limit.next_at <= now
 
     # ----------------------------------------------------------------------- ending checks
 
@@ -279,25 +279,25 @@ class Schedule:
         counts as `AGAIN`, because the server may have reloaded, or as a timeout if there has been
         a timeout or a late pass since the last timely one.
         """
-        probe, first = check.probe, check.probe.check
+        probe, first_check = check.probe, check.probe.check
         if probe.state in ("queued", "removed"):  # The check was abandoned.
             return
-        if check is not first and not self._accept_second(check):
+        if check is not first_check and not self._accept_second(check):
             return
         probe.is_unreachable = False
-        is_bad_response = result.healthy is False and first.is_connected
-        if first.handle is None or result.healthy is None:
+        is_bad_response = result.healthy is False and first_check.is_connected
+        if first_check.handle is None or result.healthy is None:
             round_trip_s = None  # An immediate result or a local failure involves no response.
-        elif first.stalled_s == self.stalled_s:
-            round_trip_s = now - first.sent_at - first.handle.delayed_s
+        elif first_check.stalled_s == self.stalled_s:
+            round_trip_s = now - first_check.sent_at - first_check.handle.delayed_s
         else:
             round_trip_s = probe.round_trip_s
         if now > check.deadline_at and result.healthy and check.is_late(now, self.stalled_s):
-            result = timed_out(probe.monitor.limit_s) if probe.has_timed_out else AGAIN
+            result = timed_out(probe.monitor.limit_s) if probe.has_timed_out else RETRY_RESULT
             probe.has_timed_out = True
 
         self._end_check(probe, now)
-        if result is AGAIN:
+        if result is RETRY_RESULT:
             probe.request_check(now + FOLLOW_UP_S)
             self._timers.set(probe, probe.next_at)
         elif result.healthy is False and probe.is_rate_limited(result):
@@ -312,15 +312,15 @@ class Schedule:
                     self._retry_if_down(probe, probe.page_retry_s(now), now)
                     self._timers.set(probe, probe.next_at)
 
-    def _accept_second(self, second: Check) -> bool:
+    def _accept_second(self, check: Check) -> bool:
         """Let a second check supply the result; return False if it has been abandoned."""
-        first = second.probe.check
-        if second.probe.second is second:
-            self._abandon(second)
-            self._abandoned += () if first.handle is None else (first.handle,)
-        elif second.handle is None or first.handle is not second.handle:  # It was not promoted.
+        first_check = check.probe.check
+        if check.probe.second is check:
+            self._abandon(check)
+            self._abandoned_checks += () if first_check.handle is None else (first_check.handle,)
+        elif check.handle is None or first_check.handle is not check.handle:  # It was not promoted.
             return False
-        first.sent_at, first.stalled_s = second.sent_at, second.stalled_s
+        first_check.sent_at, first_check.stalled_s = check.sent_at, check.stalled_s
         return True
 
     def _time_out(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
@@ -328,14 +328,14 @@ class Schedule:
         check, monitor = probe.check, probe.monitor
         self.counts.timed_out += 1
         probe.has_timed_out, probe.round_trip_s = True, None
-        connects = probe.check_type.runner != "command"
-        probe.is_unreachable = probe.vote.has_passed and connects and not check.is_connected
+        uses_network = probe.check_type.runner != "command"
+        probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
         timeout = timed_out(monitor.limit_s if check.is_connected else monitor.timeout_s)
         result = (check.handle and check.handle.failure_so_far) or timeout
         second_check, probe.second = probe.second, None
-        cancelled = self._end_check(probe, now)
+        checks_to_cancel = self._end_check(probe, now)
         self._apply_result(probe, result, now)
-        if second_check and (probe.vote.state in FAILING or probe.is_unreachable):
+        if second_check and (probe.vote.state in FAILING_STATES or probe.is_unreachable):
             probe.promote(second_check, now)
             self._timers.set(probe, probe.next_event_at(self.stalled_s))
         elif second_check:
@@ -343,7 +343,7 @@ class Schedule:
         elif probe.is_unreachable:
             self._retry_if_down(probe, probe.retry_s(now), now)
             self._timers.set(probe, probe.next_at)
-        return cancelled
+        return checks_to_cancel
 
     def _end_check(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
         """End the probe's checks in flight, if any; return the first one for cancellation."""
@@ -355,10 +355,10 @@ class Schedule:
             probe.end(now)
         return () if handle is None else (handle,)
 
-    def _abandon(self, second: Check) -> None:
-        second.probe.second = None
+    def _abandon(self, second_check: Check) -> None:
+        second_check.probe.second = None
         self.concurrency.in_flight -= 1
-        self._abandoned += () if second.handle is None else (second.handle,)
+        self._abandoned_checks += () if second_check.handle is None else (second_check.handle,)
 
     def _apply_result(self, probe: Probe, result: CheckResult, now: float) -> None:
         """Pass the result of an ended check to the vote, then request the checks that follow."""
@@ -390,10 +390,10 @@ class Schedule:
 
     def _plan_next_check(self, probe: Probe, now: float, *, is_refused: bool) -> None:
         vote = probe.vote
-        if vote.state in FAILING:
+        if vote.state in FAILING_STATES:
             probe.request_check(vote.failed_at + FOLLOW_UP_S)
         # Any ``rise`` but the default (2) is meant to take that many regular intervals.
-        elif vote.state in RISING and probe.monitor.rise == Monitor.rise:
+        elif vote.state in RISING_STATES and probe.monitor.rise == Monitor.rise:
             probe.request_check(now + FOLLOW_UP_S)
         # An auto-detected page that has never passed waits for its port check to recover. Otherwise
         # the https checks of servers without https would use up `RETRY_RATE`.
@@ -407,23 +407,23 @@ class Schedule:
 
         Each retry is booked at `RETRY_S` from now, so the next one cannot be earlier than that.
         """
-        at = max(now + delay_s, self._retries.next_at)
-        if probe.vote.value == DOWN and at < probe.next_at:
+        retry_at = max(now + delay_s, self._retries.next_at)
+        if probe.vote.value == DOWN and retry_at < probe.next_at:
             self._retries.take(now + RETRY_S)
-            probe.request_check(at)
+            probe.request_check(retry_at)
 
     # ---------------------------------------------------------------------------- rechecks
 
     def recheck(self, monitor: Monitor, now: float) -> None:
         """Check a monitor as soon as the limit on rechecks allows, after any check in flight."""
-        probe, at = self.probes.get(monitor), max(now, self._rechecks.next_at)
-        if probe is None or probe.state in ("constant", "queued") or probe.next_at <= at:
+        probe, recheck_at = self.probes.get(monitor), max(now, self._recheck_limit.next_at)
+        if probe is None or probe.state in ("constant", "queued") or probe.next_at <= recheck_at:
             return
-        self._rechecks.take(now)
+        self._recheck_limit.take(now)
         self.counts.rechecks += 1
-        probe.request_check(at)
+        probe.request_check(recheck_at)
         if probe.state == "idle":
-            self._timers.set(probe, at)
+            self._timers.set(probe, recheck_at)
 
     def recheck_if_up(self, monitor: Monitor, now: float) -> None:
         """Recheck a monitor that another agent reports as failing, unless a check is imminent."""
@@ -432,7 +432,7 @@ class Schedule:
             if probe.state == "idle" and probe.vote.state == "up":
                 self.recheck(monitor, now)
 
-    def suspect(self, probe: Probe, now: float) -> None:
+    def recheck_suspect(self, probe: Probe, now: float) -> None:
         """Recheck a probe whose server may have exited, such as when its idle connection closed.
 
         If that check fails, all other monitors on the same address and port are rechecked too.
@@ -441,8 +441,8 @@ class Schedule:
             probe.suspected_at = now
             self.recheck(probe.monitor, now)
 
-    def has_settled_since(self, monitor: Monitor, since: float, now: float) -> bool:
-        """Return whether the monitor's vote is based on a check that started after ``since``.
+    def has_settled_since(self, monitor: Monitor, since_at: float, now: float) -> bool:
+        """Return whether the monitor's vote is based on a check that started after ``since_at``.
 
         Returns False while further checks are needed to confirm the vote. If no check has started
         since then and none is in flight, this schedules one.
@@ -450,10 +450,10 @@ class Schedule:
         probe = self.probes.get(monitor)
         if probe is None or probe.state == "constant":
             return True
-        if probe.state == "idle" and probe.check.began_at < since:
+        if probe.state == "idle" and probe.check.began_at < since_at:
             self.recheck(monitor, now)
-        is_pending = probe.state in IN_FLIGHT or probe.vote.state in FAILING | RISING
-        return probe.check.began_at >= since and not is_pending
+        is_pending = probe.state in IN_FLIGHT or probe.vote.state in FAILING_STATES | RISING_STATES
+        return probe.check.began_at >= since_at and not is_pending
 
     def _recheck_others_on_port(self, failed: Monitor, now: float, gap_s: float = 0.0) -> None:
         """Recheck the other monitors on a port, unless that was done within ``gap_s``."""
@@ -464,14 +464,14 @@ class Schedule:
                 if monitor is not failed:
                     self.recheck(monitor, now)
 
-    def _recheck_down_on_port(self, recovered: Monitor, now: float) -> None:
+    def _recheck_down_on_port(self, recovered_monitor: Monitor, now: float) -> None:
         """Recheck the monitors that are down on a port that accepts connections again."""
-        for monitor in self.monitors.by_host_port[recovered.host, recovered.port]:
+        for monitor in self.monitors.by_host_port[recovered_monitor.host, recovered_monitor.port]:
             if (probe := self.probes[monitor]).vote.value != DOWN:
                 continue
             if probe.is_unreachable and probe.check.handle and not probe.check.is_connected:
                 # Start again, because TCP may not repeat its connection attempt for seconds.
-                self._abandoned.extend(self._end_check(probe, now))
+                self._abandoned_checks.extend(self._end_check(probe, now))
                 probe.request_check(now)
                 self._timers.set(probe, now)
             self.recheck(monitor, now)
@@ -490,13 +490,13 @@ class Schedule:
         stalls often still detects unreachable hosts.
         """
         probes = [probe for probe in self.probes.values() if probe.state != "constant"]
-        cancelled: list[RunningCheck] = []
+        checks_to_cancel: list[RunningCheck] = []
         for probe in probes:
             if probe.state in IN_FLIGHT and not probe.was_discarded:
                 self.counts.discarded += 1
-                cancelled += self._end_check(probe, now)
+                checks_to_cancel += self._end_check(probe, now)
                 probe.was_discarded = True
                 probe.request_check(now)
         self.report.begin_round(probes)
         self._check_soon(probes, now)
-        return cancelled
+        return checks_to_cancel

@@ -27,9 +27,9 @@ class Timers:
         self._sequence = itertools.count()
         self._probes: Collection[Probe] = ()
 
-    def set(self, probe: Probe, at: float) -> None:
-        probe.timer_at = at
-        heapq.heappush(self._heap, (at, next(self._sequence), probe))
+    def set(self, probe: Probe, due_at: float) -> None:
+        probe.timer_at = due_at
+        heapq.heappush(self._heap, (due_at, next(self._sequence), probe))
         if len(self._heap) > _STALE_ENTRIES_MAX + 4 * len(self._probes):
             self.rebuild(self._probes)
 
@@ -41,19 +41,19 @@ class Timers:
 
     def next_at(self) -> float:
         """Return the earliest time at which `pop_due` or `pop_unanswered` may return a probe."""
-        at = self._heap[0][0] if self._heap else NEVER
+        due_at = self._heap[0][0] if self._heap else NEVER
         while self.new_checks:
             began_at, probe = self.new_checks[0]
             if probe.state in IN_FLIGHT and probe.check.began_at == began_at:
-                return min(at, began_at + FOLLOW_UP_S)
+                return min(due_at, began_at + FOLLOW_UP_S)
             self.new_checks.popleft()
-        return at
+        return due_at
 
-    def pop_due(self, until: float) -> Probe | None:
-        """Clear the next timer that is due by ``until``, and return its probe."""
-        while self._heap and self._heap[0][0] <= until:
-            at, _, probe = heapq.heappop(self._heap)
-            if at == probe.timer_at:
+    def pop_due(self, horizon: float) -> Probe | None:
+        """Clear the next timer that is due by ``horizon``, and return its probe."""
+        while self._heap and self._heap[0][0] <= horizon:
+            due_at, _, probe = heapq.heappop(self._heap)
+            if due_at == probe.timer_at:
                 probe.timer_at = NEVER
                 return probe
         return None

@@ -26,29 +26,29 @@ VoteState = Literal[
 ]  # fmt: skip
 
 
-class Row(NamedTuple):
+class StateTransitions(NamedTuple):
     """The vote that a state reports, and the next state after each kind of result."""
 
     vote: int
-    passed: VoteState
-    failed: VoteState
-    inconclusive: VoteState
+    on_pass: VoteState
+    on_failure: VoteState
+    on_inconclusive: VoteState
 
 
-TRANSITIONS: dict[VoteState, Row] = {
+TRANSITIONS: dict[VoteState, StateTransitions] = {
     # state                vote     passed           failed             inconclusive or stale
-    "unknown":         Row(UNKNOWN, "up",            "unknown-failing", "unknown"),
-    "unknown-failing": Row(UNKNOWN, "up",            "unknown-failing", "unknown"),
-    "up":              Row(UP,      "up",            "up-failing",      "unknown"),
-    "up-failing":      Row(UP,      "up",            "up-failing",      "unknown"),
-    "down":            Row(DOWN,    "down-rising",   "down",            "lapsed"),
-    "down-rising":     Row(DOWN,    "down-rising",   "down",            "lapsed"),
-    "lapsed":          Row(UNKNOWN, "lapsed-rising", "lapsed-failing",  "lapsed"),
-    "lapsed-failing":  Row(UNKNOWN, "lapsed-rising", "lapsed-failing",  "lapsed"),
-    "lapsed-rising":   Row(UNKNOWN, "lapsed-rising", "lapsed-failing",  "lapsed"),
+    "unknown":         StateTransitions(UNKNOWN, "up",            "unknown-failing", "unknown"),
+    "unknown-failing": StateTransitions(UNKNOWN, "up",            "unknown-failing", "unknown"),
+    "up":              StateTransitions(UP,      "up",            "up-failing",      "unknown"),
+    "up-failing":      StateTransitions(UP,      "up",            "up-failing",      "unknown"),
+    "down":            StateTransitions(DOWN,    "down-rising",   "down",            "lapsed"),
+    "down-rising":     StateTransitions(DOWN,    "down-rising",   "down",            "lapsed"),
+    "lapsed":          StateTransitions(UNKNOWN, "lapsed-rising", "lapsed-failing",  "lapsed"),
+    "lapsed-failing":  StateTransitions(UNKNOWN, "lapsed-rising", "lapsed-failing",  "lapsed"),
+    "lapsed-rising":   StateTransitions(UNKNOWN, "lapsed-rising", "lapsed-failing",  "lapsed"),
 }  # fmt: skip
-FAILING = frozenset(state for state in TRANSITIONS if state.endswith("-failing"))
-RISING = frozenset(state for state in TRANSITIONS if state.endswith("-rising"))
+FAILING_STATES = frozenset(state for state in TRANSITIONS if state.endswith("-failing"))
+RISING_STATES = frozenset(state for state in TRANSITIONS if state.endswith("-rising"))
 
 FAILURE_GAP_S = 0.05
 """Failed checks that start within this many seconds of each other count as one failure, so that a
@@ -94,16 +94,16 @@ class Vote:
     def record(self, result: CheckResult, began_at: float, now: float) -> None:
         """Apply the result of a check that started at ``began_at``."""
         self.checked_at = now
-        row = TRANSITIONS[self.state]
+        transitions = TRANSITIONS[self.state]
         if result.healthy:
             self.passed_at = now
             if self.state != "up":
-                self._enter(row.passed, now)
+                self._enter(transitions.on_pass, now)
         elif result.healthy is None:
-            self._enter(row.inconclusive, now)
-        elif self.state not in FAILING or began_at >= self._failure_began_at + FAILURE_GAP_S:
+            self._enter(transitions.on_inconclusive, now)
+        elif self.state not in FAILING_STATES or began_at >= self._failure_began_at + FAILURE_GAP_S:
             self._failure_began_at, self.failed_at = began_at, now
-            self._enter(row.failed, now)
+            self._enter(transitions.on_failure, now)
 
         if self.state == "up":
             self.reason = result.reason if result.reason.is_notice else None
@@ -118,7 +118,7 @@ class Vote:
 
     def expire(self, now: float) -> None:
         """Make a stale vote unknown."""
-        self._enter(TRANSITIONS[self.state].inconclusive, now)
+        self._enter(TRANSITIONS[self.state].on_inconclusive, now)
         self.reason, self._diagnosed_reason = NOT_CHECKED_LATELY, None
 
     def add_diagnosis(self, reason: Reason, diagnosis: str | Reason) -> None:
@@ -129,9 +129,9 @@ class Vote:
 
     def _enter(self, state: VoteState, now: float) -> None:
         self._streak = self._streak + 1 if state == self.state else 1
-        if state in FAILING and self._streak >= self.monitor.fall:
+        if state in FAILING_STATES and self._streak >= self.monitor.fall:
             state = "down"
-        elif state in RISING and self._streak >= self.monitor.rise:
+        elif state in RISING_STATES and self._streak >= self.monitor.rise:
             state = "up"
         self.state = state
         if (value := TRANSITIONS[state].vote) != self.value:

@@ -21,10 +21,10 @@ from importlib.metadata import distributions
 from pathlib import Path
 from shutil import copytree, ignore_patterns, rmtree
 
-RELEASES = "/usr/lib/dnslb"
-MORE = ("/usr/lib/dnslb-kubernetes", "/usr/local/lib/dnslb")
+RELEASES_DIR = "/usr/lib/dnslb"
+EXTRA_PATHS = ("/usr/lib/dnslb-kubernetes", "/usr/local/lib/dnslb")
 """Extra import paths, for the dnslb-kubernetes package and for octoDNS providers."""
-ROUTE53 = "../route53"
+ROUTE53_PATH = "../route53"
 """The import path of botocore, relative to site-packages.
 
 It comes last, so that an octoDNS provider gets the complete botocore that was installed with it.
@@ -35,7 +35,7 @@ AWS_SERVICES = ("route53", "signin", "sso", "sso-oidc", "sts")
 dnslb needs no other API description.
 """
 ONLY_KUBERNETES = ("kubernetes", "urllib3")
-_THIS = f"{sys.version_info.major}.{sys.version_info.minor}"
+_PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 class Pip:
@@ -55,18 +55,18 @@ class Pip:
         rmtree(target / "bin", ignore_errors=True)
 
 
-def add_modules_for(python: str, pip: Pip, target: Path, work: Path) -> None:
+def add_modules_for(python: str, pip: Pip, target: Path, work_dir: Path) -> None:
     """Add the extension modules for another Python version to the packages in `target`."""
-    compiled = [
-        f"{one.metadata['Name']}=={one.version}"
-        for one in distributions(path=[str(target)])
-        if any(".cpython-" in path.name for path in one.files or ())
+    binary_requirements = [
+        f"{distribution.metadata['Name']}=={distribution.version}"
+        for distribution in distributions(path=[str(target)])
+        if any(".cpython-" in path.name for path in distribution.files or ())
     ]
-    if not compiled:
+    if not binary_requirements:
         return
-    wheels = work / f"{target.name}-{python}"
+    wheels = work_dir / f"{target.name}-{python}"
     options = ("--no-deps", "--only-binary", ":all:", "--python-version", python)
-    pip("download", *options, "--dest", wheels, *compiled)
+    pip("download", *options, "--dest", wheels, *binary_requirements)
     for wheel in wheels.iterdir():
         with zipfile.ZipFile(wheel) as files:
             modules = [name for name in files.namelist() if ".cpython-" in name]
@@ -83,39 +83,39 @@ def write_commands(scripts: dict[str, str], directory: Path, release: str) -> No
         (directory / name).chmod(0o755)
 
 
-def make(main: Path, kubernetes: Path, pythons: Collection[str], work: Path) -> None:
+def build_libraries(main: Path, kubernetes: Path, pythons: Collection[str], work_dir: Path) -> None:
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
     (version,) = re.findall('__version__ = "(.*)"', Path("dnslb/__init__.py").read_text())
     site = main / "lib/python3/site-packages"
-    route53 = Path(os.path.normpath(site / ROUTE53))
-    needed: dict[Path, list[str]] = {site: [], kubernetes: []}
-    needed[route53] = project["optional-dependencies"]["route53"]
+    route53 = Path(os.path.normpath(site / ROUTE53_PATH))
+    requirements_by_dir: dict[Path, list[str]] = {site: [], kubernetes: []}
+    requirements_by_dir[route53] = project["optional-dependencies"]["route53"]
     for requirement in project["dependencies"]:
         is_extra = re.match(r"[\w-]+", requirement)[0] in ONLY_KUBERNETES
-        needed[kubernetes if is_extra else site].append(requirement)
-    pip = Pip(work / "pip")
-    for target, requirements in needed.items():
+        requirements_by_dir[kubernetes if is_extra else site].append(requirement)
+    pip = Pip(work_dir / "pip")
+    for target, requirements in requirements_by_dir.items():
         pip.install(requirements, target)
         for python in pythons:
-            if python != _THIS:
-                add_modules_for(python, pip, target, work)
+            if python != _PYTHON_VERSION:
+                add_modules_for(python, pip, target, work_dir)
     for service in (route53 / "botocore/data").iterdir():
         if service.is_dir() and service.name not in AWS_SERVICES:
             rmtree(service)
     for package in ("dnslb", "dnslbctl"):
         copytree(package, site / package, ignore=ignore_patterns("__pycache__"))
-    (site / "more.pth").write_text("".join(f"{path}\n" for path in (*MORE, ROUTE53)))
+    (site / "more.pth").write_text("".join(f"{path}\n" for path in (*EXTRA_PATHS, ROUTE53_PATH)))
 
     (main / "bin").mkdir()
     (main / "bin/python3").symlink_to("/usr/bin/python3")
-    for python in {_THIS, *pythons}:
+    for python in {_PYTHON_VERSION, *pythons}:
         (main / "lib" / f"python{python}").symlink_to("python3")
     (main / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
-    write_commands(project["scripts"], main / "bin", f"{RELEASES}/{version}")
+    write_commands(project["scripts"], main / "bin", f"{RELEASES_DIR}/{version}")
 
 
 if __name__ == "__main__":
     os.umask(0o022)
-    first, second, *others = sys.argv[1:]
-    with tempfile.TemporaryDirectory() as scratch:
-        make(Path(first), Path(second), others, Path(scratch))
+    main_dir, kubernetes_dir, *python_versions = sys.argv[1:]
+    with tempfile.TemporaryDirectory() as temp_dir:
+        build_libraries(Path(main_dir), Path(kubernetes_dir), python_versions, Path(temp_dir))

@@ -21,12 +21,12 @@ from dnslbctl.usage import raft_usage
 _MARKDOWN = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
 
 
-def text(plain: str) -> str:
+def text(source: str) -> str:
     """Escape text as a roff line; see groff(7) for control characters and man(7) for hyphens."""
-    for pattern, to in _MARKDOWN:
-        plain = re.sub(pattern, to, plain)
-    plain = plain.replace("\\", "\\e").replace("-", "\\-")
-    return f"\\&{plain}" if plain.startswith((".", "'")) else plain
+    for pattern, replacement in _MARKDOWN:
+        source = re.sub(pattern, replacement, source)
+    source = source.replace("\\", "\\e").replace("-", "\\-")
+    return f"\\&{source}" if source.startswith((".", "'")) else source
 
 
 def item(head: str, *body: str) -> Iterator[str]:
@@ -37,9 +37,9 @@ def block(lines: Iterable[str]) -> Iterator[str]:
     yield from (".PP", ".nf", *map(text, lines), ".fi")
 
 
-def page(name: str, number: int, meaning: str, body: Iterable[str]) -> str:
-    title = f'.TH {name.upper()} {number} "" "dnslb {__version__}"'
-    head = (title, ".SH NAME", f"{text(name)} \\- {text(meaning)}")
+def page(name: str, section: int, summary: str, body: Iterable[str]) -> str:
+    title = f'.TH {name.upper()} {section} "" "dnslb {__version__}"'
+    head = (title, ".SH NAME", f"{text(name)} \\- {text(summary)}")
     files = item("/usr/share/doc/dnslb/docs", "The manual, alerting rules, dashboard and examples.")
     return "\n".join([*head, *body, ".SH FILES", *files, ""])
 
@@ -51,9 +51,9 @@ def dnslb_command(command: HelpPage) -> Iterator[str]:
     if command.takes_daemon_flags:
         yield from (".PP", "The flags of the daemon are listed under FLAGS.")
     for option in command.options:
-        first, *others = option.meaning.splitlines()
-        yield from item(format_option(option), first)
-        for line in others:
+        first_line, *extra_lines = option.meaning.splitlines()
+        yield from item(format_option(option), first_line)
+        for line in extra_lines:
             yield from (".br", text(line))
     yield from block(["Example:", *(f"  {example}" for example in command.examples)])
 
@@ -75,17 +75,17 @@ def dnslb() -> Iterator[str]:
 def dnslbctl() -> Iterator[str]:
     yield from (".SH SYNOPSIS", ".B dnslbctl", "[options] COMMAND [arguments]")
     yield from (".SH DESCRIPTION", "Without a command, dnslbctl opens the console.")
-    yield from map(text, help_text.CLOSING)
+    yield from map(text, help_text.FOOTER_LINES)
     yield ".SH COMMANDS"
-    for verb in filter(
-        None, (cli.find_command(name) for _, names in help_text.GROUPS for name in names)
+    for spec in filter(
+        None, (cli.find_command(name) for _, names in help_text.COMMAND_GROUPS for name in names)
     ):
-        yield from item(f"{verb.name} {verb.arguments}".strip(), verb.text)
-        for option in verb.options:
+        yield from item(f"{spec.name} {spec.arguments}".strip(), spec.text)
+        for option in spec.options:
             yield from (".RS", *item(f"{option.name} {option.value}".strip(), option.text), ".RE")
-        if verb.name == "raft":
-            for command, meaning in raft_usage.TEXTS.items():
-                yield from (".RS", *item(raft_usage.usage_of(command), meaning), ".RE")
+        if spec.name == "raft":
+            for command, summary in raft_usage.TEXTS.items():
+                yield from (".RS", *item(raft_usage.usage_of(command), summary), ".RE")
     yield ".SH OPTIONS"
     for option in cli.OPTIONS:
         yield from item(f"{option.name} {option.value}".strip(), option.text)
@@ -121,5 +121,5 @@ PAGES = (
 )
 
 if __name__ == "__main__":
-    for written, number in zip(PAGES, ("dnslb.1", "dnslbctl.1", "dnslb.toml.5"), strict=True):
-        Path(sys.argv[1], number).write_text(written)
+    for page_text, file_name in zip(PAGES, ("dnslb.1", "dnslbctl.1", "dnslb.toml.5"), strict=True):
+        Path(sys.argv[1], file_name).write_text(page_text)

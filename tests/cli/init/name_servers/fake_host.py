@@ -24,9 +24,9 @@ def write(tmp_path: Path) -> Write:
     return write
 
 
-def process(proc: Path, pid: int, *words: str, network: str = "ours") -> None:
+def process(proc: Path, pid: int, *argv: str, network: str = "ours") -> None:
     (proc / str(pid) / "ns").mkdir(parents=True)
-    (proc / str(pid) / "cmdline").write_bytes(b"\0".join(map(os.fsencode, words)) + b"\0")
+    (proc / str(pid) / "cmdline").write_bytes(b"\0".join(map(os.fsencode, argv)) + b"\0")
     (proc / str(pid) / "ns/net").symlink_to(network)
 
 

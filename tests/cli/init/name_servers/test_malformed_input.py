@@ -42,7 +42,7 @@ SAMPLES = {
     f"api-key={SECRET}\nbind-config=HERE/zones\n",
 }
 TARGETS = "- targets: ['10.0.0.1:80']\n  labels:\n    address: 192.0.2.1\n    site: fra\n"
-PIECES = st.sampled_from(
+TOKENS = st.sampled_from(
     [
         *"{};\"'#@:,[]-=\\%\n \0",
         "",
@@ -57,47 +57,47 @@ PIECES = st.sampled_from(
         "9" * 5000,
     ]
 ) | st.text(max_size=3)
-EDITS = st.lists(st.tuples(st.integers(0, 200), PIECES), min_size=1, max_size=4)
-QUICK = settings(
+EDITS = st.lists(st.tuples(st.integers(0, 200), TOKENS), min_size=1, max_size=4)
+FUZZ_SETTINGS = settings(
     max_examples=2 * settings().max_examples,
     suppress_health_check=[HealthCheck.function_scoped_fixture],
 )
 
 
-def edited(text: str, edits: list[tuple[int, str]]) -> str:
+def apply_edits(text: str, edits: list[tuple[int, str]]) -> str:
     """Replace some words and punctuation marks of a valid file."""
     parts = re.findall(r"[\w.=]{20,}|[\w.]+|\s+|.", text)
-    for at, piece in edits:
-        parts[at % len(parts)] = piece
+    for index, token in edits:
+        parts[index % len(parts)] = token
     return "".join(parts)
 
 
 @pytest.mark.parametrize("server", READERS)
-@QUICK
+@FUZZ_SETTINGS
 @given(edits=EDITS)
 def test_damaged_configuration_gives_usable_zones_or_one_error(
     write: Write, server: str, edits: list[tuple[int, str]]
 ) -> None:
     write(ZONE, "zones")
-    path = write(edited(SAMPLES[server], edits))
+    path = write(apply_edits(SAMPLES[server], edits))
     try:
         zones = list(READERS[server](path))
     except DnslbError as error:
-        shown = str(error)
+        output = str(error)
     else:
-        shown = repr(zones)
+        output = repr(zones)
         for zone in zones:
             assert not ip_address(zone.address[0]).is_unspecified
             assert 0 < zone.address[1] < 65536
-    assert SECRET not in shown
+    assert SECRET not in output
 
 
-@QUICK
+@FUZZ_SETTINGS
 @given(edits=EDITS)
 def test_damaged_targets_file_is_read_or_rejected_with_a_line(edits: list[tuple[int, str]]) -> None:
     texts: list[str] = []
     try:
-        parse_targets("f", edited(TARGETS, edits), lambda one: texts.append(one.text))
+        parse_targets("f", apply_edits(TARGETS, edits), lambda target: texts.append(target.text))
     except InvalidValue as error:
         texts.append(str(error))
     assert all(re.match(r"f:\d+: ", text) for text in texts)
@@ -105,9 +105,9 @@ def test_damaged_targets_file_is_read_or_rejected_with_a_line(edits: list[tuple[
 
 @given(site=st.text(st.characters(categories=["L", "M", "N", "P", "S"]) | st.just(" ")))
 def test_no_site_label_rejects_a_targets_file(site: str) -> None:
-    quoted = site.replace("'", "''")
-    [listed] = parse_targets("f", TARGETS.replace("fra", f"'{quoted}'"))
-    assert listed.target.address == "192.0.2.1"
+    escaped_site = site.replace("'", "''")
+    [target] = parse_targets("f", TARGETS.replace("fra", f"'{escaped_site}'"))
+    assert target.target.address == "192.0.2.1"
 
 
 @pytest.mark.parametrize("server", READERS)
@@ -117,14 +117,14 @@ def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
 ) -> None:
     write(ZONE, "zones")
     path = write(SAMPLES[server])
-    [clean] = READERS[server](path)
-    assert (clean.zone, clean.file) == ("a.example", Path("/z/a"))
-    assert clean.address == ("127.0.0.1", 5300)
+    [original_zone] = READERS[server](path)
+    assert (original_zone.zone, original_zone.file) == ("a.example", Path("/z/a"))
+    assert original_zone.address == ("127.0.0.1", 5300)
     keywords = r"\b(zone|type|primary|port|any|friends|key|update|file|launch|server|acl)\b"
     text = re.sub(keywords, lambda found: found[0].upper(), path.read_text())
     # In code page 1252, the ellipsis is a byte that Latin-1 reads as a line break.
     path.write_bytes(f'{text}# Zürich… "\n'.replace("\n", "\r\n").encode(encoding))
-    assert list(READERS[server](path)) == [clean]
+    assert list(READERS[server](path)) == [original_zone]
 
 
 @pytest.mark.parametrize(
@@ -183,15 +183,13 @@ def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: Wr
 
 
 def test_powerdns_reads_continued_lines_and_ports_of_addresses(write: Write) -> None:
-    found = read_powerdns(write("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
-    assert found.address == ("127.0.0.1", 54)
+    config = read_powerdns(write("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
+    assert config.address == ("127.0.0.1", 54)
 
 
-@pytest.mark.parametrize(
-    "words", ["-u bind -t JAIL", "-ftJAIL -c/etc/named.conf", "-D -c -gt JAIL"]
-)
+@pytest.mark.parametrize("args", ["-u bind -t JAIL", "-ftJAIL -c/etc/named.conf", "-D -c -gt JAIL"])
 def test_paths_of_a_chrooted_named_are_below_its_root(
-    write: Write, proc: Path, tmp_path: Path, words: str
+    write: Write, proc: Path, tmp_path: Path, args: str
 ) -> None:
     jail = tmp_path / "jail"
     key = write(KEY, "jail/keys/dnslb.key")
@@ -202,7 +200,7 @@ def test_paths_of_a_chrooted_named_are_below_its_root(
         "jail/etc/named.conf",
     )
     (jail / "etc/keys").symlink_to("/keys")
-    process(proc, 7, "named", *words.replace("JAIL", str(jail)).split())
+    process(proc, 7, "named", *args.replace("JAIL", str(jail)).split())
     a, b = discover_local_servers(proc, tmp_path).zones
     assert (a.file, a.keys) == (jail / "var/named/a", (key,))
     assert (b.file, b.keys) == (jail / "b", (jail / "run/named/session.key",))

@@ -16,7 +16,7 @@ FLAGS = "--provider powerdns --powerdns-key file:FILE"
 
 
 @pytest.mark.parametrize(
-    ("settings", "ending"),
+    ("settings", "suffix"),
     [
         ("api=yes", FLAGS),
         ("api=yes\ndnsupdate=yes\nwebserver-address=0.0.0.0", FLAGS),
@@ -29,16 +29,16 @@ FLAGS = "--provider powerdns --powerdns-key file:FILE"
     ],
 )
 async def test_init_names_the_flags_for_the_enabled_interface(
-    pdns: Pdns, tmp_path: Path, settings: str, ending: str
+    pdns: Pdns, tmp_path: Path, settings: str, suffix: str
 ) -> None:
     pdns.add("example.org")
     path = tmp_path / "pdns.conf"
     path.write_text(
         f"launch=gsqlite3\nlocal-address=127.0.0.1:{pdns.port}\napi-key=hunter2\n{settings}\n"
     )
-    place = await find_location(
+    location = await find_location(
         "www.example.org", LocalNameServers(databases=[read_powerdns(path)]), None
     )
-    assert place.missing.endswith(ending)
-    assert ("Set api=yes" in place.missing) is (settings == "")
-    assert "hunter2" not in place.missing
+    assert location.missing.endswith(suffix)
+    assert ("Set api=yes" in location.missing) is (settings == "")
+    assert "hunter2" not in location.missing

@@ -79,7 +79,7 @@ def test_secondary_zone_lists_its_primaries(write: Write) -> None:
         "primaries ours { 192.0.2.7 port 54; 2001:db8::7; };\n"
         "zone a.example { type secondary; masters { ours; 192.0.2.8; }; };"
     )
-    assert zone_of(path).copied_from == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
+    assert zone_of(path).primaries == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
 
 
 def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> None:
@@ -88,9 +88,9 @@ def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> No
         "zone a.example { type master; allow-update { key dnslb-key; }; }; };"
         'view outside { allow-update { none; }; zone a.example { type master; file "a"; }; };'
     )
-    inside, outside = named_zones(path)
-    assert (inside.view, inside.keys) == ("inside", (path,))
-    assert (outside.view, outside.keys) == ("outside", ())
+    inside_zone, outside_zone = named_zones(path)
+    assert (inside_zone.view, inside_zone.keys) == ("inside", (path,))
+    assert (outside_zone.view, outside_zone.keys) == ("outside", ())
 
 
 def test_missing_recursive_or_malformed_configuration_is_an_error(
@@ -119,11 +119,11 @@ def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Wri
         "zone:\n  name: a.example\n  zonefile: a\n"
         "include: more/*.conf\n"
     )
-    a, b, c = sorted(nsd_zones(path), key=lambda one: one.zone)
+    a, b, c = sorted(nsd_zones(path), key=lambda zone: zone.zone)
     zones = path.parent / "zones"
     assert (a.zone, a.file, a.address) == ("a.example", zones / "a", ("127.0.0.1", 5300))
     assert a.reload == f"nsd-control -c {path} reload {{zone}}"
-    assert (b.zone, b.copied_from) == ("b.example", ("192.0.2.9",))
+    assert (b.zone, b.primaries) == ("b.example", ("192.0.2.9",))
     assert (c.zone, c.file) == ("c.example", zones / "c/c.example.zone")
 
 
@@ -151,7 +151,7 @@ def test_knot_zones_are_read_with_keys_files_and_primaries(write: Write) -> None
     assert SECRET not in repr(a)
     assert (b.zone, b.keys, b.file) == ("b.example", (), Path("/zones/b"))
     assert b.reload == f"knotc -c {path} zone-reload {{zone}}"
-    assert c.copied_from == ("192.0.2.9",)
+    assert c.primaries == ("192.0.2.9",)
 
 
 def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> None:
@@ -159,10 +159,10 @@ def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> 
     write('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
     write("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
     path = write("launch=gmysql:main\ninclude-dir=HERE/more\nlocal-port=5300\n", "pdns.conf")
-    found = read_powerdns(path)
-    assert (found.address, found.has_database) == (("127.0.0.1", 5300), True)
-    assert not found.takes_updates
-    (zone,) = found.files
+    powerdns = read_powerdns(path)
+    assert (powerdns.address, powerdns.has_database) == (("127.0.0.1", 5300), True)
+    assert not powerdns.accepts_updates
+    (zone,) = powerdns.files
     assert (zone.server, zone.file) == ("PowerDNS", Path("/zones/a"))
     assert zone.reload == f"pdns_control --config-dir={path.parent} bind-reload-now {{zone}}"
 
@@ -173,15 +173,15 @@ def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> 
 def test_configuration_path_is_taken_from_running_server_processes(
     write: Write, proc: Path, tmp_path: Path
 ) -> None:
-    first = write('zone a.example { type master; file "/a"; };', "first")
-    other = write('zone b.example { type master; file "/b"; };', "other")
-    process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first))
-    process(proc, 8, "/usr/sbin/named", "-c", str(other), network="that of a container")
+    first_config = write('zone a.example { type master; file "/a"; };', "first")
+    other_config = write('zone b.example { type master; file "/b"; };', "other")
+    process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first_config))
+    process(proc, 8, "/usr/sbin/named", "-c", str(other_config), network="that of a container")
     process(proc, 9, "bash", "-c", "named")
-    machine = discover_local_servers(proc, tmp_path)
-    assert [zone.zone for zone in machine.zones] == ["a.example"]
-    assert machine.zones_for("www.a.example") == machine.zones
-    assert machine.zones_for("www.b.example") == []
+    local_servers = discover_local_servers(proc, tmp_path)
+    assert [zone.zone for zone in local_servers.zones] == ["a.example"]
+    assert local_servers.zones_for("www.a.example") == local_servers.zones
+    assert local_servers.zones_for("www.b.example") == []
 
 
 def test_installed_configuration_is_used_if_no_server_is_running(
@@ -196,12 +196,12 @@ def test_unreadable_configuration_is_reported_with_sudo_advice(
 ) -> None:
     path = write("")
 
-    def refuse(*arguments: object) -> bytes:
+    def deny_access(*arguments: object) -> bytes:
         raise PermissionError(13, "Permission denied")
 
     process(proc, 7, "named", "-c", str(path))
-    monkeypatch.setattr(kept_module, "read_file", refuse)
+    monkeypatch.setattr(kept_module, "read_file", deny_access)
     with pytest.raises(ConfigPermissionError):
         list(named_zones(path))
-    (told,) = discover_local_servers(proc, tmp_path).problems
-    assert told == f"permission denied for {path}: run sudo {sys.argv[0]} init"
+    (problem,) = discover_local_servers(proc, tmp_path).problems
+    assert problem == f"permission denied for {path}: run sudo {sys.argv[0]} init"

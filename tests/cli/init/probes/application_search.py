@@ -30,23 +30,27 @@ class Keys(NamedTuple):
     options_path: str = ""
 
 
-def keys_of(found: ApplicationCheck) -> Keys:
-    return Keys(*(one.path if one else "" for one in (found.health, found.options)))
+def keys_of(check: ApplicationCheck) -> Keys:
+    return Keys(*(evidence.path if evidence else "" for evidence in (check.health, check.options)))
 
 
-def search(way: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
-    return trio.run(WebProber({}).find_application, layout, way, [A, B], path)
+def find_check(auto_check: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
+    return trio.run(WebProber({}).find_application, layout, auto_check, [A, B], path)
 
 
-def is_healthy(way: AutoCheck, layout: str, keys: Keys) -> bool:
+def is_healthy(auto_check: AutoCheck, layout: str, keys: Keys) -> bool:
     """Run the HTTP checks that the daemon derives from ``keys``."""
     server = template_endpoint(layout, B, keys.path or "/")
-    monitors = [one.monitor for one in endpoints_of(server, way, keys.options_path)]
-    pages = [replace(one, port=way.port) for one in monitors if one.protocol == "http"]
-    return all(trio.run(http.check, one).healthy for one in pages)
+    monitors = [
+        endpoint.monitor for endpoint in endpoints_of(server, auto_check, keys.options_path)
+    ]
+    http_monitors = [
+        replace(monitor, port=auto_check.port) for monitor in monitors if monitor.protocol == "http"
+    ]
+    return all(trio.run(http.check, monitor).healthy for monitor in http_monitors)
 
 
-def simulate(send: Send, *servers: str) -> ApplicationCheck:
+def simulate_search(send: Send, *servers: str) -> ApplicationCheck:
     clock = trio.testing.MockClock(autojump_threshold=0)
     return trio.run(find_application_check, send, servers, clock=clock)
 
@@ -54,16 +58,16 @@ def simulate(send: Send, *servers: str) -> ApplicationCheck:
 ADDRESS = "192.0.2.1"
 
 
-def website(found: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
-    seen = (DetectionResult("http", ADDRESS, 200),)
-    place = ZoneLocation("example.org", "", (), {"provider": "file"})
-    visit = WebProbeResult(seen, AutoCheck("http", 80), application=found)
-    return SurveyedName(name, place, ExistingRecords((ADDRESS,)), web=visit)
+def website(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
+    detections = (DetectionResult("http", ADDRESS, 200),)
+    location = ZoneLocation("example.org", "", (), {"provider": "file"})
+    probe_result = WebProbeResult(detections, AutoCheck("http", 80), application=check)
+    return SurveyedName(name, location, ExistingRecords((ADDRESS,)), web=probe_result)
 
 
-def describe_application_check(found: ApplicationCheck) -> str:
-    return describe_findings(website(found))
+def describe_application_check(check: ApplicationCheck) -> str:
+    return describe_findings(website(check))
 
 
 def warnings_of(site: SurveyedName) -> list[str]:
-    return [one.text for one in findings_of(site) if one.level == "warning"]
+    return [finding.text for finding in findings_of(site) if finding.level == "warning"]

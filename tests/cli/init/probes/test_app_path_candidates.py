@@ -69,21 +69,21 @@ def test_proxied_script_or_action_is_not_requested() -> None:
     assert list(filter(is_safe_prefix, paths)) == ["/shop/", "/index.php"]
 
 
-NGINX = """server { server_name other.example.org; location /other/ { proxy_pass http://a; } }
+NGINX_CONFIG = """server { server_name other.example.org; location /other/ { proxy_pass http://a; } }
 server { server_name www.example.org; location / { root /srv; }
   # location /old/ { proxy_pass http://a; }
   location /files/ { root /srv; }
   location ~ ^/(one|two)/ { if ($a) { return 204; } uwsgi_pass a; } }"""
-CADDY = "www.example.org {\n  handle_path /one/* {\n  }\n  reverse_proxy /two/* a:80\n}"
-APACHE = 'ProxyPass /files/ !\nProxyPass "/one/" http://a/\n<Location /two/>'
+CADDY_CONFIG = "www.example.org {\n  handle_path /one/* {\n  }\n  reverse_proxy /two/* a:80\n}"
+APACHE_CONFIG = 'ProxyPass /files/ !\nProxyPass "/one/" http://a/\n<Location /two/>'
 
 
 @pytest.mark.parametrize(
     ("command", "include", "text"),
     [
-        ("nginx: master process nginx -c ", "http { include sites/*; }", NGINX),
-        ("/usr/bin/caddy\0run\0--config\0", "import sites/*", CADDY),
-        ("/usr/sbin/apache2\0-f\0", "IncludeOptional sites/*", APACHE),
+        ("nginx: master process nginx -c ", "http { include sites/*; }", NGINX_CONFIG),
+        ("/usr/bin/caddy\0run\0--config\0", "import sites/*", CADDY_CONFIG),
+        ("/usr/sbin/apache2\0-f\0", "IncludeOptional sites/*", APACHE_CONFIG),
         ("haproxy\0-f\0", "acl a path_beg -i /one/ /two/", ""),
     ],
     ids=["nginx", "caddy", "apache", "haproxy"],
@@ -100,11 +100,11 @@ def test_proxied_paths_come_from_the_configuration_of_the_running_server(
 
 
 @pytest.mark.parametrize(
-    ("checked", "unchecked"),
+    ("checked_paths", "expected_paths"),
     [(["/"], ("/api", "/ws")), (["/ws/health"], ("/", "/admin/")), (["/admin/", "/api/x"], ())],
 )
 def test_paths_of_other_upstreams_count_as_unchecked(
-    tmp_path: Path, checked: list[str], unchecked: tuple[str, ...]
+    tmp_path: Path, checked_paths: list[str], expected_paths: tuple[str, ...]
 ) -> None:
     (tmp_path / "7").mkdir()
     (tmp_path / "7/cmdline").write_text(f"nginx: master process nginx -c {tmp_path}/main")
@@ -112,7 +112,7 @@ def test_paths_of_other_upstreams_count_as_unchecked(
         "server { location @app { proxy_pass http://a:1; } location /api { proxy_pass http://a:2; }"
         " location /admin/ { proxy_pass http://a:1/x/; } location /ws { proxy_pass http://a:2/; } }"
     )
-    assert unchecked_paths(read_local_proxy(HOST, tmp_path).routes, checked) == unchecked
+    assert unchecked_paths(read_local_proxy(HOST, tmp_path).routes, checked_paths) == expected_paths
 
 
 @pytest.mark.parametrize(

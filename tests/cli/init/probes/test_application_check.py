@@ -32,10 +32,10 @@ from tests.cli.init.probes.application_search import (
     B,
     Keys,
     describe_application_check,
+    find_check,
     is_healthy,
     keys_of,
-    search,
-    simulate,
+    simulate_search,
     warnings_of,
     website,
 )
@@ -98,13 +98,13 @@ LAYOUTS = {
 
 
 class Application(BaseHTTPRequestHandler):
-    """Has a front page and a health path. It hangs up for the hosts in ``stopped``."""
+    """Has a front page and a health path. It hangs up for the hosts in ``stopped_hosts``."""
 
-    stopped: frozenset[str] = frozenset()
+    stopped_hosts: frozenset[str] = frozenset()
 
     def do_GET(self) -> None:
         host = self.headers["Host"].partition(":")[0]
-        if host in self.stopped:
+        if host in self.stopped_hosts:
             return
         status = 404
         self.path = self.path.partition("?")[0]
@@ -128,7 +128,7 @@ class Application(BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def way(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
+def auto_check(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
     directory = tmp_path_factory.mktemp("nginx")
     (directory / "html").mkdir()
     (directory / "html/index.html").write_text("<title>Shop</title>")
@@ -176,29 +176,29 @@ def way(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
     ],
 )
 def test_chosen_check_passes_until_the_application_stops(
-    way: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, keys: Keys
+    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, keys: Keys
 ) -> None:
-    found = search(way, layout)
-    assert keys_of(found) == keys
+    check = find_check(auto_check, layout)
+    assert keys_of(check) == keys
     # In that layout, the only forwarded page ignores the method, as a fixed response does.
-    assert bool(warnings_of(website(found))) == (layout == "file-without-etag")
-    assert is_healthy(way, layout, keys)
-    monkeypatch.setattr(Application, "stopped", {layout})
-    assert not is_healthy(way, layout, keys)
-    assert is_healthy(way, layout, Keys()) == (layout != "proxy"), "GET / alone misses it"
+    assert bool(warnings_of(website(check))) == (layout == "file-without-etag")
+    assert is_healthy(auto_check, layout, keys)
+    monkeypatch.setattr(Application, "stopped_hosts", {layout})
+    assert not is_healthy(auto_check, layout, keys)
+    assert is_healthy(auto_check, layout, Keys()) == (layout != "proxy"), "GET / alone misses it"
 
 
 @pytest.mark.parametrize(
     "layout", ["static", "static-with-error-page", "fixed-response", "fixed-404", "login"]
 )
 def test_without_such_a_check_init_reports_that_only_the_web_server_is_checked(
-    way: AutoCheck, layout: str
+    auto_check: AutoCheck, layout: str
 ) -> None:
-    found = search(way, layout)
-    assert keys_of(found) == Keys()
-    text = describe_application_check(found)
+    check = find_check(auto_check, layout)
+    assert keys_of(check) == Keys()
+    text = describe_application_check(check)
     assert ("Only the web server is checked" in text) == (layout not in ("fixed-response", "login"))
-    assert len(warnings_of(website(found))) == 1
+    assert len(warnings_of(website(check))) == 1
     assert ("set user and password" in text) == (layout == "login")
 
 
@@ -216,9 +216,13 @@ EXPECT_400 = [200, 299, 400, 400, 401, 401, 429, 429]
     ],
 )
 def test_search_continues_if_the_requested_page_does_not_work(
-    way: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, path: str, keys: dict[str, object]
+    auto_check: AutoCheck,
+    monkeypatch: pytest.MonkeyPatch,
+    layout: str,
+    path: str,
+    keys: dict[str, object],
 ) -> None:
-    monkeypatch.setitem(HTTP_PORTS, "http", way.port)
+    monkeypatch.setitem(HTTP_PORTS, "http", auto_check.port)
     monkeypatch.setitem(HTTP_PORTS, "https", free_ports(1)[0])
 
     async def probe() -> WebProbeResult:
@@ -228,19 +232,19 @@ def test_search_continues_if_the_requested_page_does_not_work(
 
     result = trio.run(probe)
     assert result.keys == keys
-    assert (result.detected is not None) == bool(keys)
+    assert (result.auto_check is not None) == bool(keys)
     assert not result.lost
 
 
 @pytest.mark.parametrize("path", ["", "/health"])
-def test_login_is_reported_with_advice_that_ends_it(way: AutoCheck, path: str) -> None:
-    text = describe_application_check(search(way, "login", path))
+def test_login_is_reported_with_advice_that_ends_it(auto_check: AutoCheck, path: str) -> None:
+    text = describe_application_check(find_check(auto_check, "login", path))
     assert "set user and password" in text
     assert "health endpoint" not in text
 
 
 @pytest.mark.parametrize(
-    ("layout", "given", "path", "method"),
+    ("layout", "given_path", "path", "method"),
     [
         ("single-page", "", "/api/health", None),
         ("prefix-in-script", "", "/shop/v3/health", "OPTIONS"),
@@ -249,30 +253,32 @@ def test_login_is_reported_with_advice_that_ends_it(way: AutoCheck, path: str) -
     ],
 )
 async def test_site_on_another_port_is_searched_in_the_same_way(
-    way: AutoCheck,
+    auto_check: AutoCheck,
     monkeypatch: pytest.MonkeyPatch,
     layout: str,
-    given: str,
+    given_path: str,
     path: str,
     method: str | None,
 ) -> None:
-    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
-    check = await choose_check(layout, [A, B], way.port, given, WebProber({}))
-    assert check.url(A, way.port) == f"http://{A}:{way.port}{path}"
+    monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
+    check = await choose_check(layout, [A, B], auto_check.port, given_path, WebProber({}))
+    assert check.url(A, auto_check.port) == f"http://{A}:{auto_check.port}{path}"
     assert check.keys.get("method") == method
 
 
 async def test_given_path_that_does_not_exist_is_not_accepted_as_healthy(
-    way: AutoCheck, monkeypatch: pytest.MonkeyPatch
+    auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
-    check = await choose_check("proxy", [A], way.port, "/helth", WebProber({}))
+    monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
+    check = await choose_check("proxy", [A], auto_check.port, "/helth", WebProber({}))
     assert not check.is_usable
     assert "GET /helth fails on every server" in check.coverage
 
 
-def test_report_names_the_requests_and_claims_nothing_without_evidence(way: AutoCheck) -> None:
-    text = describe_application_check(search(way, "cache"))
+def test_report_names_the_requests_and_claims_nothing_without_evidence(
+    auto_check: AutoCheck,
+) -> None:
+    text = describe_application_check(find_check(auto_check, "cache"))
     assert "sends GET /health (returns 200, text/html), and OPTIONS /health (returns 405" in text
     assert "application" not in text
 
@@ -282,12 +288,12 @@ def test_report_names_the_requests_and_claims_nothing_without_evidence(way: Auto
     [("single-page", "by a static file"), ("fixed-health", "same response to every HTTP method")],
 )
 def test_given_path_that_misses_the_application_is_reported(
-    way: AutoCheck, layout: str, warning: str
+    auto_check: AutoCheck, layout: str, warning: str
 ) -> None:
-    found = search(way, layout, "/health")
-    assert found.health is None
-    assert found.options is not None
-    assert warning in describe_application_check(found)
+    check = find_check(auto_check, layout, "/health")
+    assert check.health is None
+    assert check.options is not None
+    assert warning in describe_application_check(check)
 
 
 # ----------------------------------------------------------- servers that differ, in simulated time
@@ -306,10 +312,10 @@ def application(method: Method, path: str) -> ClientResponse:
 @pytest.mark.parametrize("status", [404, 403, 500, 503])
 def test_health_path_that_fails_on_one_working_server_is_not_chosen(status: int) -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
-        fails = (server, method, path) == (B, "GET", "/health")
-        return respond(status) if fails else application(method, path)
+        should_fail = (server, method, path) == (B, "GET", "/health")
+        return respond(status) if should_fail else application(method, path)
 
-    assert keys_of(simulate(send, A, B)) == Keys("", "/")
+    assert keys_of(simulate_search(send, A, B)) == Keys("", "/")
 
 
 @pytest.mark.parametrize("response", [respond(500), respond(503), "error", "timeout"])
@@ -319,64 +325,64 @@ def test_options_is_not_chosen_if_one_working_server_rejects_it(
     async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
         return response if (server, method) == (B, "OPTIONS") else application(method, path)
 
-    found = simulate(send, A, B)
-    assert keys_of(found) == Keys("/health")
-    assert "no cache stores /health" in describe_application_check(found)
+    check = simulate_search(send, A, B)
+    assert keys_of(check) == Keys("/health")
+    assert "no cache stores /health" in describe_application_check(check)
 
 
 @pytest.mark.parametrize("outage", [respond(502), respond(503), "timeout"])
-@pytest.mark.parametrize("down", [A, B])
+@pytest.mark.parametrize("down_server", [A, B])
 def test_application_that_is_down_on_one_server_is_named_and_does_not_weaken_the_check(
-    outage: ClientResponse | Failure, down: str
+    outage: ClientResponse | Failure, down_server: str
 ) -> None:
-    sent: Counter[str] = Counter()
+    request_counts: Counter[str] = Counter()
 
     async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
-        sent[server] += 1
-        await trio.sleep(5 if server == down and outage == "timeout" else 0)
+        request_counts[server] += 1
+        await trio.sleep(5 if server == down_server and outage == "timeout" else 0)
         is_cached = (method, path) == ("GET", "/")
-        return outage if server == down and not is_cached else application(method, path)
+        return outage if server == down_server and not is_cached else application(method, path)
 
-    found = simulate(send, A, B)
-    assert keys_of(found) == Keys("/health", "/health")
-    assert f"not responding on {down}" in describe_application_check(found)
-    assert max(sent.values()) <= REQUESTS_MAX
+    check = simulate_search(send, A, B)
+    assert keys_of(check) == Keys("/health", "/health")
+    assert f"not responding on {down_server}" in describe_application_check(check)
+    assert max(request_counts.values()) <= REQUESTS_MAX
 
 
 @pytest.mark.parametrize(
     ("status", "keys"), [(503, Keys("/health")), (429, Keys("/health", "/health"))]
 )
 def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, keys: Keys) -> None:
-    accepted = [-1.0e9]
+    accept_times = [-1.0e9]
 
     async def send(server: str, method: Method, path: str) -> ClientResponse:
-        if trio.current_time() < accepted[-1] + 1:
+        if trio.current_time() < accept_times[-1] + 1:
             return respond(status)
-        accepted.append(trio.current_time())
+        accept_times.append(trio.current_time())
         return application(method, path)
 
-    found = simulate(send, A)
-    assert keys_of(found) == keys
-    assert found.limits_rate == (status == 503)
-    assert ("would then return status 503" in describe_application_check(found)) == (status == 503)
+    check = simulate_search(send, A)
+    assert keys_of(check) == keys
+    assert check.limits_rate == (status == 503)
+    assert ("would then return status 503" in describe_application_check(check)) == (status == 503)
 
 
 @pytest.mark.parametrize(
-    ("health", "keys", "unchecked"),
+    ("health_path", "keys", "unchecked_path"),
     [("/api/health", Keys("/api/health", "/"), "/api"), ("", Keys("", "/api/dnslb-check"), "/")],
 )
 def test_pages_and_api_of_separate_upstreams_are_both_checked(
-    health: str, keys: Keys, unchecked: str
+    health_path: str, keys: Keys, unchecked_path: str
 ) -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
-        status = 404 if path not in ("/", health) else 405 if method == "OPTIONS" else 200
+        status = 404 if path not in ("/", health_path) else 405 if method == "OPTIONS" else 200
         return ClientResponse(status, {"server": "nginx"}, path.encode())
 
-    found = trio.run(
+    check = trio.run(
         find_application_check, send, [A], "", "", LocalProxy({"/": "pages", "/api": "api"})
     )
-    assert (keys_of(found), found.unchecked) == (keys, ())
-    assert found.as_single_request().unchecked == (unchecked,)
+    assert (keys_of(check), check.unchecked_routes) == (keys, ())
+    assert check.as_single_request().unchecked_routes == (unchecked_path,)
 
 
 def test_search_ends_in_time_when_every_response_is_slow() -> None:
@@ -384,28 +390,28 @@ def test_search_ends_in_time_when_every_response_is_slow() -> None:
         await trio.sleep(4.9)
         return respond(404)
 
-    assert simulate(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
+    assert simulate_search(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
 
 
 def test_cache_that_serves_options_is_bypassed_with_a_unique_query() -> None:
-    stored: set[str] = set()
+    cached_urls: set[str] = set()
 
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         page = application("GET", path.partition("?")[0])
-        ids = "2 1" if server + path in stored else "1"
-        stored.add(server + path)
+        ids = "2 1" if server + path in cached_urls else "1"
+        cached_urls.add(server + path)
         return replace(page, headers={"x-varnish": ids})
 
-    assert simulate(send, A, B).keys == {"path": "/?dnslb-unique"}
+    assert simulate_search(send, A, B).keys == {"path": "/?dnslb-unique"}
 
 
 def test_response_that_may_be_fixed_is_checked_but_reported_as_uncertain() -> None:
     async def send(server: str, method: Method, path: str) -> ClientResponse:
         return respond(404, "no" if path.startswith("/api/") else "<hr><center>nginx</center>")
 
-    found = simulate(send, A)
-    assert keys_of(found) == Keys("", "/api/dnslb-check")
-    assert "may be a fixed one of the web server" in describe_application_check(found)
+    check = simulate_search(send, A)
+    assert keys_of(check) == Keys("", "/api/dnslb-check")
+    assert "may be a fixed one of the web server" in describe_application_check(check)
 
 
 def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
@@ -414,20 +420,20 @@ def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
             return ClientResponse(302, {"location": ".web"}, b"")
         return respond(204 if method == "OPTIONS" else 200, path * (method == "GET"))
 
-    found = trio.run(find_application_check, send, [A], "/dav/", "example.org")
-    text = describe_application_check(found)
+    check = trio.run(find_application_check, send, [A], "/dav/", "example.org")
+    text = describe_application_check(check)
     assert "GET /dav/ (returns 302" in text
     assert "set the check's path" not in text
 
 
 def test_search_sends_the_proxy_header_if_the_server_expects_it(
-    tmp_path: Path, way: AutoCheck, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    port, closed = free_ports(2)
+    port, closed_port = free_ports(2)
     monkeypatch.setitem(HTTP_PORTS, "http", port)
-    monkeypatch.setitem(HTTP_PORTS, "https", closed)
-    forward = f"proxy_pass http://{A}:{way.port}; proxy_set_header Host proxy;"
-    config = f"server {{ listen {A}:{port} proxy_protocol; location / {{ {forward} }} }}"
+    monkeypatch.setitem(HTTP_PORTS, "https", closed_port)
+    proxy_directives = f"proxy_pass http://{A}:{auto_check.port}; proxy_set_header Host proxy;"
+    config = f"server {{ listen {A}:{port} proxy_protocol; location / {{ {proxy_directives} }} }}"
 
     async def probe() -> dict[str, object]:
         prober = WebProber({A: ["example.org"]})

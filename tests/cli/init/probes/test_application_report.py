@@ -18,7 +18,7 @@ from tests.cli.init.probes.application_search import (
     website,
 )
 
-PHP = {"x-powered-by": "PHP/8.2"}
+PHP_HEADERS = {"x-powered-by": "PHP/8.2"}
 
 
 def evidence(method: Method, headers: dict[str, str]) -> Evidence:
@@ -32,7 +32,7 @@ def test_report_notes_that_a_missing_front_page_counts_as_healthy():
         assert ("The front page returns 404" in report) == (status == 404)
 
 
-@pytest.mark.parametrize("headers", [PHP, {}])
+@pytest.mark.parametrize("headers", [PHP_HEADERS, {}])
 def test_check_without_a_known_weakness_is_only_described(capsys, headers):
     print_findings([website(ApplicationCheck(options=evidence("OPTIONS", headers)))])
     assert capsys.readouterr().err == (
@@ -48,10 +48,10 @@ def test_report_explains_an_error_status_in_response_to_options(status):
 
 
 def test_unchecked_upstream_is_named():
-    found = ApplicationCheck(
+    check = ApplicationCheck(
         options=evidence("OPTIONS", {}), proxy=LocalProxy({"/": "a", "/api": "b"})
     )
-    assert "forwards /api, which dnslb does not check" in describe_application_check(found)
+    assert "forwards /api, which dnslb does not check" in describe_application_check(check)
 
 
 def test_paragraph_for_several_names_appears_once(capsys):

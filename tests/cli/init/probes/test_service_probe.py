@@ -23,39 +23,39 @@ from tests.sources.prober import endpoints
 from tests.sources.prober.checks.services.scripted_servers import (
     MYSQL_DENIED,
     MYSQL_LOGIN,
-    RECORDED,
+    RECORDED_EXCHANGES,
     Script,
     postgres_server,
 )
 
-PLACE = ZoneLocation("example.org", "", (), {"provider": "file"})
-QUIET = {"interval": 10, "timeout": 3}
+LOCATION = ZoneLocation("example.org", "", (), {"provider": "file"})
+INFREQUENT_CHECK = {"interval": 10, "timeout": 3}
 
 
-async def surveyed(port: int, path: str = "") -> SurveyedName:
-    site = SurveyedName("a.example.org", PLACE, ExistingRecords(("127.0.0.1",)), port, path=path)
+async def survey_port(port: int, path: str = "") -> SurveyedName:
+    site = SurveyedName("a.example.org", LOCATION, ExistingRecords(("127.0.0.1",)), port, path=path)
     return (await choose_service_checks([site]))[0]
 
 
 @pytest.fixture
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the waits for a greeting, for servers that send none."""
-    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
     monkeypatch.setattr(service_probe, "LATE_GREETING_S", 0.0)
 
 
-def responding(request: bytes, response: bytes, seen: list[bytes]) -> endpoints.Serve:
+def responder(request: bytes, response: bytes, requests: list[bytes]) -> endpoints.Serve:
     """Return a server that responds only to data that starts with ``request``."""
 
     async def serve(stream: trio.abc.Stream) -> None:
-        seen.append(bytes(await stream.receive_some()))
-        if seen[-1].startswith(request):
+        requests.append(bytes(await stream.receive_some()))
+        if requests[-1].startswith(request):
             await stream.send_all(response)
 
     return serve
 
 
-def written(site: SurveyedName) -> tuple[str, dict[str, object]]:
+def generated_check(site: SurveyedName) -> tuple[str, dict[str, object]]:
     """Return the scheme and the keys that init writes for a name."""
     table = tomllib.loads(render_config([site]))["lb"][site.name]
     keys = table if isinstance(table, dict) else {"endpoints": table}
@@ -66,21 +66,23 @@ def written(site: SurveyedName) -> tuple[str, dict[str, object]]:
 @pytest.mark.parametrize(
     ("greeting", "scheme", "keys"),
     [
-        pytest.param(RECORDED["ssh"][1], "ssh", QUIET, id="ssh"),
-        pytest.param(RECORDED["smtp"][1], "smtp", {"interval": 10}, id="smtp"),
-        pytest.param(RECORDED["imap"][1], "imap", QUIET, id="imap"),
-        pytest.param(RECORDED["mysql"][1], "mysql", {}, id="mysql"),
-        pytest.param(b"220 FTP\r\n", "tcp", {**QUIET, "expect-text": "220"}, id="ftp"),
-        pytest.param(b"RFB 003.008\n", "tcp", {**QUIET, "expect-text": "RFB"}, id="other-text"),
-        pytest.param(b"\xff\xfd\x18", "tcp", {**QUIET, "send": "\x04"}, id="binary"),
+        pytest.param(RECORDED_EXCHANGES["ssh"][1], "ssh", INFREQUENT_CHECK, id="ssh"),
+        pytest.param(RECORDED_EXCHANGES["smtp"][1], "smtp", {"interval": 10}, id="smtp"),
+        pytest.param(RECORDED_EXCHANGES["imap"][1], "imap", INFREQUENT_CHECK, id="imap"),
+        pytest.param(RECORDED_EXCHANGES["mysql"][1], "mysql", {}, id="mysql"),
+        pytest.param(b"220 FTP\r\n", "tcp", {**INFREQUENT_CHECK, "expect-text": "220"}, id="ftp"),
+        pytest.param(
+            b"RFB 003.008\n", "tcp", {**INFREQUENT_CHECK, "expect-text": "RFB"}, id="other-text"
+        ),
+        pytest.param(b"\xff\xfd\x18", "tcp", {**INFREQUENT_CHECK, "send": "\x04"}, id="binary"),
     ],
 )
 async def test_greeting_selects_the_check_on_any_port(
     greeting: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
     async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
-        site = await surveyed(port)
-    assert written(site) == (scheme, keys)
+        site = await survey_port(port)
+    assert generated_check(site) == (scheme, keys)
     assert (" 10 s " in describe_findings(site)) == ("interval" in keys)
     assert bool(warnings_of(site)) == (scheme == "mysql" or "send" in keys)
 
@@ -91,7 +93,7 @@ async def test_greeting_selects_the_check_on_any_port(
 )
 async def test_greeting_of_a_mail_proxy_gets_a_warning(greeting: bytes) -> None:
     async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
-        (warning,) = warnings_of(await surveyed(port))
+        (warning,) = warnings_of(await survey_port(port))
     assert "nginx's mail proxy" in warning
 
 
@@ -99,20 +101,22 @@ async def test_greeting_of_a_mail_proxy_gets_a_warning(greeting: bytes) -> None:
     ("asked", "response", "scheme", "keys"),
     [
         pytest.param(b"PING", b"-NOAUTH\r\n", "redis", {}, id="redis"),
-        pytest.param(*RECORDED["mqtt"][:2], "mqtt", QUIET, id="mqtt"),
-        pytest.param(b"version", b"?\n", "tcp", {**QUIET, "send": "version\r\n"}, id="other-text"),
-        pytest.param(b"never", b"", "tcp", {**QUIET, "send": "\x04"}, id="only-closes"),
+        pytest.param(*RECORDED_EXCHANGES["mqtt"][:2], "mqtt", INFREQUENT_CHECK, id="mqtt"),
+        pytest.param(
+            b"version", b"?\n", "tcp", {**INFREQUENT_CHECK, "send": "version\r\n"}, id="other-text"
+        ),
+        pytest.param(b"never", b"", "tcp", {**INFREQUENT_CHECK, "send": "\x04"}, id="only-closes"),
     ],
 )
 @pytest.mark.usefixtures("no_waiting")
 async def test_response_selects_the_check_on_any_port_without_alarming_redis(
     asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
-    seen: list[bytes] = []
-    async with endpoints.serving(responding(asked, response, seen)) as port:
-        assert written(await surveyed(port)) == (scheme, keys)
-    assert not any(b"Host:" in one or b"POST" in one for one in seen)
-    assert any(b"HTTP/" in one for one in seen) == (scheme == "tcp"), "HTTP is tried last"
+    requests: list[bytes] = []
+    async with endpoints.serving(responder(asked, response, requests)) as port:
+        assert generated_check(await survey_port(port)) == (scheme, keys)
+    assert not any(b"Host:" in data or b"POST" in data for data in requests)
+    assert any(b"HTTP/" in data for data in requests) == (scheme == "tcp"), "HTTP is tried last"
 
 
 @pytest.mark.usefixtures("no_waiting")
@@ -120,8 +124,8 @@ async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
     """It responds to a malformed request with an HTML page that has no status line."""
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
     with serving(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
-        keys = {**QUIET, "host-header": f"a.example.org:{port}"}
-        assert written(await surveyed(port)) == ("http", keys)
+        keys = {**INFREQUENT_CHECK, "host-header": f"a.example.org:{port}"}
+        assert generated_check(await survey_port(port)) == ("http", keys)
 
 
 @pytest.mark.parametrize("rejection", [b"", b"Bad Request\n", b"<html>"])
@@ -134,20 +138,24 @@ async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_c
         await stream.send_all(b"HTTP/1.1 200 OK\r\n\r\n" if is_http else rejection)
 
     async with endpoints.serving(serve) as port:
-        assert written(await surveyed(port))[0] == "http"
+        assert generated_check(await survey_port(port))[0] == "http"
 
 
 @pytest.mark.usefixtures("no_waiting")
 async def test_html_without_any_http_response_gets_no_http_check() -> None:
-    async with endpoints.serving(responding(b"", b"<html>", [])) as port:
-        assert written(await surveyed(port))[0] == "tcp"
+    async with endpoints.serving(responder(b"", b"<html>", [])) as port:
+        assert generated_check(await survey_port(port))[0] == "tcp"
 
 
 @pytest.mark.usefixtures("no_waiting")
 async def test_web_server_on_another_port_gets_an_http_check() -> None:
-    async with endpoints.serving(responding(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
-        keys = {**QUIET, "host-header": f"a.example.org:{port}", "expect": [200, 299, 401, 401]}
-        assert written(await surveyed(port)) == ("http", keys)
+    async with endpoints.serving(responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
+        keys = {
+            **INFREQUENT_CHECK,
+            "host-header": f"a.example.org:{port}",
+            "expect": [200, 299, 401, 401],
+        }
+        assert generated_check(await survey_port(port)) == ("http", keys)
 
 
 @pytest.mark.parametrize("is_ping", [True, False])
@@ -158,11 +166,16 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
     ca = trustme.CA()
     ca.cert_pem.write_to_path(tmp_path / "ca.pem")
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-    serve = responding(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
-    async with endpoints.serving(serve, endpoints.shown(ca.issue_cert("a.example.org"))) as port:
-        site = await surveyed(port)
+    serve = responder(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
+    async with endpoints.serving(
+        serve, endpoints.tls_context(ca.issue_cert("a.example.org"))
+    ) as port:
+        site = await survey_port(port)
     texts = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
-    assert written(site) == ("tls", {**QUIET, **texts, "server-name": "a.example.org"})
+    assert generated_check(site) == (
+        "tls",
+        {**INFREQUENT_CHECK, **texts, "server-name": "a.example.org"},
+    )
     assert ("behind it would stay in DNS" in describe_findings(site)) != is_ping
 
 
@@ -170,15 +183,17 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
 @pytest.mark.usefixtures("no_waiting")
 async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
     async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
-        site = await surveyed(port)
-    assert written(site) == ("postgres", QUIET if is_pooler else {})
+        site = await survey_port(port)
+    assert generated_check(site) == ("postgres", INFREQUENT_CHECK if is_pooler else {})
     assert ("Patroni" in describe_findings(site)) == is_pooler
 
 
 @pytest.mark.parametrize(
     ("response", "note"),
     [
-        pytest.param(RECORDED["mysql"][3], "with a MySQL login. The check does not", id="account"),
+        pytest.param(
+            RECORDED_EXCHANGES["mysql"][3], "with a MySQL login. The check does not", id="account"
+        ),
         pytest.param(MYSQL_DENIED, "for up to 5 minutes", id="refused"),
         pytest.param(b"\x17\0\0\x02\xff\x15\x04#28000ProxySQL Error", "pooler", id="proxysql"),
     ],
@@ -187,12 +202,12 @@ async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes,
     script = Script(b"", b"", MYSQL_LOGIN, response)
 
     async def serve(stream: trio.abc.Stream) -> None:
-        await stream.send_all(RECORDED["mysql"][1])
+        await stream.send_all(RECORDED_EXCHANGES["mysql"][1])
         await script(stream)
 
     async with endpoints.serving(serve) as port:
-        assert note in describe_findings(await surveyed(port))
-    assert (script.connections, script.received.startswith(MYSQL_LOGIN)) == (1, True)
+        assert note in describe_findings(await survey_port(port))
+    assert (script.connections, script.received_bytes.startswith(MYSQL_LOGIN)) == (1, True)
 
 
 @pytest.mark.usefixtures("no_waiting")
@@ -206,22 +221,24 @@ async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql
         await trio.sleep_forever()
 
     async with endpoints.serving(ignore) as port:
-        site = await surveyed(port)
+        site = await survey_port(port)
     assert site.is_uncheckable
     assert "may be hung" in describe_findings(site)
     assert tomllib.loads(render_config([site]))["lb"] == {}
 
 
 async def test_path_on_a_port_without_http_gets_no_check() -> None:
-    async with endpoints.serving(lambda stream: stream.send_all(RECORDED["ssh"][1])) as port:
-        site = await surveyed(port, "/health")
+    async with endpoints.serving(
+        lambda stream: stream.send_all(RECORDED_EXCHANGES["ssh"][1])
+    ) as port:
+        site = await survey_port(port, "/health")
     assert site.is_uncheckable
     assert "/health cannot be checked" in describe_findings(site)
 
 
 async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:
-    with endpoints.refusing() as port:
-        site = await surveyed(port)
+    with endpoints.refusing_port() as port:
+        site = await survey_port(port)
     assert site.is_uncheckable
     assert "use an exec check" in describe_findings(site)
     assert tomllib.loads(render_config([site]))["lb"] == {}

@@ -18,30 +18,30 @@ from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     A,
     B,
+    find_check,
     is_healthy,
     keys_of,
-    search,
-    simulate,
+    simulate_search,
     warnings_of,
     website,
 )
 from tests.doubles.nginx import free_ports, nginx
 from tests.doubles.threaded_server import serving
 
-FORM = '<input type="password">'
+LOGIN_FORM = '<input type="password">'
 APPLICATIONS = {
     # name: the status and the body or redirect target of each path; "" is any other path
     "plain": {"/": (200, "home"), "/api/health": (200, "ok"), "": (404, "missing")},
-    "login": {"/": (302, "/login"), "/login": (200, FORM), "": (404, "missing")},
-    "strict-login": {"/login": (200, FORM), "": (302, "/login?next=http://strict-login/")},
+    "login": {"/": (302, "/login"), "/login": (200, LOGIN_FORM), "": (404, "missing")},
+    "strict-login": {"/login": (200, LOGIN_FORM), "": (302, "/login?next=http://strict-login/")},
     "token": {"/": (401, "no token"), "": (404, "missing")},
     "any-method": {"/": (200, "home"), "/live": (200, "ok"), "": (404, "missing")},
     "any-method-and-path": {"": (200, "home")},
-    "any-method-login": {"/login": (200, FORM), "": (302, "/login")},
-    "other-portal": {"/auth/": (200, FORM), "/auth/health": (200, "ok"), "": (401, "denied")},
+    "any-method-login": {"/login": (200, LOGIN_FORM), "": (302, "/login")},
+    "other-portal": {"/auth/": (200, LOGIN_FORM), "/auth/health": (200, "ok"), "": (401, "denied")},
     "other-gateway-any-method": {"/ping": (200, "OK"), "": (403, "Sign in")},
-    "other-sso": {"/login": (200, FORM), "": (302, "/login?rd=http%3A%2F%2Fsso%2F")},
-    "other-form": {"": (200, FORM)},
+    "other-sso": {"/login": (200, LOGIN_FORM), "": (302, "/login?rd=http%3A%2F%2Fsso%2F")},
+    "other-form": {"": (200, LOGIN_FORM)},
     "other-pages": {"/": (200, "home"), "/health": (200, "ok"), "": (404, "missing")},
 }
 
@@ -75,10 +75,10 @@ class Application(BaseHTTPRequestHandler):
         pass
 
 
-def route(name: str, path: str = "/", more: str = "") -> str:
+def route(name: str, path: str = "/", directives: str = "") -> str:
     upstream = "other" if name.startswith("other") else "app"
-    forward = f"proxy_pass http://{upstream}; proxy_set_header Host {name};"
-    return f"location {path} {{ {forward} {more} }}"
+    proxy_pass = f"proxy_pass http://{upstream}; proxy_set_header Host {name};"
+    return f"location {path} {{ {proxy_pass} {directives} }}"
 
 
 class Layout(NamedTuple):
@@ -148,24 +148,24 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AutoCheck
 
 
 @pytest.mark.parametrize(
-    ("name", "where"),
+    ("name", "proxy_location"),
     [(name, "local") for name in LAYOUTS]
-    + [(name, "remote") for name, one in LAYOUTS.items() if not one.needs_configuration],
+    + [(name, "remote") for name, layout in LAYOUTS.items() if not layout.needs_configuration],
 )
 def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
-    server: tuple[AutoCheck, Path], monkeypatch: pytest.MonkeyPatch, name: str, where: str
+    server: tuple[AutoCheck, Path], monkeypatch: pytest.MonkeyPatch, name: str, proxy_location: str
 ) -> None:
-    (way, directory), layout = server, LAYOUTS[name]
-    proc = directory if where == "local" else directory / "none"
-    monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc=proc))
-    found = search(way, name, layout.path)
-    warnings = " ".join(warnings_of(website(found)))
+    (auto_check, directory), layout = server, LAYOUTS[name]
+    proc_dir = directory if proxy_location == "local" else directory / "none"
+    monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc=proc_dir))
+    check = find_check(auto_check, name, layout.path)
+    warnings = " ".join(warnings_of(website(check)))
     assert layout.warning in warnings
-    keys = keys_of(found)
+    keys = keys_of(check)
     keys = keys._replace(path=keys.path or layout.path)
-    assert is_healthy(way, name, keys)
+    assert is_healthy(auto_check, name, keys)
     monkeypatch.setattr(Application, "is_stopped", True)
-    assert is_healthy(way, name, keys) == bool(warnings) == bool(layout.warning), warnings
+    assert is_healthy(auto_check, name, keys) == bool(warnings) == bool(layout.warning), warnings
 
 
 @pytest.mark.parametrize(
@@ -183,8 +183,8 @@ def test_constant_response_gets_a_warning_only_with_the_headers_of_a_proxy(
     async def send(*_: str) -> ClientResponse:
         return ClientResponse(200, headers, b"hello")
 
-    found = simulate(send, A)
-    for check in (found, found.as_single_request()):
+    app_check = simulate_search(send, A)
+    for check in (app_check, app_check.as_single_request()):
         assert bool(warnings_of(website(check))) == may_be_fixed
 
 

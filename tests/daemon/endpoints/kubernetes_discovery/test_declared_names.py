@@ -21,17 +21,23 @@ from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes import connection
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigChoice
 from tests.doubles.name_leader import NameLeader
-from tests.doubles.name_tables import DOMAIN, FRA, declaration, declared, name_table
+from tests.doubles.name_tables import (
+    DOMAIN,
+    FRA_SOURCE,
+    declaration,
+    name_table,
+    stored_declarations,
+)
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
     accept_route,
-    allow_everywhere,
     create_ingress,
     create_object,
     create_route,
     define_routes,
     delete_object,
+    grant_cluster_role,
     patch_object,
     set_addresses,
 )
@@ -43,7 +49,7 @@ READ_ALL = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch):
-    monkeypatch.setattr(watch, "RETRY", Backoff(first_s=0.02, max_s=0.02))
+    monkeypatch.setattr(watch, "BACKOFF", Backoff(first_s=0.02, max_s=0.02))
     monkeypatch.setattr(name_discovery, "BATCH_S", 0.01)
 
 
@@ -58,7 +64,7 @@ def set_path(kube, name, path):
 async def test_ingress_declares_its_hosts_until_it_is_deleted(kube):
     create_ingress(kube, "web", [WEB, API, "other.example.net"], A, "10.0.0.1")
     async with leader_of(kube, "ingresses?site=fra&publish=external").leading() as leader:
-        await leader.discovery.wait_answered()
+        await leader.discovery.wait_for_sources()
         assert leader.names == {"web": [A], "api": [A]}
         (one,) = leader.declarations("web")
         assert (one.label, one.targets) == (f"Ingress {kube.name}/web", (Target(A, site="fra"),))
@@ -80,7 +86,7 @@ async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube):
     async with leader.leading():
         await leader.until(leader.alerts)
         assert "kubectl create clusterrole dnslb-ingresses --verb=list,watch" in leader.alerts()[0]
-        allow_everywhere(kube, "networking.k8s.io", ["ingresses"])
+        grant_cluster_role(kube, "networking.k8s.io", ["ingresses"])
         await leader.until(lambda: leader.names)
         create_ingress(other, "web", [WEB, API], B, labels=labels)
         await leader.until(lambda: leader.names == {"web": [A], "api": [B]})
@@ -106,11 +112,11 @@ async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fix
 
 async def test_huge_objects_do_not_fail_the_list(kube, monkeypatch):
     monkeypatch.setattr(connection, "BYTES_MAX", 100_000)
-    for number in range(3):
-        create_ingress(kube, f"big{number}", [API], B, annotations={"dnslb/path": "/" * 60_000})
+    for index in range(3):
+        create_ingress(kube, f"big{index}", [API], B, annotations={"dnslb/path": "/" * 60_000})
     create_ingress(kube, "web", [WEB], A)
     async with leader_of(kube, "ingresses?site=fra").leading() as leader:
-        await leader.discovery.wait_answered()
+        await leader.discovery.wait_for_sources()
         assert leader.names == {"web": [A]}
         assert len(leader.alerts("declaration-refused")) == len(leader.alerts()) == 3
 
@@ -143,15 +149,17 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube):
     accept_route(kube, "web", own, shared, service, refused=[refusing])
     leader = leader_of(kube, "httproutes?selector=dnslb%3Dyes")
     leader.store(
-        declared(API, declaration(f"k8s://{kube.name}/httproutes?selector=dnslb%3Dyes", C))
+        stored_declarations(
+            API, declaration(f"k8s://{kube.name}/httproutes?selector=dnslb%3Dyes", C)
+        )
     )
     async with leader.leading():
-        await leader.discovery.wait_answered()
+        await leader.discovery.wait_for_sources()
         (alert,) = leader.alerts()
         assert "kubectl create clusterrole dnslb-gateways" in alert
         assert "keeps health-checking the 1 name that it last declared" in alert
         assert leader.names == {"api": [C]}
-        allow_everywhere(kube, GATEWAY_GROUP, ["gateways"])
+        grant_cluster_role(kube, GATEWAY_GROUP, ["gateways"])
         await leader.until(lambda: leader.names == {"web": [A, B]} and not leader.alerts())
         set_addresses(infra, "gateways", "shared", C)
         await leader.until(lambda: leader.names == {"web": [A, C]})
@@ -170,8 +178,8 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
         (), name_tables=(name_table(f"k8s://{kube.name}/ingresses?publish=external"),)
     )
     kubeconfigs = KubeconfigChoice(kube.kubeconfig([READ_ALL]))
-    found, problems = await read_names_once(settings, lambda: resolver, kubeconfigs)
-    assert {key: rows[1:] for key, rows in found.items()} == {
+    discovered, problems = await read_names_once(settings, lambda: resolver, kubeconfigs)
+    assert {key: rows[1:] for key, rows in discovered.items()} == {
         DECLARED + WEB: (Target(A, name="lb.cloud.example"),)
     }
     assert f"its address {API} is itself within {DOMAIN}" in problems[0].sentence
@@ -190,8 +198,10 @@ def test_malformed_object_keeps_its_last_declaration(fields):
     raw = json.dumps({"metadata": {"namespace": "shop", "name": "web"}, **fields}).encode()
     call = SourceRequest("list", KubernetesSource("ingresses", "*"))
     _, decoded = read_object(call, msgspec.Raw(raw))
-    table, stored = name_table(FRA), {WEB: (declaration(FRA, A),)}
-    names, (refusal,) = admit(table, [table], stored, {FRA: [decoded.declares]}, (), lambda *_: "")
+    table, stored = name_table(FRA_SOURCE), {WEB: (declaration(FRA_SOURCE, A),)}
+    names, (refusal,) = admit(
+        table, [table], stored, {FRA_SOURCE: [decoded.declaration]}, (), lambda *_: ""
+    )
     assert names == stored
     assert refusal.is_kept
     assert refusal.reason.startswith("it is malformed")

@@ -32,7 +32,7 @@ from dnslb.net.dns.name_watcher import LookupResult
 from dnslb.net.kubernetes import connection
 from dnslb.net.kubernetes.request_response_types import ApiResponse
 from tests.decide.controller_sim import ControllerSim, settings
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.tcp_relay import TcpRelay
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import Nodes, create_object, object_path, set_addresses
@@ -67,27 +67,27 @@ class Leader:
         self.discovery.configure(Settings((lb,)))
         self.results: list[DiscoveredTargets] = []
 
-    def _store(self, found: DiscoveredTargets) -> None:
-        self.results.append(found)
-        self.discovery.use_stored(found)
+    def _store(self, discovered: DiscoveredTargets) -> None:
+        self.results.append(discovered)
+        self.discovery.use_stored(discovered)
 
     @property
     def targets(self) -> list[Target]:
-        return [one for targets in self.discovery.stored.values() for one in targets]
+        return [target for targets in self.discovery.stored.values() for target in targets]
 
     @property
     def addresses(self) -> list[str]:
-        return [one.address or one.host for one in self.targets]
+        return [target.address or target.host for target in self.targets]
 
     @property
     def alert(self) -> str:
-        rows = self._alerts.merge_into(self._status).attention
+        alerts = self._alerts.merge_into(self._status).attention
         return "".join(
-            f"{r.severity}: {r.sentence} | {r.next}" for r in rows if r.kind == "endpoints-from"
+            f"{r.severity}: {r.sentence} | {r.next}" for r in alerts if r.kind == "endpoints-from"
         )
 
     async def until(self, condition: Callable[[], object]) -> None:
-        with trio.move_on_after(PATIENCE_S):
+        with trio.move_on_after(WAIT_TIMEOUT_S):
             while not condition():  # noqa: ASYNC110 - the conditions have no event
                 await trio.sleep(0.01)
         assert condition(), (self.targets, self.alert)
@@ -109,7 +109,7 @@ async def leading(
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Retry at once, and never poll, so that only the watch can trigger an update."""
-    monkeypatch.setattr(watch, "RETRY", Backoff(first_s=0.02, max_s=0.02))
+    monkeypatch.setattr(watch, "BACKOFF", Backoff(first_s=0.02, max_s=0.02))
     monkeypatch.setattr(discovery_module, "BATCH_S", 0.01)
     monkeypatch.setattr(discovery_module, "POLL_S", 3600.0)
 
@@ -234,7 +234,7 @@ async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_anothe
     nodes, kubeconfig = readable_nodes(kube, 0)
     async with leading(nodes.url, kubeconfig) as leader:
         await leader.until(lambda: "no node matches" in leader.alert and "watch" in verbs)
-        before = verbs.copy()
+        old_verbs = verbs.copy()
         sources = read_sources(f"{nodes.url}&check=tcp:80", {}, {})
         sources += (EndpointSource(f"{CLOUD_NAME}.", sources[0].patterns),)
         leader.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
@@ -242,7 +242,7 @@ async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_anothe
         assert "no node matches" in leader.alert
         nodes.add(1)
         await leader.until(lambda: leader.addresses == [A])
-    assert verbs == before
+    assert verbs == old_verbs
 
 
 async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: Namespace) -> None:
@@ -292,9 +292,9 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
         set_addresses(kube, "gateways", "front", A, B)
         return "1"
 
-    def record(self: SourceRequest, answer: ApiResponse) -> None:
-        statuses.append(answer.status)
-        real_raise(self, answer)
+    def record(self: SourceRequest, response: ApiResponse) -> None:
+        statuses.append(response.status)
+        real_raise(self, response)
 
     monkeypatch.setattr(SourceWatch, "_list", list_with_old_version)
     monkeypatch.setattr(SourceRequest, "raise_failure", record)
@@ -347,13 +347,13 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
     nodes.allow("list", "watch", account="next")
     async with leading(nodes.url, kubeconfig) as leader:
         await leader.until(lambda: "watch" in verbs)
-        lists = verbs.count("list")
+        list_count = verbs.count("list")
         kubeconfig.with_suffix(".token").write_text(kube.token("next"))
         kube.delete("ServiceAccount", "dnslb")
         await leader.until(lambda: verbs.count("watch") >= 4)
         nodes.add(2)
         await leader.until(lambda: leader.addresses == [A, B])
-        assert (verbs.count("list"), leader.alert) == (lists, "")
+        assert (verbs.count("list"), leader.alert) == (list_count, "")
 
 
 async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
@@ -390,24 +390,24 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
     kube: Namespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     nodes, kubeconfig = readable_nodes(kube, 1)
-    whole = yaml.safe_load(kubeconfig.read_text())
-    first = whole["current-context"]
-    whole["users"].append({"name": "nobody", "user": {"token": "wrong"}})
-    other = {**whole["contexts"][0]["context"], "user": "nobody"}
-    whole["contexts"].append({"name": "other", "context": other})
+    document = yaml.safe_load(kubeconfig.read_text())
+    first_context = document["current-context"]
+    document["users"].append({"name": "nobody", "user": {"token": "wrong"}})
+    other_context = {**document["contexts"][0]["context"], "user": "nobody"}
+    document["contexts"].append({"name": "other", "context": other_context})
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     monkeypatch.setenv("KUBECONFIG", f"{kube.directory}/missing:{kubeconfig}")
     caplog.set_level("INFO")
     async with leading(nodes.url, None) as leader:
         await leader.until(lambda: leader.addresses == [A])
-        assert f"uses the context {first!r} of {kubeconfig}" in caplog.text
-        kubeconfig.write_text(json.dumps({**whole, "current-context": "other"}))
+        assert f"uses the context {first_context!r} of {kubeconfig}" in caplog.text
+        kubeconfig.write_text(json.dumps({**document, "current-context": "other"}))
         leader.discovery.set_leading(False)
         await trio.testing.wait_all_tasks_blocked()
         nodes.add(2)
         leader.discovery.set_leading(True)
         await leader.until(lambda: leader.addresses == [A, B])
-    async with leading(f"{nodes.url}&context={first}", None) as leader:
+    async with leading(f"{nodes.url}&context={first_context}", None) as leader:
         await leader.until(lambda: leader.addresses == [A, B])
     async with leading(f"{nodes.url}&context=typo", None) as leader:
         await leader.until(lambda: "has no context 'typo'" in leader.alert)
@@ -422,7 +422,12 @@ async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) ->
     nodes.delete(4)
     async with leading(nodes.url, kubeconfig) as leader:
         await leader.until(lambda: leader.targets)
-        assert [bool(one.cordoned_node) for one in leader.targets] == [True, True, False, True]
+        assert [bool(target.cordoned_node) for target in leader.targets] == [
+            True,
+            True,
+            False,
+            True,
+        ]
 
 
 async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_externally(

@@ -102,7 +102,7 @@ async def test_watches_that_end_at_once_are_spaced_out_and_reported(
 ) -> None:
     server.watch_s = 0.0
     await run_for(source, 75)
-    assert sum(one.startswith("watch") for one in server.requests) <= 16
+    assert sum(request.startswith("watch") for request in server.requests) <= 16
     assert "keeps being closed" in source.problem.sentence
     server.watch_s = 60.0
     await run_for(source, 6)

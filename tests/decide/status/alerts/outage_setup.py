@@ -31,8 +31,8 @@ def fail_endpoints(sim: ControllerSim, *addresses: str) -> None:
 
 
 def outages(sim: ControllerSim) -> list[StatusAlert]:
-    return [row for row in sim.status.attention if row.kind == "outage"]
+    return [alert for alert in sim.status.attention if alert.kind == "outage"]
 
 
 def outage_texts(sim: ControllerSim) -> list[str]:
-    return [row.sentence for row in outages(sim)]
+    return [alert.sentence for alert in outages(sim)]

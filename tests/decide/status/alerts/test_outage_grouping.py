@@ -27,7 +27,7 @@ FIRST_THREE = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
 @pytest.mark.parametrize(
-    ("policy", "dead", "sentence"),
+    ("policy", "down_count", "sentence"),
     [
         (
             {},
@@ -61,10 +61,10 @@ FIRST_THREE = "lb0.example.org, lb1.example.org, lb2.example.org"
     ],
 )
 def test_outage_alert_states_what_failed_and_the_effect_on_dns(
-    policy: dict[str, object], dead: int, sentence: str
+    policy: dict[str, object], down_count: int, sentence: str
 ) -> None:
     sim = healthy_sim(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
-    fail_endpoints(sim, *[f"192.0.2.{i}" for i in range(1, dead + 1)])
+    fail_endpoints(sim, *[f"192.0.2.{i}" for i in range(1, down_count + 1)])
     assert outage_texts(sim) == [sentence]
     assert outages(sim)[0].next == f"dnslbctl why {WWW}"
     sim.vote_all("up")
@@ -131,7 +131,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     sim = many_balancers()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
     (outage,) = outages(sim)
-    held = sim.held()
+    held_ids = sim.held()
     assert outage.severity == "critical"
     assert outage.sentence == (
         "26 of 40 endpoints failed; 6 withdrawals are held for approval in 3 changes "
@@ -139,10 +139,10 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
         "lb6.example.org, lb7.example.org and lb8.example.org"
         ". Last check of 192.0.6.0: connection refused"
     )
-    assert f" run dnslbctl approve {' '.join(held)}, " in outage.next
-    assert [row for row in sim.status.attention if row.part_of is None] == [outage]
-    assert {row.part_of for row in sim.status.attention} == {None, outage.subject}
-    assert sim.command("approve", *held).ok
+    assert f" run dnslbctl approve {' '.join(held_ids)}, " in outage.next
+    assert [alert for alert in sim.status.attention if alert.part_of is None] == [outage]
+    assert {alert.part_of for alert in sim.status.attention} == {None, outage.subject}
+    assert sim.command("approve", *held_ids).ok
     assert outage_texts(sim) == [
         (
             f"26 of 40 endpoints failed and were withdrawn from DNS. This affects {FIRST_THREE} "
@@ -246,14 +246,14 @@ def test_outage_alert_names_a_failing_zone_that_delays_the_withdrawal() -> None:
 def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     sim = healthy_sim(balancer(WWW, "192.0.2.1"), balancer(API, "192.0.2.1", "192.0.2.2"))
     fail_endpoints(sim, "192.0.2.1")
-    (row,) = outages(sim)
-    assert row.sentence == (
+    (alert,) = outages(sim)
+    assert alert.sentence == (
         f"{WWW} is down: 192.0.2.1 failed but is still in DNS as a last resort. "
         f"{API} is degraded (192.0.2.1 was withdrawn)"
         ". Last check of 192.0.2.1: connection refused"
     )
-    assert row.facts is not None
-    assert row.facts.names == (WWW, API)
+    assert alert.facts is not None
+    assert alert.facts.names == (WWW, API)
 
 
 def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
@@ -270,10 +270,10 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
         ". Last check of 192.0.2.1: connection refused"
     )
     assert earlier.sentence.startswith(f"192.0.2.2 in {WWW} failed but is still in DNS")
-    assert [row for row in sim.status.attention if row.part_of is None] == [later]
+    assert [alert for alert in sim.status.attention if alert.part_of is None] == [later]
     sim.vote_all({"192.0.2.1": "up"})
     sim.wait(60)
-    assert [(row.subject, row.part_of) for row in outages(sim)] == [("192.0.2.2", None)]
+    assert [(alert.subject, alert.part_of) for alert in outages(sim)] == [("192.0.2.2", None)]
 
 
 def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
@@ -297,13 +297,13 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     for i in range(5):
         fail_endpoints(sim, f"192.0.{i}.1")
         sim.wait(OUTAGE_GAP_S / 2)
-    (row,) = outages(sim)
-    assert "5 of 40 endpoints failed" in row.sentence
+    (alert,) = outages(sim)
+    assert "5 of 40 endpoints failed" in alert.sentence
     sim.vote_all({"192.0.0.1": "up"})
     sim.wait(10)
     (later,) = outages(sim)
     assert later.sentence.startswith("4 of 40 endpoints failed and were withdrawn from DNS")
-    assert later[:4] == row[:4]
+    assert later[:4] == alert[:4]
 
 
 def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
@@ -321,8 +321,8 @@ def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
     fail_endpoints(sim, "192.0.0.1")
     sim.wait(OUTAGE_GAP_S + 1)
     fail_endpoints(sim, "192.0.1.1", "192.0.2.1")
-    assert [row.subject for row in outages(sim)] == ["192.0.0.1", "192.0.1.1"]
-    parts = {row.subject: row.part_of for row in sim.status.attention if row.part_of}
+    assert [alert.subject for alert in outages(sim)] == ["192.0.0.1", "192.0.1.1"]
+    parts = {alert.subject: alert.part_of for alert in sim.status.attention if alert.part_of}
     assert parts == {
         "lb0.example.org": "192.0.0.1",
         "lb1.example.org": "192.0.1.1",
@@ -383,7 +383,10 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
     fail_endpoints(sim, "192.0.2.2")
     failed = f"4 of 6 endpoints in {API} and {WWW} (all at site fra) failed"
     assert outage_texts(sim) == [f"{failed} and were withdrawn from DNS. {cause}"]
-    assert {row.kind for row in sim.status.attention if row.part_of} == {"degraded", "site-down"}
+    assert {alert.kind for alert in sim.status.attention if alert.part_of} == {
+        "degraded",
+        "site-down",
+    }
 
 
 def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
@@ -395,4 +398,4 @@ def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
     assert sim.command("force-up", "192.0.2.1", lb=WWW).ok
     sim.wait(100)
     assert sim.command("clear", "192.0.2.1", lb=WWW).ok
-    assert len({row.subject for row in outages(sim)}) == len(outages(sim)) == 2
+    assert len({alert.subject for alert in outages(sim)}) == len(outages(sim)) == 2

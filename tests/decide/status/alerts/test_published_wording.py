@@ -26,9 +26,9 @@ def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval(
     sim.publish("lb0.example.org", "198.51.100.1")
     sim.command("sync")
     assert "198.51.100.1" in sim.dns("lb0.example.org")
-    (row,) = [row for row in sim.status.attention if row.kind == "drift-restored"]
-    assert "partly restored" in row.sentence
-    assert row.sentence.endswith("does not remove 198.51.100.1 without approval")
+    (alert,) = [alert for alert in sim.status.attention if alert.kind == "drift-restored"]
+    assert "partly restored" in alert.sentence
+    assert alert.sentence.endswith("does not remove 198.51.100.1 without approval")
 
 
 def test_outage_alert_reports_rejected_withdrawals() -> None:
@@ -73,7 +73,7 @@ def test_name_added_by_a_reload_raises_a_warning_only_if_its_checks_are_overdue(
     www, api = balancer(WWW, "192.0.2.1"), balancer("api.example.org", "192.0.2.2")
 
     def severities() -> list[str]:
-        return [row.severity for row in sim.status.attention if row.kind == "unknown"]
+        return [alert.severity for alert in sim.status.attention if alert.kind == "unknown"]
 
     sim = healthy_sim(www)
     sim.wait(30)
@@ -94,4 +94,6 @@ def test_wait_for_a_new_address_is_a_warning_while_a_published_address_is_down()
     sim.vote_all({"192.0.2.1": "down", "192.0.2.2": "up"})
     sim.wait(30)
     assert sim.dns(WWW) == ("192.0.2.1",)
-    assert [row.severity for row in sim.status.attention if row.kind == "unknown"] == ["warning"]
+    assert [alert.severity for alert in sim.status.attention if alert.kind == "unknown"] == [
+        "warning"
+    ]

@@ -9,7 +9,7 @@ from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
 from dnslb.model.views.status import AlertFacts, ZoneView
 from tests.decide.controller_sim import ControllerSim, balancer, settings
-from tests.doubles.operations import row
+from tests.doubles.operations import make_alert
 
 ONE_OF_TWO = {
     "a.org": ZoneView("a.org", None, None, False, 1, "fails", None, provider="x"),
@@ -18,7 +18,7 @@ ONE_OF_TWO = {
 
 
 @pytest.mark.parametrize(
-    ("rows", "told"),
+    ("alert_specs", "expected"),
     [
         (
             "no-quorum-of-agents agents, agent-silent a1, unknown www, released old",
@@ -56,41 +56,45 @@ ONE_OF_TWO = {
         ),
     ],
 )
-def test_alerts_explained_by_a_root_cause_are_grouped_under_it(rows: str, told: str) -> None:
-    made = [
-        row("info", kind, subject)
-        for kind, _, subject in (text.partition(" ") for text in rows.split(", "))
+def test_alerts_explained_by_a_root_cause_are_grouped_under_it(
+    alert_specs: str, expected: str
+) -> None:
+    alerts = [
+        make_alert("info", kind, subject)
+        for kind, _, subject in (text.partition(" ") for text in alert_specs.split(", "))
     ]
-    left = [one.subject for one in link_to_root_causes(made, ONE_OF_TWO) if one.part_of is None]
-    assert " ".join(left) == told
+    roots = [
+        alert.subject for alert in link_to_root_causes(alerts, ONE_OF_TWO) if alert.part_of is None
+    ]
+    assert " ".join(roots) == expected
 
 
 def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:
     facts = AlertFacts(provider_error="no such user")
-    rejected = row(kind="credentials-rejected", subject="autodns")._replace(facts=facts)
-    zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
+    rejected = make_alert(kind="credentials-rejected", subject="autodns")._replace(facts=facts)
+    zones = [make_alert(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
     zones[0] = zones[0]._replace(facts=facts)
-    found = link_to_root_causes([rejected, *zones], ONE_OF_TWO)
-    assert [one.part_of for one in found] == [None, "autodns", None]
+    alerts = link_to_root_causes([rejected, *zones], ONE_OF_TWO)
+    assert [alert.part_of for alert in alerts] == [None, "autodns", None]
 
 
 def test_readiness_alert_explains_the_zone_alert_with_the_same_error() -> None:
-    blocked = row(kind="not-ready", subject="www.a.org")
+    blocked = make_alert(kind="not-ready", subject="www.a.org")
     blocked = blocked._replace(facts=AlertFacts(provider_error="a.org is frozen"))
     zones = [
-        row(kind="zone-error", subject=name)._replace(facts=AlertFacts(provider_error=error))
+        make_alert(kind="zone-error", subject=name)._replace(facts=AlertFacts(provider_error=error))
         for name, error in (("a.org", "www.a.org: a.org is frozen"), ("b.org", "timeout"))
     ]
-    found = link_to_root_causes([blocked, *zones], ONE_OF_TWO)
-    assert [one.part_of for one in found] == [None, "www.a.org", None]
+    alerts = link_to_root_causes([blocked, *zones], ONE_OF_TWO)
+    assert [alert.part_of for alert in alerts] == [None, "www.a.org", None]
 
 
 def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
-    silent = row(kind="server-silent", subject="the DNS server (x)")
-    zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
-    late = row(kind="not-published", subject="a.org at ns2.example.org")
-    found = link_to_root_causes([silent, *zones, late], ONE_OF_TWO)
-    assert [one.part_of for one in found] == [None, silent.subject, None, silent.subject]
+    silent = make_alert(kind="server-silent", subject="the DNS server (x)")
+    zones = [make_alert(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
+    late = make_alert(kind="not-published", subject="a.org at ns2.example.org")
+    alerts = link_to_root_causes([silent, *zones, late], ONE_OF_TWO)
+    assert [alert.part_of for alert in alerts] == [None, silent.subject, None, silent.subject]
 
 
 def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
@@ -101,11 +105,11 @@ def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
     sim.refuse_reads("the provider answered 503")
     sim.feed(SettingsChanged(settings(*lbs)))
     sim.command("sync")
-    (one,) = [row for row in sim.status.attention if row.kind == "zone-errors"]
+    (one,) = [alert for alert in sim.status.attention if alert.kind == "zone-errors"]
     assert one.sentence == "3 zones cannot be read or written: the provider answered 503"
-    assert {row.severity for row in sim.status.attention} == {"warning"}
+    assert {alert.severity for alert in sim.status.attention} == {"warning"}
     sim.wait(400)
-    (one,) = [row for row in sim.status.attention if row.kind == "zone-errors"]
+    (one,) = [alert for alert in sim.status.attention if alert.kind == "zone-errors"]
     assert one.severity == "critical"
     sim.refuse_reads(None)
     sim.command("sync")

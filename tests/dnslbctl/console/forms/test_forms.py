@@ -13,14 +13,14 @@ from dnslb.model.operator_commands import Command
 from dnslbctl.client import Client, Reply
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.forms.base import parse_duration
-from dnslbctl.console.forms.membership import PREVIOUS, add_member_form
+from dnslbctl.console.forms.membership import PREVIOUS_INDEX, add_member_form
 from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.actions import submit, to_endpoint
 from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
 from tests.dnslbctl.console.fault_proxy import wire
 from tests.dnslbctl.console.sample_data import RAFT
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL
+from tests.doubles.operations import NOW_WALL
 
 
 def test_form_keeps_its_state_after_failover_to_another_member(
@@ -69,9 +69,9 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
         await driver.until_shown("Close")
 
     drive(daemon.path, hand)
-    assert [replace(c, by="", id="") for c, _ in daemon.shown.commands] == [
+    assert [replace(c, by="", id="") for c, _ in daemon.fake_ops.commands] == [
         Command(
-            "drain", (endpoint,), "", "disk swap INC-4471", lb, WALL + 4 * 3600, for_s=4 * 3600
+            "drain", (endpoint,), "", "disk swap INC-4471", lb, NOW_WALL + 4 * 3600, for_s=4 * 3600
         ),
         Command("clear", (endpoint,), "", lb=lb),
     ]
@@ -80,7 +80,7 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
 def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
     """Among the members with a complete log, the daemon would choose the last by name."""
     every = tuple(replace(m, reached=True, lag=0, suffrage="voter") for m in RAFT.members)
-    daemon.shown.members = replace(RAFT, members=every)
+    daemon.fake_ops.members = replace(RAFT, members=every)
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.press("t")
@@ -119,7 +119,7 @@ def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
         await driver.until_shown("Close")
 
     drive(daemon.path, hand)
-    assert [command.kind for command, _ in daemon.shown.commands] == ["approve"]
+    assert [command.kind for command, _ in daemon.fake_ops.commands] == ["approve"]
 
 
 @pytest.mark.parametrize("text", ["", "0", "2x", "h", "-1h", "99999999999d", "\u0663h", "1h 2m"])
@@ -130,8 +130,8 @@ def test_invalid_duration_is_flagged(text: str) -> None:
 @pytest.mark.parametrize(
     ("field", "text"),
     [
-        (PREVIOUS, "-1"),
-        (PREVIOUS, "9" * 5000),
+        (PREVIOUS_INDEX, "-1"),
+        (PREVIOUS_INDEX, "9" * 5000),
         ("address", "fra-4"),
         ("address", "fra-4:0"),
         ("address", "fra-4:" + "9" * 5000),
@@ -139,7 +139,7 @@ def test_invalid_duration_is_flagged(text: str) -> None:
     ],
 )
 def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
-    values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS: "0"}
+    values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS_INDEX: "0"}
     form = add_member_form(ViewModel(), "add_nonvoter")
     assert not form.evaluate(values, ViewModel()).input_error
     assert form.evaluate({**values, field: text}, ViewModel()).input_error
@@ -169,5 +169,5 @@ def test_commands_work_with_older_daemon_without_preview(
         await driver.until_shown("done")
 
     drive(daemon.path, hand)
-    ((found, _),) = daemon.shown.commands
+    ((found, _),) = daemon.fake_ops.commands
     assert (found.kind, found.lb, found.insist) == ("drain", "www.example.org", False)

@@ -18,7 +18,7 @@ from tests.dnslbctl.console.fake_cluster import Cluster
 from tests.dnslbctl.console.fault_proxy import wire
 from tests.dnslbctl.console.sample_data import CROWD, RAFT
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import row
+from tests.doubles.operations import make_alert
 
 
 def members(driver: ConsoleDriver) -> list[tuple[str, str]]:
@@ -104,7 +104,7 @@ SOME_OR_ALL = pytest.mark.parametrize(
 
 
 def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
-    cluster = daemon.shown
+    cluster = daemon.fake_ops
 
     async def hand(driver: ConsoleDriver) -> None:
         for fill, name, arguments, told in ORDERS:
@@ -137,12 +137,12 @@ def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> No
             await reset_view(driver)
 
     drive(daemon.path, hand)
-    assert {c.name for c in daemon.shown.cluster_commands} == {"get_configuration"}
+    assert {c.name for c in daemon.fake_ops.cluster_commands} == {"get_configuration"}
 
 
 @SOME_OR_ALL
 def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: list[Any]) -> None:
-    real = daemon.shown.execute
+    real = daemon.fake_ops.execute
 
     async def refuse(command: ClusterCommand) -> ClusterReply:
         if command.name == "get_configuration":
@@ -150,7 +150,7 @@ def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: 
         raise CommandRefused(f"no {command.name} now")
 
     async def hand(driver: ConsoleDriver) -> None:
-        daemon.shown.execute = refuse  # type: ignore[method-assign]
+        daemon.fake_ops.execute = refuse  # type: ignore[method-assign]
         for fill, name, *_ in orders:
             await fill(driver)
             await submit(driver)
@@ -166,7 +166,7 @@ def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: 
 def test_lost_response_is_not_reported_as_success(
     tmp_path: Path, daemon: Daemon, orders: list[Any]
 ) -> None:
-    shown = daemon.shown
+    shown = daemon.fake_ops
 
     async def main() -> None:
         async with wire(tmp_path / "w", daemon.path) as between:
@@ -243,8 +243,8 @@ def test_member_details_show_address_and_config_digest(daemon: Daemon) -> None:
 
 
 def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
-    silent = row("warning", "raft-silent", "ams-3")
-    daemon.shown.show(replace(CROWD, attention=(silent,)))
+    silent = make_alert("warning", "raft-silent", "ams-3")
+    daemon.fake_ops.set_status(replace(CROWD, attention=(silent,)))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("ams-3 is down")
@@ -269,7 +269,7 @@ def test_remove_form_explains_how_to_add_member_back(daemon: Daemon) -> None:
 
 
 def test_leadership_transfer_is_disabled_without_leader(daemon: Daemon) -> None:
-    daemon.shown.members = replace(RAFT, role="follower", leader=None)
+    daemon.fake_ops.members = replace(RAFT, role="follower", leader=None)
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("commands are refused.")
@@ -285,7 +285,7 @@ def test_transfer_form_warns_about_lagging_or_differing_target(daemon: Daemon) -
         replace(m, suffrage="voter", lag=5000, role="follower") if m.id == "waw-4" else m
         for m in RAFT.members
     )
-    daemon.shown.members = replace(RAFT, members=members)
+    daemon.fake_ops.members = replace(RAFT, members=members)
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.press("3", "g", "down", "t")
@@ -310,4 +310,4 @@ def test_membership_keys_show_notice_without_raft(daemon: Daemon, election: str)
         assert driver.told == [refusal] * 5
 
     drive(daemon.path, hand)
-    assert daemon.shown.cluster_commands == []
+    assert daemon.fake_ops.cluster_commands == []

@@ -11,7 +11,7 @@ from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.driver import ConsoleDriver, drive
 from tests.dnslbctl.console.watch_events import request_preview, snapshot
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import change, ep, lb, make_status, row
+from tests.doubles.operations import change, ep, lb, make_alert, make_status
 
 NAMES = ("api", "img", "www")
 IDS = tuple(f"0000000{number}" for number in range(len(NAMES)))
@@ -26,10 +26,12 @@ HELD = tuple(
     for number, (id_, name) in enumerate(zip(IDS, NAMES, strict=True))
 )
 WORDS = "26 of 40 endpoints died at once: 20 withdrawn, 6 held"
-OUTAGE = row(kind="outage", subject="192.0.0.1")._replace(
+OUTAGE = make_alert(kind="outage", subject="192.0.0.1")._replace(
     sentence=WORDS, next=f"dnslbctl approve {' '.join(IDS)}, or drop to leave them"
 )
-EFFECTS = tuple(row(kind="held-withdrawal", subject=i)._replace(part_of="192.0.0.1") for i in IDS)
+EFFECTS = tuple(
+    make_alert(kind="held-withdrawal", subject=i)._replace(part_of="192.0.0.1") for i in IDS
+)
 STATUS = make_status(
     *(lb(name, ep(f"tcp://192.0.{number}.1:80")) for number, name in enumerate(NAMES)),
     changes=HELD,
@@ -73,8 +75,8 @@ def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
 
 
 def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
-    daemon.shown.show(STATUS)
-    daemon.shown.answer = CommandReply(True, ("6 addresses withdrawn from DNS",))
+    daemon.fake_ops.set_status(STATUS)
+    daemon.fake_ops.command_reply = CommandReply(True, ("6 addresses withdrawn from DNS",))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("26 of 40")
@@ -85,13 +87,13 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
         await driver.until_shown("6 addresses withdrawn from DNS")
 
     drive(daemon.path, hand, size=(80, 40))
-    assert [replace(c, by="", id="") for c, _ in daemon.shown.commands] == [
+    assert [replace(c, by="", id="") for c, _ in daemon.fake_ops.commands] == [
         Command("approve", IDS, "")
     ]
 
 
 def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:
-    daemon.shown.show(STATUS)
+    daemon.fake_ops.set_status(STATUS)
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("26 of 40")

@@ -17,7 +17,7 @@ from tests.dnslbctl.console.driver import ConsoleDriver, drive, driven
 from tests.dnslbctl.console.fault_proxy import FaultProxy, wire
 from tests.dnslbctl.console.sample_data import CROWD, PAUSED, RAFT
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL, ep, lb, make_status
+from tests.doubles.operations import NOW_WALL, ep, lb, make_status
 
 
 async def force(driver: ConsoleDriver) -> None:
@@ -61,10 +61,10 @@ async def sync(driver: ConsoleDriver) -> None:
 
 WWW = "http://192.0.2.11:80"
 ORDERS = [
-    (drain, Command("drain", (WWW,), "", "disk swap", "www.example.org", WALL + 7200)),
-    (force, Command("force-down", (WWW,), "", "it lies", "www.example.org", WALL + 3600)),
+    (drain, Command("drain", (WWW,), "", "disk swap", "www.example.org", NOW_WALL + 7200)),
+    (force, Command("force-down", (WWW,), "", "it lies", "www.example.org", NOW_WALL + 3600)),
     (clear, Command("clear", ("http://203.0.113.13:80",), "", lb="img.example.org")),
-    (pause, Command("pause", ("www.example.org",), "", "move", None, WALL + 1800)),
+    (pause, Command("pause", ("www.example.org",), "", "move", None, NOW_WALL + 1800)),
     (decide, Command("approve", ("5f1c9a02",), "")),
     (drop, Command("drop", ("5f1c9a02",), "")),
     (release, Command("release", ("old.example.org",), "")),
@@ -89,7 +89,7 @@ def test_escape_closes_form_without_sending_command(daemon: Daemon, orders: list
             await reset_view(driver)
 
     drive(daemon.path, hand)
-    assert daemon.shown.commands == []
+    assert daemon.fake_ops.commands == []
 
 
 def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daemon) -> None:
@@ -99,11 +99,11 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
         for number, (fill, command) in enumerate(ORDERS):
             await fill(driver)
             if command in refused:
-                daemon.shown.answer = CommandRefused(f"no {command.kind} now")
+                daemon.fake_ops.command_reply = CommandRefused(f"no {command.kind} now")
                 await submit(driver)
                 await driver.until_shown(f"no {command.kind} now", "Cancel")
                 assert driver.console.focused.id != "cancel", "enter must not throw it away"
-            daemon.shown.answer = CommandReply(True, (f"address {number} left DNS",))
+            daemon.fake_ops.command_reply = CommandReply(True, (f"address {number} left DNS",))
             await submit(driver)
             await driver.until_shown(f"address {number} left DNS", "Close")
             await driver.press("enter")
@@ -111,8 +111,8 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
             await reset_view(driver)
 
     drive(daemon.path, hand)
-    assert {timeout_s for _, timeout_s in daemon.shown.commands} == {30.0}
-    found = [replace(one, by="", id="", for_s=None) for one, _ in daemon.shown.commands]
+    assert {timeout_s for _, timeout_s in daemon.fake_ops.commands} == {30.0}
+    found = [replace(one, by="", id="", for_s=None) for one, _ in daemon.fake_ops.commands]
     assert found == [
         command for _, command in ORDERS for _ in range(2 if command in refused else 1)
     ]
@@ -125,15 +125,15 @@ def test_form_without_leader_names_members_to_start(daemon: Daemon, orders: list
     async def hand(driver: ConsoleDriver) -> None:
         for fill, _ in orders:
             await fill(driver)
-            daemon.shown.members = replace(RAFT, role="candidate", leader=None, members=alone)
+            daemon.fake_ops.members = replace(RAFT, role="candidate", leader=None, members=alone)
             await driver.until_shown("fra-2 and ams-3 are unreachable", "input")
             assert driver.form.query_one("#do", Button).disabled
-            daemon.shown.members = RAFT
+            daemon.fake_ops.members = RAFT
             await driver.until(lambda: not driver.form.query_one("#do", Button).disabled)
             await reset_view(driver)
 
     drive(daemon.path, hand)
-    assert daemon.shown.commands == []
+    assert daemon.fake_ops.commands == []
 
 
 @SOME_OR_ALL
@@ -156,7 +156,7 @@ def test_lost_response_is_not_reported_as_success(
             await driven(between.path, hand)
 
     asyncio.run(main())
-    assert len(daemon.shown.commands) == len(orders)
+    assert len(daemon.fake_ops.commands) == len(orders)
 
 
 def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
@@ -188,7 +188,7 @@ def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
 
 
 def test_resume_shows_what_will_be_written(daemon: Daemon) -> None:
-    daemon.shown.show(PAUSED)
+    daemon.fake_ops.set_status(PAUSED)
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until_shown("PAUSED: ALL DNS UPDATES by kim", "INC-4471 move")
@@ -200,7 +200,7 @@ def test_resume_shows_what_will_be_written(daemon: Daemon) -> None:
         await driver.until_shown("done")
 
     drive(daemon.path, hand)
-    ((found, _),) = daemon.shown.commands
+    ((found, _),) = daemon.fake_ops.commands
     assert (found.kind, found.subjects) == ("resume", ())
 
 
@@ -209,7 +209,9 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
         await to_endpoint(driver, "api", "192.0.2.10")
         view = CROWD.loadbalancers["api.example.org"]
         lower = replace(view, min_published=3)
-        daemon.shown.show(replace(CROWD, loadbalancers={**CROWD.loadbalancers, view.name: lower}))
+        daemon.fake_ops.set_status(
+            replace(CROWD, loadbalancers={**CROWD.loadbalancers, view.name: lower})
+        )
         await driver.until(lambda: driver.console.model.lbs[view.name].head["min_published"] == 3)
         await driver.press("d")
         await driver.write("because")
@@ -226,7 +228,7 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
         await driver.until_shown("done")
 
     drive(daemon.path, hand)
-    ((found, _),) = daemon.shown.commands
+    ((found, _),) = daemon.fake_ops.commands
     assert found.insist
 
 
@@ -240,14 +242,14 @@ def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:
         await driver.press("enter", "enter", "enter")
 
     drive(daemon.path, hand)
-    assert daemon.shown.commands == []
+    assert daemon.fake_ops.commands == []
 
 
 def test_open_form_is_revalidated_against_latest_status(daemon: Daemon) -> None:
     async def hand(driver: ConsoleDriver) -> None:
         await driver.press("4", "x")
         assert not driver.form.query_one("#do", Button).disabled
-        daemon.shown.show(replace(CROWD, changes=()))
+        daemon.fake_ops.set_status(replace(CROWD, changes=()))
         await driver.until_shown("5f1c9a02 is no longer held")
         assert driver.form.query_one("#do", Button).disabled
 
@@ -262,9 +264,9 @@ def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
         await driver.until_shown("www.example.org, now up, in DNS")
         lbs = {n: v for n, v in CROWD.loadbalancers.items() if n != "www.example.org"}
         dead = lb("www.example.org", ep(WWW, "down"))
-        daemon.shown.show(replace(CROWD, loadbalancers={**lbs, dead.name: dead}))
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers={**lbs, dead.name: dead}))
         await driver.until_shown("www.example.org, now down, not in DNS")
-        daemon.shown.show(replace(CROWD, loadbalancers=lbs))
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers=lbs))
         await driver.until_shown(f"{WWW} is not an endpoint of")
         assert driver.form.query_one("#do", Button).disabled
 
@@ -277,7 +279,7 @@ def test_no_command_is_sent_while_daemon_is_unreachable(tmp_path: Path, daemon: 
             await driven(between.path, lambda driver: _cut_under_a_form(driver, between))
 
     asyncio.run(main())
-    assert daemon.shown.commands == []
+    assert daemon.fake_ops.commands == []
 
 
 async def _cut_under_a_form(driver: ConsoleDriver, between: FaultProxy) -> None:
@@ -312,11 +314,11 @@ def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
             await driven(path, hand)
 
     asyncio.run(main())
-    assert len(daemon.shown.commands) == 1
+    assert len(daemon.fake_ops.commands) == 1
 
 
 def test_actions_without_a_target_show_a_message(daemon: Daemon) -> None:
-    daemon.shown.show(replace(CROWD, changes=(), released=(), attention=()))
+    daemon.fake_ops.set_status(replace(CROWD, changes=(), released=(), attention=()))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until(lambda: not driver.console.model.changes)
@@ -332,7 +334,7 @@ def test_actions_without_a_target_show_a_message(daemon: Daemon) -> None:
 def test_form_shows_the_published_address_before_the_check(daemon: Daemon) -> None:
     view = ep("http://10.0.0.7:80")
     view = view._replace(endpoint=replace(view.endpoint, address="192.0.2.7"))
-    daemon.shown.show(make_status(lb("www.example.org", view)))
+    daemon.fake_ops.set_status(make_status(lb("www.example.org", view)))
 
     async def hand(driver: ConsoleDriver) -> None:
         await to_endpoint(driver, "192.0.2.7")

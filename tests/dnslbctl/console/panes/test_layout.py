@@ -25,8 +25,8 @@ def test_alerts_events_and_members_are_shown_in_full(daemon: Daemon) -> None:
     async def hand(driver: ConsoleDriver) -> None:
         # Without a quorum, the summary below the members takes two lines.
         members = tuple(replace(m, reached=m.is_self or None) for m in RAFT.members)
-        daemon.shown.members = replace(RAFT, role="candidate", leader=None, members=members)
-        daemon.say_soon(entry("verdict", message, 0))
+        daemon.fake_ops.members = replace(RAFT, role="candidate", leader=None, members=members)
+        daemon.emit_event_soon(entry("verdict", message, 0))
         await driver.until_shown("word39", "NO LEADER")
         assert message in text_in(driver, "#events")
         assert CROWD.attention[0].sentence in text_in(driver, "#now").replace(" 11m ", " ")
@@ -40,7 +40,7 @@ def test_alerts_events_and_members_are_shown_in_full(daemon: Daemon) -> None:
 def test_wrapped_rows_scroll_and_are_clicked_as_a_whole(daemon: Daemon) -> None:
     async def hand(driver: ConsoleDriver) -> None:
         for i in range(12):
-            daemon.say_soon(entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0))
+            daemon.emit_event_soon(entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0))
         await driver.press("5")
         await driver.until_shown("last11.")
         await driver.pilot.click("#events", offset=(30, 5))
@@ -73,9 +73,9 @@ def test_repaint_after_shutdown_does_nothing(daemon: Daemon) -> None:
 
     drive(daemon.path, hand, size=SIZE)
     (console,) = consoles
-    console._changed = {"members"}
+    console._changed_parts = {"members"}
     console.paint()
-    assert console._changed == {"members"}
+    assert console._changed_parts == {"members"}
 
 
 def test_changing_a_choice_withdraws_the_confirmation(daemon: Daemon) -> None:

@@ -13,7 +13,7 @@ from tests.dnslbctl.console.actions import submit
 from tests.dnslbctl.console.driver import ConsoleDriver, drive
 from tests.dnslbctl.console.sample_data import CROWD
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import WALL, change, ep, lb, row
+from tests.doubles.operations import NOW_WALL, change, ep, lb, make_alert
 
 WWW, MAIL = "http://192.0.2.11:80", "tcp://203.0.113.11:25"
 
@@ -29,7 +29,7 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
     """The failed row also stays marked."""
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
-        daemon.shown.commands.append((command, timeout_s))
+        daemon.fake_ops.commands.append((command, timeout_s))
         if command.subjects == (MAIL,):
             raise CommandRefused("no, not this one")
         return CommandReply(True, (f"{command.subjects[0]} is drained",))
@@ -55,11 +55,11 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
         await driver.press("escape")
         assert " marked" not in driver.text
 
-    with patch.object(daemon.shown, "perform", perform):
+    with patch.object(daemon.fake_ops, "perform", perform):
         drive(daemon.path, hand)
-    found = sorted((replace(one, by="", id="") for one, _ in daemon.shown.commands), key=str)
+    found = sorted((replace(one, by="", id="") for one, _ in daemon.fake_ops.commands), key=str)
     assert found == [
-        Command("drain", (subject,), "", "disk swap", lb, WALL + 7200, for_s=7200)
+        Command("drain", (subject,), "", "disk swap", lb, NOW_WALL + 7200, for_s=7200)
         for subject, lb in ((WWW, "www.example.org"), (MAIL, "mail.example.org"))
     ]
 
@@ -72,9 +72,9 @@ def test_range_selection_excludes_rows_added_later(daemon: Daemon) -> None:
         assert "3 marked" in driver.text
         gone = dict(CROWD.loadbalancers)
         api = gone.pop("api.example.org")
-        daemon.shown.show(replace(CROWD, loadbalancers=gone))
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers=gone))
         await driver.until(lambda: " marked" not in driver.text)
-        daemon.shown.show(replace(CROWD, loadbalancers={**gone, api.name: api}))
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers={**gone, api.name: api}))
         await driver.until_shown(api.name)
         assert " marked" not in driver.text, "it is not the row that somebody marked"
 
@@ -96,12 +96,12 @@ def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
         )
 
     drive(daemon.path, hand, size=(100, 40))
-    assert daemon.shown.commands == []
+    assert daemon.fake_ops.commands == []
 
 
 def test_marked_changes_are_approved_together(daemon: Daemon) -> None:
-    held = [change(f"{i}eld", state="held", created_wall=WALL - i) for i in range(3)]
-    daemon.shown.show(replace(CROWD, changes=tuple(held)))
+    held = [change(f"{i}eld", state="held", created_wall=NOW_WALL - i) for i in range(3)]
+    daemon.fake_ops.set_status(replace(CROWD, changes=tuple(held)))
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.press("4", "space", "space", "x")
@@ -112,15 +112,17 @@ def test_marked_changes_are_approved_together(daemon: Daemon) -> None:
         await driver.until_shown("done")
 
     drive(daemon.path, hand)
-    ((found, _),) = daemon.shown.commands
+    ((found, _),) = daemon.fake_ops.commands
     assert (found.kind, found.subjects) == ("approve", ("0eld", "1eld"))
 
 
 def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
     there = [ep(f"tcp://192.0.2.{i}:80") for i in (1, 2, 3)]
     there[0] = there[0]._replace(endpoint=replace(there[0].endpoint, site="fra"))
-    about = row("info", "site-degraded", "fra")
-    daemon.shown.show(replace(CROWD, attention=(about,), loadbalancers={"a": lb("a", *there)}))
+    about = make_alert("info", "site-degraded", "fra")
+    daemon.fake_ops.set_status(
+        replace(CROWD, attention=(about,), loadbalancers={"a": lb("a", *there)})
+    )
 
     async def hand(driver: ConsoleDriver) -> None:
         await driver.until(lambda: driver.console.selection.key() == ("site-degraded", "fra"))
@@ -133,5 +135,5 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
         await driver.until_shown("done")
 
     drive(daemon.path, hand)
-    ((found, _),) = daemon.shown.commands
+    ((found, _),) = daemon.fake_ops.commands
     assert (found.kind, found.subjects, found.lb) == ("drain", ("site:fra",), None)

@@ -36,7 +36,7 @@ def cat(directory: Path, name: str, said: str) -> tuple[str, str]:
     path.write_text(f"\x1b[?7l{said}\x1b[{HEIGHT - 1};1H")
     terminal = Tmux(directory, "cat", str(path), size=(WIDTH, HEIGHT))
     try:
-        return terminal.until_shown("left with 0"), terminal.painted
+        return terminal.until_shown("left with 0"), terminal.coloured_screen
     finally:
         terminal.close()
 

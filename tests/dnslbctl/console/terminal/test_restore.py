@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.dnslbctl.daemon import Daemon
-from tests.patience import PATIENCE_S, poll_attempts
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 
 ROOT = Path(__file__).resolve().parents[4]
 
@@ -48,7 +48,7 @@ class Terminal:
         self.output = b""
 
     def until(self, text: bytes) -> None:
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while text not in self.output:
             assert time.monotonic() < end, self.output[-2000:]
             if select.select([self.master], [], [], 0.1)[0]:
@@ -63,13 +63,13 @@ class Terminal:
         return bool(data)
 
     def finish(self) -> int:
-        end = time.monotonic() + PATIENCE_S
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while not select.select([self.master], [], [], 0.1)[0] or self._read():
             if time.monotonic() > end:
                 self.process.kill()
                 raise AssertionError(f"it did not end: {self.output[-500:]!r}")
         os.close(self.master)
-        return self.process.wait(PATIENCE_S)
+        return self.process.wait(WAIT_TIMEOUT_S)
 
 
 ENTERS, LEAVES = b"\x1b[?1049h", b"\x1b[?1049l"
@@ -139,7 +139,7 @@ def test_console_exits_when_terminal_is_closed(daemon: Daemon) -> None:
     terminal.until(b"ACTION REQUIRED")
     os.close(terminal.master)
     try:
-        assert terminal.process.wait(PATIENCE_S) == 128 + signal.SIGHUP
+        assert terminal.process.wait(WAIT_TIMEOUT_S) == 128 + signal.SIGHUP
     finally:
         terminal.process.kill()
 

@@ -10,7 +10,7 @@ from tests.dnslbctl.console.driver import ConsoleDriver
 from tests.dnslbctl.console.sample_data import CROWD
 
 
-def rows(driver: ConsoleDriver, pane: str = "endpoints") -> RowList:
+def row_list(driver: ConsoleDriver, pane: str = "endpoints") -> RowList:
     return driver.console.screen_stack[0].query_one(f"#{pane}", RowList)
 
 

@@ -7,47 +7,47 @@ from dataclasses import replace
 
 from tests.dnslbctl.console.driver import ConsoleDriver, driven
 from tests.dnslbctl.console.sample_data import CROWD
-from tests.dnslbctl.console.widgets.row_lists import cursor_line, rows, with_balancer_down
+from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
 
-OTHER_ORDER = replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
+REORDERED_STATUS = replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
 
 
-async def other_order(driver: ConsoleDriver, daemon: Daemon) -> None:
+async def show_reordered_status(driver: ConsoleDriver, daemon: Daemon) -> None:
     """Make another name the worst one, and wait until the console knows that."""
-    daemon.shown.show(OTHER_ORDER)
-    picture = driver.console.model
-    await driver.until(lambda: picture.lbs["www.example.org"].head["state"] == "down")
+    daemon.fake_ops.set_status(REORDERED_STATUS)
+    model = driver.console.model
+    await driver.until(lambda: model.lbs["www.example.org"].head["state"] == "down")
 
 
 def test_list_keeps_its_order_while_the_operator_chooses_a_row(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "down")
-        before = [*rows(driver).keys]
-        await other_order(driver, daemon)
-        assert rows(driver).keys == before
+        keys_before = [*row_list(driver).keys]
+        await show_reordered_status(driver, daemon)
+        assert row_list(driver).keys == keys_before
         driver.clock_s[0] += 2
         await driver.press("d")
         driver.clock_s[0] += 60
         driver.console.paint()
-        assert rows(driver).keys == before, "a form is open"
+        assert row_list(driver).keys == keys_before, "a form is open"
         await driver.press("escape")
         row = cursor_line(driver)
         driver.clock_s[0] += 5
         driver.console.paint()
         await driver.settle()
-        assert rows(driver).keys[0] == "www.example.org"
+        assert row_list(driver).keys[0] == "www.example.org"
         assert cursor_line(driver) == row
 
-    asyncio.run(driven(daemon.path, hand, still_s=3.0))
+    asyncio.run(driven(daemon.path, interact, still_s=3.0))
 
 
 def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2")
         assert "198.51.100.10" in cursor_line(driver)
         driver.clock_s[0] += 5
-        await other_order(driver, daemon)
+        await show_reordered_status(driver, daemon)
         assert "192.0.2.10" in cursor_line(driver)
         await driver.press("d")
         assert driver.forms == 0
@@ -55,4 +55,4 @@ def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None
         await driver.press("d")
         await driver.until_shown("192.0.2.10 of www.example.org")
 
-    asyncio.run(driven(daemon.path, hand, still_s=3.0))
+    asyncio.run(driven(daemon.path, interact, still_s=3.0))

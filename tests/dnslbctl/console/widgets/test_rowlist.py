@@ -9,115 +9,121 @@ from textual.widgets import Input
 
 from tests.dnslbctl.console.driver import ConsoleDriver, drive
 from tests.dnslbctl.console.sample_data import CROWD, endpoint_views, entry
-from tests.dnslbctl.console.widgets.row_lists import cursor_line, rows, with_balancer_down
+from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import lb, make_status, row
+from tests.doubles.operations import lb, make_alert, make_status
 
 
 def test_the_cursor_follows_its_row(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "G", "k", "k")
         assert " 192.0.2.10 " in cursor_line(driver)
-        before = cursor_line(driver)
-        daemon.shown.show(replace(CROWD, loadbalancers=with_balancer_down("www.example.org")))
-        await driver.until(lambda: rows(driver).keys[0] == "www.example.org")
+        line_before = cursor_line(driver)
+        daemon.fake_ops.set_status(
+            replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
+        )
+        await driver.until(lambda: row_list(driver).keys[0] == "www.example.org")
         await driver.settle()
-        assert cursor_line(driver) == before
-        assert rows(driver).keys.index(rows(driver).key) == 1
+        assert cursor_line(driver) == line_before
+        assert row_list(driver).keys.index(row_list(driver).key) == 1
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_unmoved_cursor_stays_on_the_worst_row(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2")
         assert "198.51.100.10" in cursor_line(driver)
-        daemon.shown.show(replace(CROWD, loadbalancers=with_balancer_down("www.example.org")))
-        await driver.until(lambda: rows(driver).keys[0] == "www.example.org")
+        daemon.fake_ops.set_status(
+            replace(CROWD, loadbalancers=with_balancer_down("www.example.org"))
+        )
+        await driver.until(lambda: row_list(driver).keys[0] == "www.example.org")
         await driver.settle()
-        assert rows(driver).keys.index(rows(driver).key) == 1
-        daemon.shown.show(CROWD)
-        await driver.until(lambda: rows(driver).keys[0] == "shop.example.org")
+        assert row_list(driver).keys.index(row_list(driver).key) == 1
+        daemon.fake_ops.set_status(CROWD)
+        await driver.until(lambda: row_list(driver).keys[0] == "shop.example.org")
         await driver.settle()
         assert "198.51.100.10" in cursor_line(driver)
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemon) -> None:
     """It does not move while the operator may be about to run a command on that row."""
-    need = row("critical", "outage", "192.0.2.12")
-    daemon.shown.show(replace(CROWD, attention=(need,)))
+    alert = make_alert("critical", "outage", "192.0.2.12")
+    daemon.fake_ops.set_status(replace(CROWD, attention=(alert,)))
 
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.until(lambda: driver.console.selection.key() == ("outage", "192.0.2.12"))
         await driver.press("enter")
         await driver.press("1", "2")
         assert "192.0.2.12" in cursor_line(driver)
-        daemon.shown.show(replace(CROWD, revision=CROWD.revision + 1, attention=()))
+        daemon.fake_ops.set_status(replace(CROWD, revision=CROWD.revision + 1, attention=()))
         await driver.until(lambda: not driver.console.model.status["attention"])
         assert "192.0.2.12" in cursor_line(driver)
         await driver.press("1", "2")
         assert "198.51.100.10" in cursor_line(driver)
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "G")
         lbs = {n: v for n, v in CROWD.loadbalancers.items() if n != "www.example.org"}
-        daemon.shown.show(replace(CROWD, loadbalancers=lbs))
-        await driver.until(lambda: len(rows(driver).keys) == 17)
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers=lbs))
+        await driver.until(lambda: len(row_list(driver).keys) == 17)
         await driver.settle()
         assert " 203.0.113.12 " in cursor_line(driver)
-        daemon.shown.show(replace(CROWD, loadbalancers={}))
+        daemon.fake_ops.set_status(replace(CROWD, loadbalancers={}))
         await driver.until_shown("no endpoints")
-        assert rows(driver).key is None
+        assert row_list(driver).key is None
         await driver.press("down", "enter", "d", "w", "y")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_events_follow_while_the_cursor_is_on_the_first(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("5")
-        daemon.say_soon(entry("verdict", "something new", 0))
+        daemon.emit_event_soon(entry("verdict", "something new", 0))
         await driver.until(lambda: "something new" in cursor_line(driver))
         await driver.press("down")
-        before = cursor_line(driver)
-        daemon.say_soon(entry("verdict", "newer still", 0))
+        line_before = cursor_line(driver)
+        daemon.emit_event_soon(entry("verdict", "newer still", 0))
         await driver.until_shown("newer still")
-        assert cursor_line(driver) == before
+        assert cursor_line(driver) == line_before
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_long_lists_are_scrolled(daemon: Daemon) -> None:
-    crowd = make_status(*(lb(f"n{i:03}", *endpoint_views(f"10.0.{i}", 4)) for i in range(200)))
-    daemon.shown.show(crowd)
+    large_status = make_status(
+        *(lb(f"n{i:03}", *endpoint_views(f"10.0.{i}", 4)) for i in range(200))
+    )
+    daemon.fake_ops.set_status(large_status)
 
-    async def hand(driver: ConsoleDriver) -> None:
-        await driver.until(lambda: len(rows(driver).keys) == 1000)
+    async def interact(driver: ConsoleDriver) -> None:
+        await driver.until(lambda: len(row_list(driver).keys) == 1000)
         await driver.press("2", "G")
         assert "10.0.199.13" in cursor_line(driver)
         await driver.press("pageup", "pagedown", "g")
         assert "10.0.0.10" in cursor_line(driver)
         assert "▾ n000" in driver.text
         await driver.press("pagedown", "pagedown", "down")
-        before = driver.rows()[5]
-        region = rows(driver).region
+        line_before = driver.rows()[5]
+        region = row_list(driver).region
         for kind in (MouseScrollDown, MouseScrollUp):
             event = kind(None, region.x + 5, region.y + 5, 0, 0, 0, False, False, False)
             driver.console.screen._forward_event(event)
             await driver.settle()
-            assert (driver.rows()[5] == before) is (kind is MouseScrollUp)
+            assert (driver.rows()[5] == line_before) is (kind is MouseScrollUp)
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         tabs = driver.rows()[1]
         await driver.pilot.click("#tabs", offset=(tabs.index("Endpoints"), 0))
         await driver.settle()
@@ -140,52 +146,52 @@ def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
         await driver.settle()
         assert driver.forms == 0
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "slash")
         await driver.write("SHOP down")
-        assert len(rows(driver).keys) == 3
+        assert len(row_list(driver).keys) == 3
         await driver.press("enter")
-        assert rows(driver).has_focus
+        assert row_list(driver).has_focus
         await driver.press("slash")
         assert driver.form_value() == "SHOP down"
         await driver.press("escape")
-        assert len(rows(driver).keys) == 21
+        assert len(row_list(driver).keys) == 21
         await driver.press("g", "left")
-        assert rows(driver).key == "shop.example.org"
+        assert row_list(driver).key == "shop.example.org"
         assert "▸ shop.example.org" in cursor_line(driver)
-        assert len(rows(driver).keys) == 18
+        assert len(row_list(driver).keys) == 18
         await driver.press("enter", "s")
-        names = [key for key in rows(driver).keys if isinstance(key, str)]
+        names = [key for key in row_list(driver).keys if isinstance(key, str)]
         assert names == sorted(names)
-        first = rows(driver).keys[1]
-        assert first == ("api.example.org", "https://192.0.2.10:443")
+        first_key = row_list(driver).keys[1]
+        assert first_key == ("api.example.org", "https://192.0.2.10:443")
         await driver.press("s")
-        newest = next(key for key in rows(driver).keys if isinstance(key, str))
-        assert newest == "api.example.org"
-        assert rows(driver).keys[1:3] == [
-            ("api.example.org", f"https://192.0.2.{last}:443") for last in (12, 10)
+        newest_key = next(key for key in row_list(driver).keys if isinstance(key, str))
+        assert newest_key == "api.example.org"
+        assert row_list(driver).keys[1:3] == [
+            ("api.example.org", f"https://192.0.2.{last_octet}:443") for last_octet in (12, 10)
         ]
-        for pane, words, count in (
+        for pane, filter_text, count in (
             ("3", "fra", 2),
             ("4", "held", 1),
             ("5", "health", 2),
             ("1", "warning", 2),
         ):
             await driver.press(pane, "slash")
-            await driver.write(words)
+            await driver.write(filter_text)
             await driver.press("enter")
-            assert len(rows(driver, driver.console.lists.active).keys) == count, words
+            assert len(row_list(driver, driver.console.lists.active).keys) == count, filter_text
             await driver.press("escape")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("y")
         assert driver.console.clipboard == "198.51.100.10 198.51.100.11"
         await driver.press("enter")
@@ -198,11 +204,11 @@ def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
         await driver.press("1", "down", "down", "enter")
         await driver.until_shown("dnslbctl why api.example.org", "in DNS   192.0.2.10")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)
 
 
 def test_command_palette_opens_command_form(daemon: Daemon) -> None:
-    async def hand(driver: ConsoleDriver) -> None:
+    async def interact(driver: ConsoleDriver) -> None:
         await driver.press("2", "g", "down", "ctrl+p")
         await driver.until(lambda: isinstance(driver.console.focused, Input))
         await driver.write("force the")
@@ -211,4 +217,4 @@ def test_command_palette_opens_command_form(daemon: Daemon) -> None:
         await driver.until(lambda: "regardless of its health checks" in driver.text)
         await driver.press("escape")
 
-    drive(daemon.path, hand)
+    drive(daemon.path, interact)

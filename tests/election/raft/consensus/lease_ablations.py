@@ -20,71 +20,76 @@ class MixedLeases(LeaseModel):
     leases_s = (0.4, 1.0)
 
 
-class Static(LeaseModel):
+class StaticMembership(LeaseModel):
     """No changes of members, and no comparison of logs: any voter may win at any time."""
 
     members_change = False
     logs_compared = False
 
 
-class StaticMixed(MixedLeases, Static):
+class StaticMixedLeases(MixedLeases, StaticMembership):
     pass
 
 
-class CountsFromAnswer(Static):
+class CountsFromResponse(StaticMembership):
     """Removes rule 1.2: the lease runs from when the round was sent, not from its replies."""
 
     def read_acknowledgement(self, one: Member, message: Message) -> None:
         super().read_acknowledgement(one, message)
-        at = one.clock(self.true_s)
-        number = one.book.confirmed_round(one.config())
-        moved = (replace(r, sent_at=at) if r.number == number else r for r in one.book.rounds)
-        one.book = replace(one.book, rounds=tuple(moved))
+        now = one.clock(self.true_s)
+        confirmed_round = one.lease_state.confirmed_round(one.config())
+        shifted_rounds = (
+            replace(r, sent_at=now) if r.number == confirmed_round else r
+            for r in one.lease_state.rounds
+        )
+        one.lease_state = replace(one.lease_state, rounds=tuple(shifted_rounds))
 
 
-class NoDrift(Static):
+class NoDrift(StaticMembership):
     """Removes rule 1.3: a promise lasts for the lease duration plus the clock drift."""
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
-        at = one.clock(self.true_s)
-        one.largest_s = max(one.largest_s, lease_s)
-        one.book = replace(one.book, promised_until=max(one.book.promised_until, at + lease_s))
+        now = one.clock(self.true_s)
+        one.largest_lease_s = max(one.largest_lease_s, lease_s)
+        one.lease_state = replace(
+            one.lease_state, promised_until=max(one.lease_state.promised_until, now + lease_s)
+        )
 
 
-class OwnLeaseForOthers(StaticMixed):
+class OwnLeaseForOthers(StaticMixedLeases):
     """Removes rule 1.3: a promise has the round's duration, not the member's configured one."""
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
-        super().promise(one, one.book.lease_s, entries_only=entries_only)
+        super().promise(one, one.lease_state.lease_s, entries_only=entries_only)
 
 
-class NoWait(Static):
+class NoWait(StaticMembership):
     """Removes rule 1.4: a new leader waits for its voters' promises."""
 
-    def stand_book(self, one: Member, release: LeaseRelease | None) -> LeaseState:
-        return replace(super().stand_book(one, release), waits_until=-math.inf)
+    def candidate_lease_state(self, one: Member, release: LeaseRelease | None) -> LeaseState:
+        return replace(super().candidate_lease_state(one, release), waits_until=-math.inf)
 
     def read_vote(self, one: Member, message: Message) -> None:
         pass
 
 
-class WaitsForItselfOnly(Static):
+class WaitsForItselfOnly(StaticMembership):
     """Removes rule 1.4: the other members' promises count too."""
 
     def read_vote(self, one: Member, message: Message) -> None:
         pass
 
 
-class KeepsLeaseAfterRelease(Static):
+class KeepsLeaseAfterRelease(StaticMembership):
     """Removes rule 1.5: after starting a transfer, a leader does not write again in its term."""
 
     def release(self, one: Member) -> LeaseRelease:
         release = super().release(one)
-        one.book = replace(one.book, released=False)
+        one.lease_state = replace(one.lease_state, released=False)
         return release
 
 
-class KeepsLeaseWithoutOwnPromise(Static):
+class KeepsLeaseWithoutOwnPromise(StaticMembership):
     """Removes parts of rules 1.2 and 1.3, each of which makes up for the other.
 
     Stepping down drops the lease, and a leader makes the promise that it requests of the others.
@@ -92,21 +97,23 @@ class KeepsLeaseWithoutOwnPromise(Static):
 
     def __init__(self, seed: int, nodes: int = 3) -> None:
         super().__init__(seed, nodes)
-        self.kept: dict[str, LeaseInterval] = {}
+        self.kept_intervals: dict[str, LeaseInterval] = {}
 
     def begin_round(self, one: Member) -> None:
-        before = one.book.promised_until
+        old_promise = one.lease_state.promised_until
         super().begin_round(one)
-        one.book = replace(one.book, promised_until=before)
+        one.lease_state = replace(one.lease_state, promised_until=old_promise)
 
-    def follow(self, one: Member) -> None:
-        span = one.book.lease_interval(one.config()) if one.book.leading else None
+    def become_follower(self, one: Member) -> None:
+        span = one.lease_state.lease_interval(one.config()) if one.lease_state.leading else None
         if span is not None:
-            self.kept[one.id] = span
-        super().follow(one)
+            self.kept_intervals[one.id] = span
+        super().become_follower(one)
 
     def interval(self, one: Member) -> tuple[float, float] | None:
-        kept = None if one.book.leading else self.kept.get(one.id)
-        if kept is None:
+        kept_interval = None if one.lease_state.leading else self.kept_intervals.get(one.id)
+        if kept_interval is None:
             return super().interval(one)
-        return max(one.true_s(kept.begins_at), self.true_s), one.true_s(kept.ends_at)
+        return max(one.true_s(kept_interval.begins_at), self.true_s), one.true_s(
+            kept_interval.ends_at
+        )

@@ -10,7 +10,7 @@ from dnslb.election.raft.consensus.lease import LeaseState
 Config = frozenset[str]
 
 
-class Overlap(AssertionError):
+class LeaseOverlapError(AssertionError):
     """Two members may write at one instant."""
 
 
@@ -20,8 +20,8 @@ class Message(NamedTuple):
     target: str
     sent_at: float
     term: int
-    number: int = 0
-    length: int = 0
+    round_number: int = 0
+    log_length: int = 0
     last_term: int = 0
     value_s: float = 0.0
     log: tuple[tuple[int, Config | None], ...] = ()
@@ -31,26 +31,26 @@ class Message(NamedTuple):
 @dataclass(eq=False)
 class Member:
     id: str
-    rate: float
-    offset: float
-    book: LeaseState
+    clock_rate: float
+    clock_offset: float
+    lease_state: LeaseState
     log: tuple[tuple[int, Config | None], ...]
     term: int = 0
-    voted: str | None = None
+    voted_for: str | None = None
     votes: set[str] = field(default_factory=set)
     match: dict[str, int] = field(default_factory=dict)
     commit: int = 0
-    largest_s: float = 0.0
-    asked_at: float = 0.0
+    largest_lease_s: float = 0.0
+    campaigned_at: float = 0.0
 
     def clock(self, true_s: float) -> float:
-        return self.offset + self.rate * true_s
+        return self.clock_offset + self.clock_rate * true_s
 
     def true_s(self, clock: float) -> float:
-        return (clock - self.offset) / self.rate
+        return (clock - self.clock_offset) / self.clock_rate
 
-    def config(self, upto: int | None = None) -> Config:
-        for _, config in reversed(self.log if upto is None else self.log[:upto]):
+    def config(self, log_length: int | None = None) -> Config:
+        for _, config in reversed(self.log if log_length is None else self.log[:log_length]):
             if config is not None:
                 return config
         raise AssertionError("no configuration")

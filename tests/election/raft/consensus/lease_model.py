@@ -13,8 +13,8 @@ from __future__ import annotations
 import math
 import random
 
-from dnslb.election.raft.consensus.lease import DRIFT, LeaseRelease, LeaseState
-from tests.election.raft.consensus.lease_members import Config, Member, Message, Overlap
+from dnslb.election.raft.consensus.lease import CLOCK_DRIFT_MAX, LeaseRelease, LeaseState
+from tests.election.raft.consensus.lease_members import Config, LeaseOverlapError, Member, Message
 
 MESSAGES_MAX = 40
 
@@ -31,33 +31,42 @@ class LeaseModel:
         self.true_s = 0.0
         self.messages: list[Message] = []
         self.trace: list[str] = []
-        self.leases = 0
+        self.lease_count = 0
         ids = [chr(ord("a") + i) for i in range(nodes)]
         voters = rng.choice([1, 2, nodes, nodes, nodes]) if self.members_change else nodes
-        first = frozenset(ids[:voters])
+        initial_voters = frozenset(ids[:voters])
         self.members: dict[str, Member] = {}
-        for one in ids:
-            rate = rng.choice([1.0, 1 + DRIFT, 1 + DRIFT, 1 + rng.random() * DRIFT])
+        for member_id in ids:
+            rate = rng.choice(
+                [1.0, 1 + CLOCK_DRIFT_MAX, 1 + CLOCK_DRIFT_MAX, 1 + rng.random() * CLOCK_DRIFT_MAX]
+            )
             lease_s = rng.choice(self.leases_s)
             # All have been running for long: what a start owes is tried by restarts.
-            book = LeaseState(one, lease_s, promised_until=-math.inf)
+            lease_state = LeaseState(member_id, lease_s, promised_until=-math.inf)
             offset = rng.uniform(-50, 50)
-            self.members[one] = Member(one, rate, offset, book, ((0, first),), largest_s=lease_s)
+            self.members[member_id] = Member(
+                member_id,
+                rate,
+                offset,
+                lease_state,
+                ((0, initial_voters),),
+                largest_lease_s=lease_s,
+            )
 
         if rng.random() < 0.7:
-            self.begin_led()
+            self.elect_initial_leader()
 
-    def begin_led(self) -> None:
+    def elect_initial_leader(self) -> None:
         """Start with a leader whose lease a majority has acknowledged, so that there is one to
         violate.
         """
-        one = self.members[min(self.members)]
-        self.stand(one)
+        member = self.members[min(self.members)]
+        self.campaign(member)
         for kind in ("ask", "vote", "append", "answer"):
-            wave, self.messages = self.messages, []
-            for message in wave:
-                fits = message.kind == kind
-                if fits and self.rng.random() < 0.8:
+            batch, self.messages = self.messages, []
+            for message in batch:
+                matches_kind = message.kind == kind
+                if matches_kind and self.rng.random() < 0.8:
                     self.deliver(message)
                 else:
                     self.messages.append(message)
@@ -65,295 +74,308 @@ class LeaseModel:
 
     # --------------------------------------------------------- what an ablation may leave out
 
-    def started(self, one: Member, lease_s: float) -> LeaseState:
-        at = one.clock(self.true_s)
-        one.largest_s = max(one.largest_s, lease_s)
-        return LeaseState.started(one.id, at=at, lease_s=lease_s, largest_s=one.largest_s)
+    def startup_lease_state(self, member: Member, lease_s: float) -> LeaseState:
+        now = member.clock(self.true_s)
+        member.largest_lease_s = max(member.largest_lease_s, lease_s)
+        return LeaseState.at_startup(
+            member.id, at=now, lease_s=lease_s, largest_s=member.largest_lease_s
+        )
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
-        one.largest_s = max(one.largest_s, lease_s)
-        one.book = one.book.promise(at=one.clock(self.true_s), lease_s=lease_s)
+        one.largest_lease_s = max(one.largest_lease_s, lease_s)
+        one.lease_state = one.lease_state.promise(now_boot=one.clock(self.true_s), lease_s=lease_s)
 
-    def stand_book(self, one: Member, release: LeaseRelease | None) -> LeaseState:
-        return one.book.become_candidate(one.term, at=one.clock(self.true_s), release=release)
+    def candidate_lease_state(self, one: Member, release: LeaseRelease | None) -> LeaseState:
+        return one.lease_state.become_candidate(
+            one.term, at=one.clock(self.true_s), release=release
+        )
 
     def read_vote(self, one: Member, message: Message) -> None:
-        at = one.clock(self.true_s)
-        one.book = one.book.record_vote(message.term, left_s=message.value_s, at=at)
+        now = one.clock(self.true_s)
+        one.lease_state = one.lease_state.record_vote(
+            message.term, left_s=message.value_s, now_boot=now
+        )
 
     def begin_round(self, one: Member) -> None:
-        one.book = one.book.begin_heartbeat_round(at=one.clock(self.true_s))
+        one.lease_state = one.lease_state.begin_heartbeat_round(now_boot=one.clock(self.true_s))
 
     def read_acknowledgement(self, one: Member, message: Message) -> None:
-        one.book = one.book.acknowledge(message.source, term=message.term, number=message.number)
+        one.lease_state = one.lease_state.acknowledge(
+            message.source, term=message.term, round_number=message.round_number
+        )
 
-    def lease_voters(self, one: Member) -> Config:
-        return one.config()
+    def lease_voters(self, member: Member) -> Config:
+        return member.config()
 
-    def follow(self, one: Member) -> None:
-        one.book = one.book.become_follower()
+    def become_follower(self, one: Member) -> None:
+        one.lease_state = one.lease_state.become_follower()
 
     def release(self, one: Member) -> LeaseRelease:
-        one.book, release = one.book.release(at=one.clock(self.true_s))
+        one.lease_state, release = one.lease_state.release(now_boot=one.clock(self.true_s))
         return release
 
-    def may_change(self, one: Member) -> bool:
-        newest = max(i for i, (_, config) in enumerate(one.log) if config is not None)
-        return newest <= one.commit and one.log[one.commit][0] == one.term
+    def may_change(self, member: Member) -> bool:
+        config_index = max(i for i, (_, config) in enumerate(member.log) if config is not None)
+        return config_index <= member.commit and member.log[member.commit][0] == member.term
 
-    def late_release(self, one: Member, message: Message) -> bool:
+    def accepts_release(self, member: Member, message: Message) -> bool:
         """Return whether an earlier lease release may still be used."""
-        return message.term >= one.term
+        return message.term >= member.term
 
-    def lose_contact(self, one: Member) -> None:
+    def lose_contact(self, member: Member) -> None:
         """Close a stream, which changes no promise."""
 
     # -------------------------------------------------------------------------------- oracle
 
     def interval(self, one: Member) -> tuple[float, float] | None:
-        span = one.book.lease_interval(self.lease_voters(one))
+        span = one.lease_state.lease_interval(self.lease_voters(one))
         if span is None:
             return None
         return max(one.true_s(span.begins_at), self.true_s), one.true_s(span.ends_at)
 
     def check(self) -> None:
-        found = [
-            (one.id, *span)
-            for one in self.members.values()
-            if (span := self.interval(one)) is not None and span[0] < span[1]
+        intervals = [
+            (member.id, *span)
+            for member in self.members.values()
+            if (span := self.interval(member)) is not None and span[0] < span[1]
         ]
-        self.leases += len(found)
-        for i, (a, begins, ends) in enumerate(found):
-            for b, other_begins, other_ends in found[:i]:
-                if min(ends, other_ends) - max(begins, other_begins) > 1e-7:
-                    raise Overlap(
-                        f"{a} may write {begins:.3f} to {ends:.3f} and {b} {other_begins:.3f} to "
-                        f"{other_ends:.3f}, at {self.true_s:.3f}"
+        self.lease_count += len(intervals)
+        for i, (a, start, end) in enumerate(intervals):
+            for b, other_start, other_end in intervals[:i]:
+                if min(end, other_end) - max(start, other_start) > 1e-7:
+                    raise LeaseOverlapError(
+                        f"{a} may write {start:.3f} to {end:.3f} and {b} {other_start:.3f} to "
+                        f"{other_end:.3f}, at {self.true_s:.3f}"
                     )
 
     # ------------------------------------------------------------------------------- actions
 
-    def note(self, what: str) -> None:
-        self.trace.append(f"{self.true_s:.3f} {what}")
+    def note(self, text: str) -> None:
+        self.trace.append(f"{self.true_s:.3f} {text}")
 
     def send(self, message: Message) -> None:
         self.messages.append(message)
 
-    def step_down(self, one: Member, term: int) -> None:
-        if term > one.term:
-            one.term, one.voted = term, None
-        self.follow(one)
-        one.votes, one.match = set(), {}
+    def step_down(self, member: Member, term: int) -> None:
+        if term > member.term:
+            member.term, member.voted_for = term, None
+        self.become_follower(member)
+        member.votes, member.match = set(), {}
 
-    def stand(self, one: Member, release: LeaseRelease | None = None) -> None:
-        if one.id not in one.config():
+    def campaign(self, member: Member, release: LeaseRelease | None = None) -> None:
+        if member.id not in member.config():
             return
-        self.step_down(one, one.term + 1)
-        one.voted, one.votes = one.id, {one.id}
-        one.asked_at = one.clock(self.true_s)
-        one.book = self.stand_book(one, release)
-        self.note(f"{one.id} stands in {one.term}{' by release' if release else ''}")
-        index, last_term = len(one.log), one.log[-1][0]
-        for voter in sorted(one.config() - {one.id}):
+        self.step_down(member, member.term + 1)
+        member.voted_for, member.votes = member.id, {member.id}
+        member.campaigned_at = member.clock(self.true_s)
+        member.lease_state = self.candidate_lease_state(member, release)
+        self.note(f"{member.id} stands in {member.term}{' by release' if release else ''}")
+        index, last_term = len(member.log), member.log[-1][0]
+        for voter in sorted(member.config() - {member.id}):
             self.send(
                 Message(
                     "ask",
-                    one.id,
+                    member.id,
                     voter,
                     self.true_s,
-                    one.term,
-                    length=index,
+                    member.term,
+                    log_length=index,
                     last_term=last_term,
                 )
             )
-        self.count_votes(one)
+        self.count_votes(member)
 
-    def count_votes(self, one: Member) -> None:
-        config = one.config()
-        if one.book.campaigning and len(one.votes & config) > len(config) // 2:
-            one.book = one.book.become_leader()
-            one.match = {one.id: len(one.log) + 1}
-            one.commit = 0
-            one.log = (*one.log, (one.term, None))
-            self.note(f"{one.id} leads {one.term} by {sorted(one.votes)}")
-            self.append(one, heartbeat=True)
+    def count_votes(self, member: Member) -> None:
+        config = member.config()
+        if member.lease_state.campaigning and len(member.votes & config) > len(config) // 2:
+            member.lease_state = member.lease_state.become_leader()
+            member.match = {member.id: len(member.log) + 1}
+            member.commit = 0
+            member.log = (*member.log, (member.term, None))
+            self.note(f"{member.id} leads {member.term} by {sorted(member.votes)}")
+            self.append(member, heartbeat=True)
 
-    def append(self, one: Member, *, heartbeat: bool) -> None:
-        if not one.book.leading:
+    def append(self, member: Member, *, heartbeat: bool) -> None:
+        if not member.lease_state.leading:
             return
         if heartbeat:
-            self.begin_round(one)
-        one.match[one.id] = len(one.log)
-        number = one.book.newest_round if heartbeat else 0
-        for other in self.members:
-            if other != one.id:
+            self.begin_round(member)
+        member.match[member.id] = len(member.log)
+        number = member.lease_state.newest_round if heartbeat else 0
+        for peer_id in self.members:
+            if peer_id != member.id:
                 self.send(
                     Message(
                         "append",
-                        one.id,
-                        other,
+                        member.id,
+                        peer_id,
                         self.true_s,
-                        one.term,
+                        member.term,
                         number,
-                        value_s=one.book.lease_s,
-                        log=one.log,
+                        value_s=member.lease_state.lease_s,
+                        log=member.log,
                     )
                 )
-        self.commit(one)
+        self.commit(member)
 
-    def commit(self, one: Member) -> None:
-        config = one.config()
-        held = sorted((one.match.get(voter, 0) for voter in config), reverse=True)
-        index = held[len(config) // 2] - 1
-        if index > one.commit and one.log[index][0] == one.term:
-            one.commit = index
+    def commit(self, member: Member) -> None:
+        config = member.config()
+        match_lengths = sorted((member.match.get(voter, 0) for voter in config), reverse=True)
+        index = match_lengths[len(config) // 2] - 1
+        if index > member.commit and member.log[index][0] == member.term:
+            member.commit = index
 
-    def change(self, one: Member) -> None:
-        if not one.book.leading or not self.may_change(one):
+    def change(self, member: Member) -> None:
+        if not member.lease_state.leading or not self.may_change(member):
             return
-        other = self.rng.choice(sorted(self.members))
-        config = one.config() ^ {other}
+        toggled_id = self.rng.choice(sorted(self.members))
+        config = member.config() ^ {toggled_id}
         if config:
-            one.log = (*one.log, (one.term, frozenset(config)))
-            self.note(f"{one.id} changes to {sorted(config)}")
-            self.append(one, heartbeat=self.rng.random() < 0.5)
+            member.log = (*member.log, (member.term, frozenset(config)))
+            self.note(f"{member.id} changes to {sorted(config)}")
+            self.append(member, heartbeat=self.rng.random() < 0.5)
 
-    def transfer(self, one: Member) -> None:
-        if not one.book.leading or one.book.released:
+    def transfer(self, member: Member) -> None:
+        if not member.lease_state.leading or member.lease_state.released:
             return
-        target = self.rng.choice(sorted(one.config() | {one.id}))
-        if target != one.id:
-            release = self.release(one)
-            self.note(f"{one.id} releases {release.term} to {target}, owes {release.wait_s:.3f}")
-            message = Message("release", one.id, target, self.true_s, one.term)
+        target = self.rng.choice(sorted(member.config() | {member.id}))
+        if target != member.id:
+            release = self.release(member)
+            self.note(f"{member.id} releases {release.term} to {target}, owes {release.wait_s:.3f}")
+            message = Message("release", member.id, target, self.true_s, member.term)
             self.send(message._replace(value_s=release.wait_s))
 
-    def crash(self, one: Member) -> None:
-        self.note(f"{one.id} restarts")
-        self.step_down(one, one.term)
-        one.commit = 0
-        one.book = self.started(one, self.rng.choice(self.leases_s))
+    def crash(self, member: Member) -> None:
+        self.note(f"{member.id} restarts")
+        self.step_down(member, member.term)
+        member.commit = 0
+        member.lease_state = self.startup_lease_state(member, self.rng.choice(self.leases_s))
 
     def deliver(self, message: Message) -> None:
-        one = self.members[message.target]
+        member = self.members[message.target]
         if message.kind == "release":
-            if one.book.leading or not self.late_release(one, message):
+            if member.lease_state.leading or not self.accepts_release(member, message):
                 return
-            self.step_down(one, max(one.term, message.term))
-            self.stand(one, LeaseRelease(message.term, message.value_s))
+            self.step_down(member, max(member.term, message.term))
+            self.campaign(member, LeaseRelease(message.term, message.value_s))
             return
-        if message.term > one.term:
-            self.step_down(one, message.term)
+        if message.term > member.term:
+            self.step_down(member, message.term)
         match message.kind:
             case "ask":
-                self.vote(one, message)
+                self.vote(member, message)
             case "vote":
-                if one.book.campaigning and message.term == one.term:
-                    one.votes.add(message.source)
-                    self.read_vote(one, message)
-                    self.count_votes(one)
+                if member.lease_state.campaigning and message.term == member.term:
+                    member.votes.add(message.source)
+                    self.read_vote(member, message)
+                    self.count_votes(member)
             case "append":
-                self.accept(one, message)
+                self.accept(member, message)
             case "answer":
                 if message.accepted:
-                    self.read_acknowledgement(one, message)
-                    if one.book.leading and message.term == one.term:
-                        held = max(one.match.get(message.source, 0), message.length)
-                        one.match[message.source] = held
-                        self.commit(one)
+                    self.read_acknowledgement(member, message)
+                    if member.lease_state.leading and message.term == member.term:
+                        match_length = max(member.match.get(message.source, 0), message.log_length)
+                        member.match[message.source] = match_length
+                        self.commit(member)
 
-    def vote(self, one: Member, message: Message) -> None:
-        fresh = (message.last_term, message.length) >= (one.log[-1][0], len(one.log))
-        free = one.voted in (None, message.source) and not one.book.leading
-        if message.term == one.term and free and (fresh or not self.logs_compared):
-            if one.book.campaigning:
+    def vote(self, member: Member, message: Message) -> None:
+        is_log_current = (message.last_term, message.log_length) >= (
+            member.log[-1][0],
+            len(member.log),
+        )
+        may_vote = member.voted_for in (None, message.source) and not member.lease_state.leading
+        if message.term == member.term and may_vote and (is_log_current or not self.logs_compared):
+            if member.lease_state.campaigning:
                 return
-            one.voted = message.source
-            left_s = one.book.promised_lease_remaining_s(one.clock(self.true_s))
-            answer = Message("vote", one.id, message.source, self.true_s, one.term)
-            self.send(answer._replace(value_s=left_s))
+            member.voted_for = message.source
+            remaining_s = member.lease_state.promised_lease_remaining_s(member.clock(self.true_s))
+            response = Message("vote", member.id, message.source, self.true_s, member.term)
+            self.send(response._replace(value_s=remaining_s))
 
-    def accept(self, one: Member, message: Message) -> None:
-        answer = Message("answer", one.id, message.source, self.true_s, one.term)
-        if message.term < one.term:
-            self.send(answer._replace(accepted=False))
+    def accept(self, member: Member, message: Message) -> None:
+        response = Message("answer", member.id, message.source, self.true_s, member.term)
+        if message.term < member.term:
+            self.send(response._replace(accepted=False))
             return
-        if one.book.campaigning or one.book.leading:
-            self.step_down(one, message.term)
-        if one.log[: len(message.log)] != message.log:
-            one.log = message.log
-        self.promise(one, message.value_s, entries_only=not message.number)
-        self.send(answer._replace(number=message.number, length=len(message.log)))
+        if member.lease_state.campaigning or member.lease_state.leading:
+            self.step_down(member, message.term)
+        if member.log[: len(message.log)] != message.log:
+            member.log = message.log
+        self.promise(member, message.value_s, entries_only=not message.round_number)
+        self.send(response._replace(round_number=message.round_number, log_length=len(message.log)))
 
     # ------------------------------------------------------------------------------ adversary
 
     def pass_time(self) -> None:
-        rng, draw = self.rng, self.rng.random()
-        if draw < 0.82:
+        rng, roll = self.rng, self.rng.random()
+        if roll < 0.82:
             return
-        if draw < 0.92:
+        if roll < 0.92:
             self.true_s += rng.random() * 0.2
-        elif draw < 0.94:
+        elif roll < 0.94:
             self.true_s += rng.random() * 1.2
         else:
-            marks: list[float] = []
-            for one in self.members.values():
-                marks += self.interval(one) or ()
-                marks.append(one.true_s(one.book.promised_until))
-            later = [mark for mark in marks if self.true_s < mark < math.inf]
-            if later:
-                mark = rng.choice(later) + rng.choice([-0.05, -0.01, 0.0001])
-                self.true_s = max(self.true_s, mark)
+            boundaries: list[float] = []
+            for member in self.members.values():
+                boundaries += self.interval(member) or ()
+                boundaries.append(member.true_s(member.lease_state.promised_until))
+            future_boundaries = [
+                boundary for boundary in boundaries if self.true_s < boundary < math.inf
+            ]
+            if future_boundaries:
+                target_s = rng.choice(future_boundaries) + rng.choice([-0.05, -0.01, 0.0001])
+                self.true_s = max(self.true_s, target_s)
 
-    def flush(self, since: int, share: float) -> None:
+    def flush(self, start_index: int, probability: float) -> None:
         """Deliver some of the messages that were just sent, and some of their replies, at once."""
         for _ in range(2):
-            new = self.messages[since:]
-            del self.messages[since:]
-            held = []
-            for message in new:
-                if self.rng.random() < share:
+            new_messages = self.messages[start_index:]
+            del self.messages[start_index:]
+            delayed_messages = []
+            for message in new_messages:
+                if self.rng.random() < probability:
                     if self.rng.random() < 0.1:
                         self.true_s += self.rng.random() * 0.1
                     self.deliver(message)
                 else:
-                    held.append(message)
-            self.messages[since:since] = held
-            since += len(held)
+                    delayed_messages.append(message)
+            self.messages[start_index:start_index] = delayed_messages
+            start_index += len(delayed_messages)
 
     def step(self) -> None:
         rng = self.rng
-        draw, one, since = (
+        roll, chosen_member, start_index = (
             rng.random(),
             rng.choice(list(self.members.values())),
             len(self.messages),
         )
-        share = rng.choice([0, 0.5, 0.5, 0.8, 1, 1])
+        probability = rng.choice([0, 0.5, 0.5, 0.8, 1, 1])
         self.pass_time()
-        leaders = [member for member in self.members.values() if member.book.leading]
-        if draw < 0.36 and self.messages:
-            back = min(int(rng.expovariate(0.35)), len(self.messages) - 1)
-            place = len(self.messages) - 1 - back
+        leaders = [member for member in self.members.values() if member.lease_state.leading]
+        if roll < 0.36 and self.messages:
+            offset = min(int(rng.expovariate(0.35)), len(self.messages) - 1)
+            index = len(self.messages) - 1 - offset
             if rng.random() < 0.4:
-                place = rng.randrange(len(self.messages))
-            message = self.messages[place]
+                index = rng.randrange(len(self.messages))
+            message = self.messages[index]
             if rng.random() < 0.9:
-                del self.messages[place]
+                del self.messages[index]
             self.deliver(message)
-        elif draw < 0.49:
-            self.stand(one)
-        elif draw < 0.76 and leaders:
+        elif roll < 0.49:
+            self.campaign(chosen_member)
+        elif roll < 0.76 and leaders:
             self.append(rng.choice(leaders), heartbeat=rng.random() < 0.8)
-        elif draw < 0.84 and leaders and self.members_change:
+        elif roll < 0.84 and leaders and self.members_change:
             self.change(rng.choice(leaders))
-        elif draw < 0.9 and leaders:
+        elif roll < 0.9 and leaders:
             self.transfer(rng.choice(leaders))
-        elif draw < 0.95:
-            self.crash(one)
-        elif draw < 0.98:
-            self.lose_contact(one)
-        if draw >= 0.36:
-            self.flush(since, share)
+        elif roll < 0.95:
+            self.crash(chosen_member)
+        elif roll < 0.98:
+            self.lose_contact(chosen_member)
+        if roll >= 0.36:
+            self.flush(start_index, probability)
         del self.messages[:-MESSAGES_MAX]
         self.check()
 

@@ -27,126 +27,128 @@ class Node(NamedTuple):
     term: int
     voted: str
     votes: frozenset[str]
-    book: LeaseState
+    lease_state: LeaseState
 
 
-class Note(NamedTuple):
+class Message(NamedTuple):
     """A message; ``value_s`` is what a vote or a release carries."""
 
     kind: str
     source: str
     target: str
     term: int
-    number: int = 0
+    round_number: int = 0
     value_s: float = 0.0
     sent_at: int = 0
 
 
 class ClusterState(NamedTuple):
     nodes: tuple[Node, ...]
-    notes: frozenset[Note]
+    notes: frozenset[Message]
     at: int
-    crashes: int
+    crashes_left: int
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
     """The effect of each step on a lease book. An ablation overrides one of these methods."""
 
-    start: Callable[[str, int], LeaseState] = lambda one, at: LeaseState.started(
-        one, at=at, lease_s=LEASE_S, largest_s=LEASE_S
+    start: Callable[[str, int], LeaseState] = lambda member_id, at: LeaseState.at_startup(
+        member_id, at=at, lease_s=LEASE_S, largest_s=LEASE_S
     )
-    stand: Callable[[LeaseState, int, int, LeaseRelease | None], LeaseState] = (
+    campaign: Callable[[LeaseState, int, int, LeaseRelease | None], LeaseState] = (
         lambda book, term, at, release: book.become_candidate(term, at=at, release=release)
     )
-    vote: Callable[[LeaseState, Note, int], LeaseState] = lambda book, note, at: book.record_vote(
-        note.term, left_s=note.value_s, at=at
+    vote: Callable[[LeaseState, Message, int], LeaseState] = lambda book, note, at: (
+        book.record_vote(note.term, left_s=note.value_s, now_boot=at)
     )
-    answer: Callable[[LeaseState, Note, int], LeaseState] = lambda book, note, at: book.acknowledge(
-        note.source, term=note.term, number=note.number
+    acknowledge: Callable[[LeaseState, Message, int], LeaseState] = lambda book, note, at: (
+        book.acknowledge(note.source, term=note.term, round_number=note.round_number)
     )
     promise: Callable[[LeaseState, int], LeaseState] = lambda book, at: book.promise(
-        at=at, lease_s=LEASE_S
+        now_boot=at, lease_s=LEASE_S
     )
     release: Callable[[LeaseState, int], tuple[LeaseState, LeaseRelease]] = lambda book, at: (
-        book.release(at=at)
+        book.release(now_boot=at)
     )
-    releases: bool = True
-    late_release: bool = False
+    allows_release: bool = True
+    allows_late_release: bool = False
     closing: Callable[[LeaseState], LeaseState] | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SearchResult:
     states: int
     depth: int
     exhausted: bool
     violation: tuple[str, ...] | None
 
 
-def beginning(crashes: int) -> ClusterState:
+def initial_state(crashes: int) -> ClusterState:
     """Return the initial state: ``b`` elected ``a``, and received its first round.
 
     ``a`` has no reply yet. All members have run for long enough that no startup promise remains.
     """
-    a, b, c = (LeaseState(one, LEASE_S, promised_until=-math.inf) for one in VOTERS)
+    a, b, c = (LeaseState(voter, LEASE_S, promised_until=-math.inf) for voter in VOTERS)
     leader = (
         a.become_candidate(1, at=0)
-        .record_vote(1, left_s=0.0, at=0)
+        .record_vote(1, left_s=0.0, now_boot=0)
         .become_leader()
-        .begin_heartbeat_round(at=0)
+        .begin_heartbeat_round(now_boot=0)
     )
     nodes = (
         Node(1, "a", frozenset("ab"), leader),
-        Node(1, "a", frozenset(), b.promise(at=0, lease_s=LEASE_S)),
+        Node(1, "a", frozenset(), b.promise(now_boot=0, lease_s=LEASE_S)),
         Node(0, "", frozenset(), c),
     )
-    return ClusterState(nodes, frozenset({Note("answer", "b", "a", 1, 1)}), 0, crashes)
+    return ClusterState(nodes, frozenset({Message("answer", "b", "a", 1, 1)}), 0, crashes)
 
 
 def search(
     rules: Rules, *, states_max: int, ticks: int = 3, terms: int = 3, crashes: int = 0
-) -> Found:
+) -> SearchResult:
     """Search until the first violation, and return the steps that lead to it."""
-    first = beginning(crashes)
-    ways: dict[ClusterState, tuple[ClusterState, str] | None] = {first: None}
-    edge, depth = [first], 0
-    while edge:
+    start_state = initial_state(crashes)
+    predecessors: dict[ClusterState, tuple[ClusterState, str] | None] = {start_state: None}
+    frontier, depth = [start_state], 0
+    while frontier:
         depth += 1
-        beyond = []
-        for state in edge:
-            for label, made in _steps(rules, state, ticks, terms):
-                reached, known = _cut(made, state), len(ways)
-                ways.setdefault(reached, (state, label))  # which hashes it once
-                if len(ways) == known:
+        next_frontier = []
+        for state in frontier:
+            for label, next_state in _steps(rules, state, ticks, terms):
+                pruned_state, known_count = _prune(next_state, state), len(predecessors)
+                predecessors.setdefault(pruned_state, (state, label))  # which hashes it once
+                if len(predecessors) == known_count:
                     continue
-                if _two_writers(reached):
-                    return Found(len(ways), depth, False, _way(ways, reached))
-                if len(ways) >= states_max:
-                    return Found(len(ways), depth, False, None)
-                beyond.append(reached)
-        edge = beyond
-    return Found(len(ways), depth, True, None)
+                if _has_two_writers(pruned_state):
+                    return SearchResult(
+                        len(predecessors), depth, False, _path_to(predecessors, pruned_state)
+                    )
+                if len(predecessors) >= states_max:
+                    return SearchResult(len(predecessors), depth, False, None)
+                next_frontier.append(pruned_state)
+        frontier = next_frontier
+    return SearchResult(len(predecessors), depth, True, None)
 
 
-def _way(
-    ways: dict[ClusterState, tuple[ClusterState, str] | None], state: ClusterState
+def _path_to(
+    predecessors: dict[ClusterState, tuple[ClusterState, str] | None], state: ClusterState
 ) -> tuple[str, ...]:
     labels = []
-    while (step := ways[state]) is not None:
+    while (step := predecessors[state]) is not None:
         state, label = step
         labels.append(label)
     return tuple(reversed(labels))
 
 
-def _two_writers(state: ClusterState) -> bool:
+def _has_two_writers(state: ClusterState) -> bool:
     spans = []
     for node in state.nodes:
-        span = node.book.lease_interval(VOTERS)
+        span = node.lease_state.lease_interval(VOTERS)
         if span is not None:
-            begins = max(span.begins_at, state.at)
-            if begins < span.ends_at:
-                spans.append((begins, span.ends_at))
+            begins_at = max(span.begins_at, state.at)
+            if begins_at < span.ends_at:
+                spans.append((begins_at, span.ends_at))
     return any(max(a[0], b[0]) < min(a[1], b[1]) for i, a in enumerate(spans) for b in spans[:i])
 
 
@@ -157,140 +159,198 @@ def _steps(
         yield "tick", state._replace(at=state.at + 1)
     for i, node in enumerate(state.nodes):
         yield from _own_steps(rules, state, i, node, terms)
-    for note in state.notes:
-        yield from _delivery(rules, state, note, terms)
+    for message in state.notes:
+        yield from _delivery(rules, state, message, terms)
 
 
-def _put(state: ClusterState, i: int, node: Node, *notes: Note) -> ClusterState:
+def _with_node(state: ClusterState, i: int, node: Node, *messages: Message) -> ClusterState:
     nodes = (*state.nodes[:i], node, *state.nodes[i + 1 :])
-    return ClusterState(nodes, state.notes.union(notes), state.at, state.crashes)
+    return ClusterState(nodes, state.notes.union(messages), state.at, state.crashes_left)
 
 
 def _own_steps(
     rules: Rules, state: ClusterState, i: int, node: Node, terms: int
 ) -> Iterator[tuple[str, ClusterState]]:
-    me, at, book = VOTERS[i], state.at, node.book
-    if node.term < terms and not book.leading:
+    own_id, now, lease_state = VOTERS[i], state.at, node.lease_state
+    if node.term < terms and not lease_state.leading:
         yield _candidacy(rules, state, i, node, None)
-    if book.leading:
-        if not any(sent.sent_at == at for sent in book.rounds):
-            begun = book.begin_heartbeat_round(at=at)
-            note = Note("round", me, "", node.term, begun.newest_round, sent_at=at)
-            yield (
-                f"{me} round {begun.newest_round}",
-                _put(state, i, node._replace(book=begun), note),
+    if lease_state.leading:
+        if not any(heartbeat.sent_at == now for heartbeat in lease_state.rounds):
+            state_with_round = lease_state.begin_heartbeat_round(now_boot=now)
+            message = Message(
+                "round", own_id, "", node.term, state_with_round.newest_round, sent_at=now
             )
-        if rules.releases and not book.released and node.term < terms:
-            released, release = rules.release(book, at)
-            for other in VOTERS:
-                if other != me:
-                    note = Note("release", me, other, node.term, value_s=release.wait_s)
-                    given = _put(state, i, node._replace(book=released), note)
-                    yield f"{me} releases to {other}", given
-    if state.crashes:
-        restarted = node._replace(votes=frozenset(), book=rules.start(me, at))
-        made = _put(state, i, restarted)
-        yield f"{me} restarts", made._replace(crashes=state.crashes - 1)
-    if rules.closing is not None and book.promised_until > at:
-        yield f"{me} sees a closed stream", _put(state, i, node._replace(book=rules.closing(book)))
+            yield (
+                f"{own_id} round {state_with_round.newest_round}",
+                _with_node(state, i, node._replace(lease_state=state_with_round), message),
+            )
+        if rules.allows_release and not lease_state.released and node.term < terms:
+            released_state, release = rules.release(lease_state, now)
+            for peer_id in VOTERS:
+                if peer_id != own_id:
+                    message = Message("release", own_id, peer_id, node.term, value_s=release.wait_s)
+                    state_after_release = _with_node(
+                        state, i, node._replace(lease_state=released_state), message
+                    )
+                    yield f"{own_id} releases to {peer_id}", state_after_release
+    if state.crashes_left:
+        restarted_node = node._replace(votes=frozenset(), lease_state=rules.start(own_id, now))
+        next_state = _with_node(state, i, restarted_node)
+        yield f"{own_id} restarts", next_state._replace(crashes_left=state.crashes_left - 1)
+    if rules.closing is not None and lease_state.promised_until > now:
+        yield (
+            f"{own_id} sees a closed stream",
+            _with_node(state, i, node._replace(lease_state=rules.closing(lease_state))),
+        )
 
 
 def _candidacy(
     rules: Rules, state: ClusterState, i: int, node: Node, release: LeaseRelease | None
 ) -> tuple[str, ClusterState]:
-    me, term = VOTERS[i], node.term + 1
-    book = rules.stand(node.book, term, state.at, release)
-    made = Node(term, me, frozenset({me}), book)
-    return f"{me} stands in {term}", _put(state, i, made, Note("ask", me, "", term))
+    own_id, term = VOTERS[i], node.term + 1
+    lease_state = rules.campaign(node.lease_state, term, state.at, release)
+    candidate = Node(term, own_id, frozenset({own_id}), lease_state)
+    return f"{own_id} stands in {term}", _with_node(
+        state, i, candidate, Message("ask", own_id, "", term)
+    )
 
 
 def _delivery(
-    rules: Rules, state: ClusterState, note: Note, terms: int
+    rules: Rules, state: ClusterState, message: Message, terms: int
 ) -> Iterator[tuple[str, ClusterState]]:
-    at = state.at
+    now = state.at
     for i, node in enumerate(state.nodes):
-        me = VOTERS[i]
-        if me == note.source or note.target not in ("", me):
+        own_id = VOTERS[i]
+        if own_id == message.source or message.target not in ("", own_id):
             continue
-        book = node.book
-        match note.kind:
-            case "ask" if (note.term, "") > (node.term, node.voted) and (
-                note.term > node.term or not node.voted
+        lease_state = node.lease_state
+        match message.kind:
+            case "ask" if (message.term, "") > (node.term, node.voted) and (
+                message.term > node.term or not node.voted
             ):
-                answer = Note(
-                    "vote", me, note.source, note.term, value_s=book.promised_lease_remaining_s(at)
+                response = Message(
+                    "vote",
+                    own_id,
+                    message.source,
+                    message.term,
+                    value_s=lease_state.promised_lease_remaining_s(now),
                 )
-                made = Node(note.term, note.source, frozenset(), book.become_follower())
-                yield f"{me} votes for {note.source} in {note.term}", _put(state, i, made, answer)
-            case "vote" if book.campaigning and node.term == note.term:
-                if note.source not in node.votes:
-                    read = rules.vote(book, note, at).become_leader()
-                    voted = node._replace(book=read, votes=node.votes | {note.source})
-                    yield f"{me} wins {note.term} by {note.source}", _put(state, i, voted)
-            case "round" if note.term >= node.term and not book.leading:
-                promised = rules.promise(book.become_follower(), at)
-                voted_for = node.voted if note.term == node.term else ""
-                made = Node(note.term, voted_for, frozenset(), promised)
-                answer = note._replace(kind="answer", source=me, target=note.source)
-                yield f"{me} hears {note.source} in {note.term}", _put(state, i, made, answer)
-            case "round" if note.term > node.term:
-                made = Node(note.term, "", frozenset(), rules.promise(book.become_follower(), at))
-                answer = note._replace(kind="answer", source=me, target=note.source)
-                yield f"{me} yields to {note.source}", _put(state, i, made, answer)
-            case "answer" if book.leading and node.term == note.term:
-                heard = node._replace(book=rules.answer(book, note, at))
-                yield f"{me} is heard by {note.source}", _put(state, i, heard)
-            case "release" if not book.leading and node.term < terms:
-                if note.term >= node.term or rules.late_release:
-                    moved = node._replace(term=max(node.term, note.term))
-                    term = moved.term if rules.late_release else note.term
-                    yield _candidacy(rules, state, i, moved, LeaseRelease(term, note.value_s))
+                next_node = Node(
+                    message.term, message.source, frozenset(), lease_state.become_follower()
+                )
+                yield (
+                    f"{own_id} votes for {message.source} in {message.term}",
+                    _with_node(state, i, next_node, response),
+                )
+            case "vote" if lease_state.campaigning and node.term == message.term:
+                if message.source not in node.votes:
+                    leader_state = rules.vote(lease_state, message, now).become_leader()
+                    elected_node = node._replace(
+                        lease_state=leader_state, votes=node.votes | {message.source}
+                    )
+                    yield (
+                        f"{own_id} wins {message.term} by {message.source}",
+                        _with_node(state, i, elected_node),
+                    )
+            case "round" if message.term >= node.term and not lease_state.leading:
+                promised_state = rules.promise(lease_state.become_follower(), now)
+                voted_for = node.voted if message.term == node.term else ""
+                next_node = Node(message.term, voted_for, frozenset(), promised_state)
+                response = message._replace(kind="answer", source=own_id, target=message.source)
+                yield (
+                    f"{own_id} hears {message.source} in {message.term}",
+                    _with_node(state, i, next_node, response),
+                )
+            case "round" if message.term > node.term:
+                next_node = Node(
+                    message.term, "", frozenset(), rules.promise(lease_state.become_follower(), now)
+                )
+                response = message._replace(kind="answer", source=own_id, target=message.source)
+                yield (
+                    f"{own_id} yields to {message.source}",
+                    _with_node(state, i, next_node, response),
+                )
+            case "answer" if lease_state.leading and node.term == message.term:
+                acknowledged_node = node._replace(
+                    lease_state=rules.acknowledge(lease_state, message, now)
+                )
+                yield (
+                    f"{own_id} is heard by {message.source}",
+                    _with_node(state, i, acknowledged_node),
+                )
+            case "release" if not lease_state.leading and node.term < terms:
+                if message.term >= node.term or rules.allows_late_release:
+                    advanced_node = node._replace(term=max(node.term, message.term))
+                    term = advanced_node.term if rules.allows_late_release else message.term
+                    yield _candidacy(
+                        rules, state, i, advanced_node, LeaseRelease(term, message.value_s)
+                    )
 
 
-def _cut(state: ClusterState, before: ClusterState) -> ClusterState:
+def _prune(state: ClusterState, previous_state: ClusterState) -> ClusterState:
     """Prune what can have no more effect: expired promises, old rounds and obsolete messages.
 
-    ``before`` has already been pruned, and most of it is unchanged.
+    ``previous_state`` has already been pruned, and most of it is unchanged.
     """
-    at = state.at
+    now = state.at
     nodes = tuple(
-        node if node is old and at == before.at else _cut_node(node, at)
-        for node, old in zip(state.nodes, before.nodes, strict=True)
+        node if node is old_node and now == previous_state.at else _prune_node(node, now)
+        for node, old_node in zip(state.nodes, previous_state.nodes, strict=True)
     )
-    made = dict(zip(VOTERS, nodes, strict=True))
-    hopeless = [note for note in state.notes if not _matters(note, made, at)]
-    return ClusterState(nodes, state.notes.difference(hopeless), at, state.crashes)
+    nodes_by_id = dict(zip(VOTERS, nodes, strict=True))
+    obsolete_messages = [
+        message for message in state.notes if not _can_have_effect(message, nodes_by_id, now)
+    ]
+    return ClusterState(nodes, state.notes.difference(obsolete_messages), now, state.crashes_left)
 
 
-def _cut_node(node: Node, at: int) -> Node:
-    book = node.book
-    cut = replace(
-        book,
-        promised_until=book.promised_until if book.promised_until > at else -math.inf,
-        waits_until=book.waits_until if book.waits_until > at else -math.inf,
-        rounds=tuple([sent for sent in book.rounds if sent.sent_at + sent.lease_s > at]),
+def _prune_node(node: Node, now: int) -> Node:
+    lease_state = node.lease_state
+    pruned_state = replace(
+        lease_state,
+        promised_until=lease_state.promised_until
+        if lease_state.promised_until > now
+        else -math.inf,
+        waits_until=lease_state.waits_until if lease_state.waits_until > now else -math.inf,
+        rounds=tuple(
+            [
+                heartbeat
+                for heartbeat in lease_state.rounds
+                if heartbeat.sent_at + heartbeat.lease_s > now
+            ]
+        ),
     )
-    return Node(node.term, node.voted, node.votes, cut)
+    return Node(node.term, node.voted, node.votes, pruned_state)
 
 
-def _matters(note: Note, nodes: dict[str, Node], at: int) -> bool:
-    match note.kind:
+def _can_have_effect(message: Message, nodes: dict[str, Node], now: int) -> bool:
+    match message.kind:
         case "vote":
-            node = nodes[note.target]
-            return node.term < note.term or (node.term == note.term and node.book.campaigning)
+            node = nodes[message.target]
+            return node.term < message.term or (
+                node.term == message.term and node.lease_state.campaigning
+            )
         case "round":
-            leader = nodes[note.source]
-            return leader.term == note.term and note.sent_at + LEASE_S > at
+            leader = nodes[message.source]
+            return leader.term == message.term and message.sent_at + LEASE_S > now
         case "answer":
-            node = nodes[note.target]
-            fresh = note.sent_at + LEASE_S > at and note.source not in _heard(node, note.number)
-            return node.term == note.term and node.book.leading and fresh
+            node = nodes[message.target]
+            is_fresh = message.sent_at + LEASE_S > now and message.source not in _acknowledged_by(
+                node, message.round_number
+            )
+            return node.term == message.term and node.lease_state.leading and is_fresh
         case "ask":
             return any(
-                n.term < note.term or not n.voted for o, n in nodes.items() if o != note.source
+                n.term < message.term or not n.voted
+                for node_id, n in nodes.items()
+                if node_id != message.source
             )
     return True
 
 
-def _heard(node: Node, number: int) -> frozenset[str]:
-    return frozenset(one for one, newest in node.book.acknowledged if newest >= number)
+def _acknowledged_by(node: Node, round_number: int) -> frozenset[str]:
+    return frozenset(
+        voter
+        for voter, newest_round in node.lease_state.acknowledged
+        if newest_round >= round_number
+    )

@@ -14,30 +14,30 @@ from dnslb.election.raft.consensus.log import (
     ConfigurationChange,
     RaftConfiguration,
     RaftServer,
+    change_refusal_reason,
     from_bytes,
     majority,
     to_bytes,
-    why_change_refused,
 )
 from dnslb.errors import InvalidValue
 
 A = RaftServer("a", "localhost:1", "voter", "aa")
 B = RaftServer("b", "localhost:2", "voter", "bb")
 C = RaftServer("c", "[::1]:3", "nonvoter", "cc")
-THREE = RaftConfiguration("cd", 7, (A, B, C))
+THREE_MEMBERS = RaftConfiguration("cd", 7, (A, B, C))
 
 
 def test_configuration_lists_voters_finds_members_and_computes_majorities() -> None:
-    assert THREE.voters == {"a", "b"}
-    assert THREE.find("c") == C
-    assert THREE.find("d") is None
+    assert THREE_MEMBERS.voters == {"a", "b"}
+    assert THREE_MEMBERS.find("c") == C
+    assert THREE_MEMBERS.find("d") is None
     assert [majority(count) for count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
 
 
 def test_members_stay_sorted_and_ids_unique() -> None:
     assert RaftConfiguration("cd", 7, (B,)).with_member(A).members == (A, B)
-    assert THREE.with_member(replace(C, suffrage="voter")).voters == {"a", "b", "c"}
-    assert THREE.without("b").members == (A, C)
+    assert THREE_MEMBERS.with_member(replace(C, suffrage="voter")).voters == {"a", "b", "c"}
+    assert THREE_MEMBERS.without("b").members == (A, C)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,9 @@ def test_member_with_an_invalid_field_is_rejected(field: str, value: str) -> Non
         replace(A, **values)
 
 
-MANY = tuple(RaftServer(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(MEMBERS_MAX + 1))
+TOO_MANY_SERVERS = tuple(
+    RaftServer(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(MEMBERS_MAX + 1)
+)
 
 
 @pytest.mark.parametrize(
@@ -74,7 +76,7 @@ MANY = tuple(RaftServer(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(
         ("cd", 7, (B, A)),
         ("cd", 7, (A, replace(B, id="a"))),
         ("cd", 7, (A, replace(B, address=A.address))),
-        ("cd", 7, MANY),
+        ("cd", 7, TOO_MANY_SERVERS),
     ],
 )
 def test_invalid_cluster_configuration_is_rejected(
@@ -85,50 +87,51 @@ def test_invalid_cluster_configuration_is_rejected(
 
 
 @pytest.mark.parametrize(
-    ("new", "sentence"),
+    ("new_config", "sentence"),
     [
-        (THREE, "already has this membership"),
-        (replace(THREE, cluster_id="ef"), "cluster id cannot be changed"),
-        (replace(THREE, epoch=6), "cannot be lowered from 7"),
+        (THREE_MEMBERS, "already has this membership"),
+        (replace(THREE_MEMBERS, cluster_id="ef"), "cluster id cannot be changed"),
+        (replace(THREE_MEMBERS, epoch=6), "cannot be lowered from 7"),
         (
-            THREE.with_member(replace(C, suffrage="voter")).without("b"),
+            THREE_MEMBERS.with_member(replace(C, suffrage="voter")).without("b"),
             "Only one voter can be added or removed at a time",
         ),
-        (THREE.without("a"), "must remain a voter"),
-        (THREE.with_member(replace(A, suffrage="nonvoter")), "must remain a voter"),
-        (THREE.with_member(replace(C, incarnation="dd")), "Remove it first"),
+        (THREE_MEMBERS.without("a"), "must remain a voter"),
+        (THREE_MEMBERS.with_member(replace(A, suffrage="nonvoter")), "must remain a voter"),
+        (THREE_MEMBERS.with_member(replace(C, incarnation="dd")), "Remove it first"),
     ],
 )
 def test_disallowed_membership_change_is_refused_with_a_reason(
-    new: RaftConfiguration, sentence: str
+    new_config: RaftConfiguration, sentence: str
 ) -> None:
-    refusal = why_change_refused(ConfigurationChange(THREE, new), leader="a")
+    refusal = change_refusal_reason(ConfigurationChange(THREE_MEMBERS, new_config), leader="a")
     assert refusal is not None
     assert sentence in refusal
 
 
 @pytest.mark.parametrize(
-    "new",
+    "new_config",
     [
-        THREE.with_member(replace(C, suffrage="voter")),
-        THREE.without("c"),
-        THREE.without("b"),
-        THREE.with_member(replace(B, address="other:9")),
-        THREE.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without("c"),
-        replace(THREE, epoch=8),
+        THREE_MEMBERS.with_member(replace(C, suffrage="voter")),
+        THREE_MEMBERS.without("c"),
+        THREE_MEMBERS.without("b"),
+        THREE_MEMBERS.with_member(replace(B, address="other:9")),
+        THREE_MEMBERS.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without("c"),
+        replace(THREE_MEMBERS, epoch=8),
     ],
 )
-def test_change_of_at_most_one_voter_is_allowed(new: RaftConfiguration) -> None:
-    assert why_change_refused(ConfigurationChange(THREE, new), leader="a") is None
+def test_change_of_at_most_one_voter_is_allowed(new_config: RaftConfiguration) -> None:
+    assert change_refusal_reason(ConfigurationChange(THREE_MEMBERS, new_config), leader="a") is None
 
 
 def test_membership_change_encoding_round_trips() -> None:
-    change = ConfigurationChange(RaftConfiguration(), THREE)
+    change = ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)
     assert from_bytes(to_bytes(change)) == change
 
 
 @pytest.mark.parametrize(
-    "data", [b"", b"\x80", to_bytes(ConfigurationChange(THREE, THREE))[:-1], b"\xc1" * 9]
+    "data",
+    [b"", b"\x80", to_bytes(ConfigurationChange(THREE_MEMBERS, THREE_MEMBERS))[:-1], b"\xc1" * 9],
 )
 def test_malformed_membership_change_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue):
@@ -136,12 +139,12 @@ def test_malformed_membership_change_bytes_are_rejected(data: bytes) -> None:
 
 
 def test_decoded_membership_change_is_validated() -> None:
-    data = to_bytes(ConfigurationChange(RaftConfiguration(), THREE)).replace(
+    data = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
         b"nonvoter", b"gonvoter"
     )
     with pytest.raises(InvalidValue):
         from_bytes(data)
-    same_address = to_bytes(ConfigurationChange(RaftConfiguration(), THREE)).replace(
+    same_address = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
         b"localhost:2", b"localhost:1"
     )
     with pytest.raises(InvalidValue, match="the same address"):

@@ -22,134 +22,136 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.consensus.proposals import PENDING_MAX
 from dnslb.errors import CommandRefused, StoreError
-from tests.election.raft.member_harness import MemberHarness, configuration, filled, member
+from tests.election.raft.member_harness import MemberHarness, configuration, fill_log, member
 
 PROMISE_S = promise_s(LAN.lease_s)
 
 
-def leading(*, left_s: float = 0.0) -> MemberHarness:
+def elected_leader(*, left_s: float = 0.0) -> MemberHarness:
     """A leader of three, long after its start, elected by ``b``."""
-    local = MemberHarness("abc")
-    local.connect("b", "c")
-    local.wait(10)
-    local.receive("b", PreVoteReply(1, 0, granted=True))
-    local.receive("b", RequestVoteReply(1, left_s))
-    assert local.role() == "leader"
-    return local
+    harness = MemberHarness("abc")
+    harness.connect("b", "c")
+    harness.wait(10)
+    harness.receive("b", PreVoteReply(1, 0, granted=True))
+    harness.receive("b", RequestVoteReply(1, left_s))
+    assert harness.role() == "leader"
+    return harness
 
 
 # -------------------------------------------------------------------------------------- lease
 
 
 def test_lease_starts_at_the_send_time_of_the_round_a_majority_acknowledged() -> None:
-    local = leading()
-    assert local.member.lease() is None
-    sent_at = local.now.boot
-    local.mono += 0.05
-    local.answer("b")
-    span = local.member.lease()
+    harness = elected_leader()
+    assert harness.member.lease() is None
+    sent_at = harness.now.boot
+    harness.mono += 0.05
+    harness.acknowledge("b")
+    span = harness.member.lease()
     assert span is not None
     assert span.ends_at == pytest.approx(sent_at + LAN.lease_s)
-    assert span.holds(local.now.boot)
+    assert span.contains(harness.now.boot)
 
 
 def test_a_new_leader_waits_for_what_its_voter_promised() -> None:
     """Rule 1.4 of `safety.md`."""
-    local = leading(left_s=0.3)
-    local.answer("b")
-    span = local.member.lease()
+    harness = elected_leader(left_s=0.3)
+    harness.acknowledge("b")
+    span = harness.member.lease()
     assert span is not None
-    assert span.begins_at == pytest.approx(local.now.boot + 0.3)
-    assert not span.holds(local.now.boot)
+    assert span.begins_at == pytest.approx(harness.now.boot + 0.3)
+    assert not span.contains(harness.now.boot)
 
 
 def test_vote_reports_the_lease_promise_implied_by_startup() -> None:
     """Rule 1.3 of `safety.md`."""
-    local = MemberHarness("abc")
-    local.connect("b")
-    local.mono += 0.1
-    local.receive("b", RequestVote(1, 9, 1))
-    assert local.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - 0.1)
+    harness = MemberHarness("abc")
+    harness.connect("b")
+    harness.mono += 0.1
+    harness.receive("b", RequestVote(1, 9, 1))
+    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - 0.1)
 
 
 def test_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
     """Rule 1.3 of `safety.md`."""
-    local = MemberHarness("abc", nonvoters="")
-    local.mono += 50
-    local.connect("b", "c")
-    local.call("b", 1, 2, 0, lease_s=2.0)
-    local.receive("c", RequestVote(2, 9, 1))
-    assert local.said(RequestVoteReply)[-1].left_s == pytest.approx(promise_s(2.0))
+    harness = MemberHarness("abc", nonvoters="")
+    harness.mono += 50
+    harness.connect("b", "c")
+    harness.call("b", 1, 2, 0, lease_s=2.0)
+    harness.receive("c", RequestVote(2, 9, 1))
+    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(promise_s(2.0))
 
 
 def test_rejected_append_also_counts_as_a_lease_promise() -> None:
     """Rule 1.3 of `safety.md`."""
-    local = MemberHarness("abc")
-    local.mono += 50
-    local.connect("b", "c")
-    heard = local.call("b", 1, 99, 1)
-    assert heard is not None
-    assert not heard.matches
-    local.receive("c", RequestVote(2, 9, 1))
-    assert local.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
+    harness = MemberHarness("abc")
+    harness.mono += 50
+    harness.connect("b", "c")
+    response = harness.call("b", 1, 99, 1)
+    assert response is not None
+    assert not response.matches
+    harness.receive("c", RequestVote(2, 9, 1))
+    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
 
 
 def test_node_waiting_to_be_added_also_makes_lease_promises() -> None:
     """Rule 1.3 of `safety.md`."""
-    local = MemberHarness("")
-    local.mono += 50
-    local.connect("b", "c")
-    local.call("b", 1, 1, 0)
-    local.receive("c", RequestVote(2, 9, 1))
-    assert local.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
+    harness = MemberHarness("")
+    harness.mono += 50
+    harness.connect("b", "c")
+    harness.call("b", 1, 1, 0)
+    harness.receive("c", RequestVote(2, 9, 1))
+    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
 
 
 def test_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
     """Rule 1.2 of `safety.md`."""
-    local = MemberHarness("ab")
-    local.lead("b")
-    local.answer("b")
-    local.connect("c", "d")
-    local.took(local.member.propose_configuration(configuration("abc"), local.now)[1])
-    local.answer("b")
-    local.took(
-        local.member.propose_configuration(configuration("abcd"), local.now)[1]
+    harness = MemberHarness("ab")
+    harness.become_leader("b")
+    harness.acknowledge("b")
+    harness.connect("c", "d")
+    harness.record_effects(
+        harness.member.propose_configuration(configuration("abc"), harness.now)[1]
+    )
+    harness.acknowledge("b")
+    harness.record_effects(
+        harness.member.propose_configuration(configuration("abcd"), harness.now)[1]
     )  # not committed yet
-    local.wait(0.2)
-    before = local.member.lease()
-    local.answer("b")
-    assert local.member.lease() == before
-    local.answer("c")
-    assert local.member.lease() != before
+    harness.wait(0.2)
+    lease_before = harness.member.lease()
+    harness.acknowledge("b")
+    assert harness.member.lease() == lease_before
+    harness.acknowledge("c")
+    assert harness.member.lease() != lease_before
 
 
 def test_a_jump_of_the_wall_clock_drops_the_lease() -> None:
     """Rule 1.1 of `safety.md`."""
-    local = leading()
-    local.answer("b")
-    local.member.drop_lease()
-    assert local.member.lease() is None
-    local.wait(0.2)
-    local.answer("b")
-    assert local.member.lease() is not None
+    harness = elected_leader()
+    harness.acknowledge("b")
+    harness.member.drop_lease()
+    assert harness.member.lease() is None
+    harness.wait(0.2)
+    harness.acknowledge("b")
+    assert harness.member.lease() is not None
 
 
 def test_no_lease_before_the_first_entry_of_the_term_is_applied() -> None:
-    local = leading()
-    local.answer("b", upto=2)
-    assert not local.member.ready
-    assert local.member.lease() is None
-    local.answer("b")
-    assert local.member.ready
+    harness = elected_leader()
+    harness.acknowledge("b", up_to_index=2)
+    assert not harness.member.is_ready
+    assert harness.member.lease() is None
+    harness.acknowledge("b")
+    assert harness.member.is_ready
 
 
 def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
-    local = leading()
-    local.answer("b")
-    local.member.transfer.freeze_reason = "A transfer is under way."
-    local.took(local.member.step_down(local.now))
-    assert local.member.lease() is None
-    assert (local.role(), local.member.leader) == ("follower", None)
+    harness = elected_leader()
+    harness.acknowledge("b")
+    harness.member.transfer.freeze_reason = "A transfer is under way."
+    harness.record_effects(harness.member.step_down(harness.now))
+    assert harness.member.lease() is None
+    assert (harness.role(), harness.member.leader) == ("follower", None)
 
 
 # ---------------------------------------------------------------------------------- handing over
@@ -157,32 +159,32 @@ def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
 
 def test_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
     """Rule 1.5 of `safety.md`."""
-    local = leading(left_s=0.3)
-    local.answer("b")
-    local.mono += 0.1
-    successor, effects = local.member.transfer_leadership(None, local.now)
-    local.took(effects)
+    harness = elected_leader(left_s=0.3)
+    harness.acknowledge("b")
+    harness.mono += 0.1
+    successor, effects = harness.member.transfer_leadership(None, harness.now)
+    harness.record_effects(effects)
     assert successor == "b"
-    [call] = local.said(TimeoutNow, "b")
+    [call] = harness.sent_of_type(TimeoutNow, "b")
     assert call.term == 1
     assert call.wait_s == pytest.approx(0.2)
-    assert local.member.lease() is None
-    local.wait(0.1)
-    local.answer("b")
-    assert local.member.lease() is None
+    assert harness.member.lease() is None
+    harness.wait(0.1)
+    harness.acknowledge("b")
+    assert harness.member.lease() is None
 
 
 def test_leader_steps_down_if_its_transfer_does_not_complete() -> None:
     """Rule 1.5 of `safety.md`."""
-    local = leading()
-    local.answer("b")
-    local.took(local.member.transfer_leadership("b", local.now)[1])
+    harness = elected_leader()
+    harness.acknowledge("b")
+    harness.record_effects(harness.member.transfer_leadership("b", harness.now)[1])
     for _ in range(40):
-        local.wait(0.1)
-        if local.role() != "leader":
+        harness.wait(0.1)
+        if harness.role() != "leader":
             break
-        local.answer("b")
-    assert local.role() == "follower"
+        harness.acknowledge("b")
+    assert harness.role() == "follower"
 
 
 @pytest.mark.parametrize(
@@ -194,72 +196,72 @@ def test_leader_steps_down_if_its_transfer_does_not_complete() -> None:
     ],
 )
 def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str) -> None:
-    local = leading()
-    local.answer("b")
+    harness = elected_leader()
+    harness.acknowledge("b")
     with pytest.raises(CommandRefused, match=sentence):
-        local.member.transfer_leadership(target, local.now)
-    assert local.member.lease() is not None
+        harness.member.transfer_leadership(target, harness.now)
+    assert harness.member.lease() is not None
 
 
 def test_transfer_to_a_lagging_member_is_refused() -> None:
-    local = leading()
-    local.answer("b")
-    local.propose(b"x")
+    harness = elected_leader()
+    harness.acknowledge("b")
+    harness.propose(b"x")
     with pytest.raises(CommandRefused, match=r"b is still catching up \(log index 3 of 4\)"):
-        local.member.transfer_leadership("b", local.now)
+        harness.member.transfer_leadership("b", harness.now)
 
 
 def test_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
     """Rule 1.5 of `safety.md`."""
-    local = MemberHarness("abc")
-    local.mono += 50
-    filled(local, 5)
-    local.receive("b", TimeoutNow(1, 0.2))
-    assert (local.role(), local.member.term) == ("candidate", 2)
-    local.connect("c")
-    local.receive("b", RequestVoteReply(2, PROMISE_S))
-    local.answer("b")
-    span = local.member.lease()
+    harness = MemberHarness("abc")
+    harness.mono += 50
+    fill_log(harness, 5)
+    harness.receive("b", TimeoutNow(1, 0.2))
+    assert (harness.role(), harness.member.term) == ("candidate", 2)
+    harness.connect("c")
+    harness.receive("b", RequestVoteReply(2, PROMISE_S))
+    harness.acknowledge("b")
+    span = harness.member.lease()
     assert span is not None
-    assert span.begins_at == pytest.approx(local.now.boot + 0.2)
+    assert span.begins_at == pytest.approx(harness.now.boot + 0.2)
 
 
 @pytest.mark.parametrize(("peer", "term"), [("c", 1), ("b", 0), ("b", 2)])
 def test_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: int) -> None:
     """Rule 1.5 of `safety.md`."""
-    local = MemberHarness("abc")
-    local.connect("b", "c")
-    local.call("b", 1, 2, 0)
-    local.receive(peer, TimeoutNow(term, 0.0))
-    assert (local.role(), local.member.term) == ("follower", 1)
+    harness = MemberHarness("abc")
+    harness.connect("b", "c")
+    harness.call("b", 1, 2, 0)
+    harness.receive(peer, TimeoutNow(term, 0.0))
+    assert (harness.role(), harness.member.term) == ("follower", 1)
 
 
 def test_lease_release_does_not_apply_to_a_later_election() -> None:
     """Rule 1.5 of `safety.md`."""
-    local = MemberHarness("abc")
-    local.mono += 50
-    filled(local, 5)
-    local.receive("b", TimeoutNow(1, 0.0))
-    local.wait(3)
-    assert (local.role(), local.member.term) == ("candidate", 2)
-    local.receive("c", PreVoteReply(3, 2, granted=True))
-    assert local.member.term == 3
-    local.receive("c", RequestVoteReply(3, 0.4))
-    local.connect("c")
-    local.wait(0.2)
-    local.answer("c")
-    span = local.member.lease()
+    harness = MemberHarness("abc")
+    harness.mono += 50
+    fill_log(harness, 5)
+    harness.receive("b", TimeoutNow(1, 0.0))
+    harness.wait(3)
+    assert (harness.role(), harness.member.term) == ("candidate", 2)
+    harness.receive("c", PreVoteReply(3, 2, granted=True))
+    assert harness.member.term == 3
+    harness.receive("c", RequestVoteReply(3, 0.4))
+    harness.connect("c")
+    harness.wait(0.2)
+    harness.acknowledge("c")
+    span = harness.member.lease()
     assert span is not None
-    assert span.begins_at > local.now.boot
+    assert span.begins_at > harness.now.boot
 
 
 def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
-    local = leading()
-    local.member.transfer.freeze_reason = "A transfer is under way."
+    harness = elected_leader()
+    harness.member.transfer.freeze_reason = "A transfer is under way."
     with pytest.raises(CommandRefused, match="A transfer is under way"):
-        local.propose(b"x")
-    local.member.transfer.freeze_reason = None
-    local.propose(b"x")
+        harness.propose(b"x")
+    harness.member.transfer.freeze_reason = None
+    harness.propose(b"x")
 
 
 # ------------------------------------------------------------------------------------- haste
@@ -267,172 +269,182 @@ def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
 
 def test_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> None:
     """Rule 1.6 of `safety.md`."""
-    local = MemberHarness("abc")
-    local.mono += 50
-    local.connect("b", "c")
-    local.call("b", 1, 2, 0)
-    local.took(local.member.disconnected("b", local.now))
-    local.wait(LAN.heartbeat_s)
-    assert local.said(PreVote, "c")[-1] == PreVote(2, 2, 0)
-    local.receive("c", PreVote(2, 9, 1))
-    assert local.said(PreVoteReply, "c")[-1].granted
-    local.receive("c", RequestVote(2, 9, 1))
-    assert local.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - LAN.heartbeat_s)
+    harness = MemberHarness("abc")
+    harness.mono += 50
+    harness.connect("b", "c")
+    harness.call("b", 1, 2, 0)
+    harness.record_effects(harness.member.disconnected("b", harness.now))
+    harness.wait(LAN.heartbeat_s)
+    assert harness.sent_of_type(PreVote, "c")[-1] == PreVote(2, 2, 0)
+    harness.receive("c", PreVote(2, 9, 1))
+    assert harness.sent_of_type(PreVoteReply, "c")[-1].granted
+    harness.receive("c", RequestVote(2, 9, 1))
+    assert harness.sent_of_type(RequestVoteReply)[-1].left_s == pytest.approx(
+        PROMISE_S - LAN.heartbeat_s
+    )
 
 
 def test_follower_disconnect_does_not_change_the_election_deadline() -> None:
-    local = MemberHarness("abc")
-    local.connect("b", "c")
-    local.call("b", 1, 2, 0)
-    due_at = local.member.deadline()
-    local.took(local.member.disconnected("c", local.now))
-    assert local.member.deadline() == due_at
+    harness = MemberHarness("abc")
+    harness.connect("b", "c")
+    harness.call("b", 1, 2, 0)
+    due_at = harness.member.deadline()
+    harness.record_effects(harness.member.disconnected("c", harness.now))
+    assert harness.member.deadline() == due_at
 
 
 def test_leader_sends_an_append_as_soon_as_a_member_connects() -> None:
-    local = leading()
-    local.sent.clear()
-    local.took(local.member.disconnected("c", local.now))
-    local.connect("c")
-    assert len(local.said(AppendEntries, "c")) == 1
+    harness = elected_leader()
+    harness.sent_messages.clear()
+    harness.record_effects(harness.member.disconnected("c", harness.now))
+    harness.connect("c")
+    assert len(harness.sent_of_type(AppendEntries, "c")) == 1
 
 
 # ------------------------------------------------------------------------------------ asking
 
 
 def test_heartbeat_round_confirms_leadership_without_a_disk_write() -> None:
-    local = leading()
-    local.answer("b")
-    batches = len(local.store.batches)
-    asked, effects = local.member.begin_round(local.now)
-    local.took(effects)
-    assert local.member.is_round_confirmed(asked) is None
-    local.answer("b")
-    assert local.member.is_round_confirmed(asked) is True
-    assert len(local.store.batches) == batches
-    local.took(local.member.step_down(local.now))
-    assert local.member.is_round_confirmed(asked) is False
+    harness = elected_leader()
+    harness.acknowledge("b")
+    batch_count = len(harness.store.batches)
+    round_number, effects = harness.member.begin_round(harness.now)
+    harness.record_effects(effects)
+    assert harness.member.is_round_confirmed(round_number) is None
+    harness.acknowledge("b")
+    assert harness.member.is_round_confirmed(round_number) is True
+    assert len(harness.store.batches) == batch_count
+    harness.record_effects(harness.member.step_down(harness.now))
+    assert harness.member.is_round_confirmed(round_number) is False
 
 
 def test_member_reports_the_leader_and_the_last_contact_time() -> None:
-    local = MemberHarness("abc")
-    assert (local.member.leader, local.member.elections.last_contact_at) == (None, None)
-    local.connect("b")
-    local.mono += 1
-    local.call("b", 1, 2, 0)
-    assert (local.member.leader, local.member.elections.last_contact_at) == ("b", local.mono)
-    led = leading()
-    assert led.member.replication.heard_at("b") is None
-    led.answer("b")
-    assert (led.member.replication.heard_at("b"), led.member.match_of("b")) == (led.mono, 3)
+    harness = MemberHarness("abc")
+    assert (harness.member.leader, harness.member.elections.last_contact_at) == (None, None)
+    harness.connect("b")
+    harness.mono += 1
+    harness.call("b", 1, 2, 0)
+    assert (harness.member.leader, harness.member.elections.last_contact_at) == ("b", harness.mono)
+    leader = elected_leader()
+    assert leader.member.replication.heard_at("b") is None
+    leader.acknowledge("b")
+    assert (leader.member.replication.heard_at("b"), leader.member.match_of("b")) == (
+        leader.mono,
+        3,
+    )
 
 
 def test_opaque_command_is_logged_but_not_applied_to_the_state_machine() -> None:
-    local = MemberHarness("a")
-    local.wait(1)
-    [ticket], effects = local.member.propose_all((opaque_command(b"anything"),), local.now)
-    local.took(effects)
-    assert (local.finished[-1].ticket, local.finished[-1].result) == (ticket, None)
-    assert local.machine.lines == []
-    assert local.member.log.entries[-1].command[1:] == b"anything"
+    harness = MemberHarness("a")
+    harness.wait(1)
+    [ticket], effects = harness.member.propose_all((opaque_command(b"anything"),), harness.now)
+    harness.record_effects(effects)
+    assert (harness.proposal_results[-1].ticket, harness.proposal_results[-1].result) == (
+        ticket,
+        None,
+    )
+    assert harness.machine.lines == []
+    assert harness.member.log.entries[-1].command[1:] == b"anything"
 
 
 def test_batched_proposals_share_one_write_and_have_separate_outcomes() -> None:
-    local = leading()
-    local.answer("b")
-    written = len(local.store.batches)
-    commands = [regular_command(b"%d" % number, 1) for number in range(3)]
-    tickets, effects = local.member.propose_all(commands, local.now)
-    assert len(local.store.batches) == written + 1
-    sent = [
-        (to, len(one.entries)) for to, one in effects.messages if isinstance(one, AppendEntries)
+    harness = elected_leader()
+    harness.acknowledge("b")
+    batch_count = len(harness.store.batches)
+    commands = [regular_command(b"%d" % i, 1) for i in range(3)]
+    tickets, effects = harness.member.propose_all(commands, harness.now)
+    assert len(harness.store.batches) == batch_count + 1
+    sent_appends = [
+        (recipient, len(message.entries))
+        for recipient, message in effects.messages
+        if isinstance(message, AppendEntries)
     ]
-    assert sorted(sent) == [("b", 3), ("c", 3)]
-    local.took(effects)
-    local.answer("b")
-    ends = [(one.ticket, one.outcome) for one in local.finished[-3:]]
-    assert ends == [(ticket, "applied") for ticket in tickets]
-    assert local.machine.lines == [b"0", b"1", b"2"]
+    assert sorted(sent_appends) == [("b", 3), ("c", 3)]
+    harness.record_effects(effects)
+    harness.acknowledge("b")
+    outcomes = [(result.ticket, result.outcome) for result in harness.proposal_results[-3:]]
+    assert outcomes == [(ticket, "applied") for ticket in tickets]
+    assert harness.machine.lines == [b"0", b"1", b"2"]
 
 
 def test_batched_proposals_are_refused_all_or_nothing() -> None:
-    local = leading()
-    local.answer("b")
-    last = local.member.log.last
+    harness = elected_leader()
+    harness.acknowledge("b")
+    last_before = harness.member.log.last
     with pytest.raises(CommandRefused, match="exceeds the limit of 1048576 bytes"):
-        local.member.propose_all(
-            (opaque_command(b"x"), opaque_command(bytes(COMMAND_BYTES_MAX))), local.now
+        harness.member.propose_all(
+            (opaque_command(b"x"), opaque_command(bytes(COMMAND_BYTES_MAX))), harness.now
         )
     with pytest.raises(CommandRefused, match="1024 commands are already pending"):
-        local.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), local.now)
-    assert (local.member.log.last, len(local.member.proposals.pending)) == (last, 0)
+        harness.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), harness.now)
+    assert (harness.member.log.last, len(harness.member.proposals.pending)) == (last_before, 0)
 
 
 def test_deadlines_are_heartbeats_for_a_leader_and_elections_for_others() -> None:
-    local = leading()
-    assert local.member.deadline() == pytest.approx(local.mono + LAN.heartbeat_s)
+    harness = elected_leader()
+    assert harness.member.deadline() == pytest.approx(harness.mono + LAN.heartbeat_s)
     follower = MemberHarness("abc")
     assert LAN.election_s_min <= follower.member.deadline() - follower.mono <= LAN.election_s_max
-    silent = MemberHarness("bc", nonvoters="a")
-    assert silent.member.deadline() == float("inf")
+    nonvoter = MemberHarness("bc", nonvoters="a")
+    assert nonvoter.member.deadline() == float("inf")
 
 
 def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
-    local = MemberHarness("ab")
-    local.lead("b")
-    local.answer("b")
-    local.took(local.member.propose_configuration(configuration("a"), local.now)[1])
-    assert local.member.commit == local.member.log.last
-    local.propose(b"alone")
-    assert local.machine.lines == [b"alone"]
+    harness = MemberHarness("ab")
+    harness.become_leader("b")
+    harness.acknowledge("b")
+    harness.record_effects(harness.member.propose_configuration(configuration("a"), harness.now)[1])
+    assert harness.member.commit == harness.member.log.last
+    harness.propose(b"alone")
+    assert harness.machine.lines == [b"alone"]
 
 
 def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
-    local = MemberHarness("ab", nonvoters="c")
-    local.lead("b")
-    local.connect("c")
-    before = local.member.commit
-    local.answer("c")
-    assert local.member.commit == before
-    assert local.member.match_of("c") == local.member.log.last
-    assert member("c", "nonvoter") in local.member.configuration.members
+    harness = MemberHarness("ab", nonvoters="c")
+    harness.become_leader("b")
+    harness.connect("c")
+    commit_before = harness.member.commit
+    harness.acknowledge("c")
+    assert harness.member.commit == commit_before
+    assert harness.member.match_of("c") == harness.member.log.last
+    assert member("c", "nonvoter") in harness.member.configuration.members
 
 
 def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
-    local = MemberHarness("bc", nonvoters="a")
-    local.connect("b")
-    local.call("b", 1, 2, 0)
-    assert local.member.leader == "b"
-    assert local.member.deadline() - local.mono <= LAN.election_s_max
-    local.wait(0.1)
-    assert local.member.leader == "b"
-    local.wait(LAN.election_s_max)
-    assert local.role() == "follower"
-    known: str | None = local.member.leader
-    assert known is None
-    assert local.member.deadline() == float("inf")
-    assert not local.said(RequestVote)
-    assert not local.said(PreVote)
-    local.call("b", 1, 2, 0)
-    known = local.member.leader
-    assert known == "b"
+    harness = MemberHarness("bc", nonvoters="a")
+    harness.connect("b")
+    harness.call("b", 1, 2, 0)
+    assert harness.member.leader == "b"
+    assert harness.member.deadline() - harness.mono <= LAN.election_s_max
+    harness.wait(0.1)
+    assert harness.member.leader == "b"
+    harness.wait(LAN.election_s_max)
+    assert harness.role() == "follower"
+    known_leader: str | None = harness.member.leader
+    assert known_leader is None
+    assert harness.member.deadline() == float("inf")
+    assert not harness.sent_of_type(RequestVote)
+    assert not harness.sent_of_type(PreVote)
+    harness.call("b", 1, 2, 0)
+    known_leader = harness.member.leader
+    assert known_leader == "b"
 
 
 def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     """It may not go on without a decision that all others have."""
-    local = MemberHarness(settings=RaftSettings(LAN, command_version=2))
-    local.connect("b")
-    known = RaftEntry(regular_command(b"known", 2), 3, 1)
-    newer = RaftEntry(regular_command(b"newer", 3), 4, 1)
-    local.call("b", 1, 2, 0, known, newer, commit=3)
+    harness = MemberHarness(settings=RaftSettings(LAN, command_version=2))
+    harness.connect("b")
+    supported_entry = RaftEntry(regular_command(b"known", 2), 3, 1)
+    unsupported_entry = RaftEntry(regular_command(b"newer", 3), 4, 1)
+    harness.call("b", 1, 2, 0, supported_entry, unsupported_entry, commit=3)
     with pytest.raises(StoreError, match="version 3; this dnslb supports only up to 2"):
-        local.call("b", 1, 4, 1, commit=4)
-    assert local.machine.lines == [b"known"]
+        harness.call("b", 1, 4, 1, commit=4)
+    assert harness.machine.lines == [b"known"]
     with pytest.raises(StoreError, match="This member has stopped"):
-        local.wait(1)
+        harness.wait(1)
     # The newer release goes on where it stopped.
-    local.settings = RaftSettings(LAN, command_version=3)
-    local.restart()
-    local.connect("b")
-    local.call("b", 1, 4, 1, commit=4)
-    assert local.machine.lines == [b"known", b"newer"]
+    harness.settings = RaftSettings(LAN, command_version=3)
+    harness.restart()
+    harness.connect("b")
+    harness.call("b", 1, 4, 1, commit=4)
+    assert harness.machine.lines == [b"known", b"newer"]

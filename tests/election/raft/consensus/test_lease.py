@@ -7,7 +7,7 @@ import math
 import pytest
 
 from dnslb.election.raft.consensus.lease import (
-    DRIFT,
+    CLOCK_DRIFT_MAX,
     LAN,
     LEASE_S_MAX,
     PROFILES,
@@ -22,27 +22,32 @@ from dnslb.election.raft.consensus.lease import (
 from dnslb.errors import InvalidValue
 
 VOTERS = ("a", "b", "c")
-L = 1.0
+LEASE_S = 1.0
 
 
-def book(member: str = "a", **values: float) -> LeaseState:
-    return LeaseState(member, L, promised_until=values.get("promised_until", -math.inf))
+def new_state(member: str = "a", **values: float) -> LeaseState:
+    return LeaseState(member, LEASE_S, promised_until=values.get("promised_until", -math.inf))
 
 
 def leader(*, at: float = 0.0, term: int = 1, left_s: float = 0.0) -> LeaseState:
     return (
-        book().become_candidate(term, at=at).record_vote(term, left_s=left_s, at=at).become_leader()
+        new_state()
+        .become_candidate(term, at=at)
+        .record_vote(term, left_s=left_s, now_boot=at)
+        .become_leader()
     )
 
 
-def heard(one: LeaseState, *voters: str, number: int | None = None) -> LeaseState:
+def acknowledged_by(state: LeaseState, *voters: str, round_number: int | None = None) -> LeaseState:
     for voter in voters:
-        one = one.acknowledge(voter, term=one.term, number=number or one.newest_round)
-    return one
+        state = state.acknowledge(
+            voter, term=state.term, round_number=round_number or state.newest_round
+        )
+    return state
 
 
-def ends_at(one: LeaseState) -> float:
-    span = one.lease_interval(VOTERS)
+def ends_at(state: LeaseState) -> float:
+    span = state.lease_interval(VOTERS)
     assert span is not None
     return span.ends_at
 
@@ -52,81 +57,85 @@ def ends_at(one: LeaseState) -> float:
 
 def test_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
     """Rule 1.1 of `safety.md`."""
-    one = heard(leader().begin_heartbeat_round(at=5.0), "b")
-    dropped = one.forget_rounds()
-    assert dropped.lease_interval(VOTERS) is None
-    assert heard(dropped, "c").lease_interval(VOTERS) is None
-    assert ends_at(heard(dropped.begin_heartbeat_round(at=6.0), "b")) == 7.0
+    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=5.0), "b")
+    cleared_state = state.forget_rounds()
+    assert cleared_state.lease_interval(VOTERS) is None
+    assert acknowledged_by(cleared_state, "c").lease_interval(VOTERS) is None
+    assert ends_at(acknowledged_by(cleared_state.begin_heartbeat_round(now_boot=6.0), "b")) == 7.0
 
 
 def test_lease_runs_from_send_time_and_needs_a_majority() -> None:
     """Rule 1.2 of `safety.md`."""
-    one = leader().begin_heartbeat_round(at=5.0)
-    assert one.lease_interval(VOTERS) is None
-    assert ends_at(heard(one, "b")) == 5.0 + L
-    later = heard(one, "b").begin_heartbeat_round(at=5.4)
-    assert ends_at(later) == 6.0
-    assert ends_at(heard(later, "c")) == 6.4
-    assert ends_at(heard(later, "c", number=1)) == 6.0
+    state = leader().begin_heartbeat_round(now_boot=5.0)
+    assert state.lease_interval(VOTERS) is None
+    assert ends_at(acknowledged_by(state, "b")) == 5.0 + LEASE_S
+    later_state = acknowledged_by(state, "b").begin_heartbeat_round(now_boot=5.4)
+    assert ends_at(later_state) == 6.0
+    assert ends_at(acknowledged_by(later_state, "c")) == 6.4
+    assert ends_at(acknowledged_by(later_state, "c", round_number=1)) == 6.0
 
 
 def test_lease_needs_three_of_five_voters() -> None:
     """Rule 1.2 of `safety.md`."""
-    five = ("a", "b", "c", "d", "e")
-    one = heard(leader().begin_heartbeat_round(at=0.0), "b")
-    assert one.lease_interval(five) is None
-    assert heard(one, "e").lease_interval(five) is not None
+    five_voters = ("a", "b", "c", "d", "e")
+    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b")
+    assert state.lease_interval(five_voters) is None
+    assert acknowledged_by(state, "e").lease_interval(five_voters) is not None
 
 
 def test_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
     """Rule 1.2 of `safety.md`."""
-    one = heard(leader().begin_heartbeat_round(at=0.0), "x", "y")
-    assert one.lease_interval(VOTERS) is None
-    assert heard(one, "b").lease_interval(("b", "c")) is None
-    assert heard(one, "b", "c").lease_interval(("b", "c")) is not None
+    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "x", "y")
+    assert state.lease_interval(VOTERS) is None
+    assert acknowledged_by(state, "b").lease_interval(("b", "c")) is None
+    assert acknowledged_by(state, "b", "c").lease_interval(("b", "c")) is not None
 
 
 def test_single_voter_holds_the_lease_without_acknowledgements() -> None:
     """Rule 1.2 of `safety.md`."""
-    alone = book().become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(at=2.0)
-    span = alone.lease_interval(("a",))
+    sole_voter = (
+        new_state().become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(now_boot=2.0)
+    )
+    span = sole_voter.lease_interval(("a",))
     assert span is not None
-    assert span.holds(2.0)
-    assert span.holds(2.99)
-    assert not span.holds(3.0)
+    assert span.contains(2.0)
+    assert span.contains(2.99)
+    assert not span.contains(3.0)
 
 
-@pytest.mark.parametrize(("term", "number"), [(1, 1), (3, 1), (2, 2)])
-def test_an_acknowledgement_counts_only_for_its_term_and_round(term: int, number: int) -> None:
+@pytest.mark.parametrize(("term", "round_number"), [(1, 1), (3, 1), (2, 2)])
+def test_an_acknowledgement_counts_only_for_its_term_and_round(
+    term: int, round_number: int
+) -> None:
     """Rule 1.2 of `safety.md`."""
-    one = leader(term=2).begin_heartbeat_round(at=0.0)
-    assert one.acknowledge("b", term=term, number=number) == one
+    state = leader(term=2).begin_heartbeat_round(now_boot=0.0)
+    assert state.acknowledge("b", term=term, round_number=round_number) == state
 
 
 def test_heartbeat_round_carries_the_lease_duration() -> None:
     """Rule 1.2 of `safety.md`."""
-    one = leader().begin_heartbeat_round(at=0.0)
-    assert one.rounds[-1].lease_s == L
+    state = leader().begin_heartbeat_round(now_boot=0.0)
+    assert state.rounds[-1].lease_s == LEASE_S
 
 
 def test_stepping_down_ends_the_lease_at_once() -> None:
     """Rule 1.2 of `safety.md`."""
-    one = heard(leader().begin_heartbeat_round(at=0.0), "b").become_follower()
-    assert one.lease_interval(VOTERS) is None
-    assert one.confirmed_round(VOTERS) == 0
+    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b").become_follower()
+    assert state.lease_interval(VOTERS) is None
+    assert state.confirmed_round(VOTERS) == 0
 
 
 def test_a_new_term_starts_with_nothing_acknowledged() -> None:
     """Rule 1.2 of `safety.md`."""
-    one = heard(leader().begin_heartbeat_round(at=0.0), "b", "c")
-    again = (
-        one.become_candidate(2, at=5.0)
-        .record_vote(2, left_s=0.0, at=5.0)
+    state = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b", "c")
+    reelected_state = (
+        state.become_candidate(2, at=5.0)
+        .record_vote(2, left_s=0.0, now_boot=5.0)
         .become_leader()
-        .begin_heartbeat_round(at=5.0)
+        .begin_heartbeat_round(now_boot=5.0)
     )
-    assert again.newest_round == 1
-    assert again.lease_interval(VOTERS) is None
+    assert reelected_state.newest_round == 1
+    assert reelected_state.lease_interval(VOTERS) is None
 
 
 # ------------------------------------------------------------------------------------------ 1.3
@@ -134,101 +143,109 @@ def test_a_new_term_starts_with_nothing_acknowledged() -> None:
 
 def test_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
     """Rule 1.3 of `safety.md`."""
-    assert book().promise(at=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (1 + DRIFT)
+    assert new_state().promise(now_boot=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (
+        1 + CLOCK_DRIFT_MAX
+    )
 
 
 def test_the_longest_promise_stays() -> None:
     """Rule 1.3 of `safety.md`."""
-    one = book().promise(at=0.0, lease_s=10.0).promise(at=1.0, lease_s=0.5)
-    assert one.promised_until == promise_s(10.0)
-    assert one.become_follower().promised_until == promise_s(10.0)
-    assert one.become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(
-        at=0.0
+    state = new_state().promise(now_boot=0.0, lease_s=10.0).promise(now_boot=1.0, lease_s=0.5)
+    assert state.promised_until == promise_s(10.0)
+    assert state.become_follower().promised_until == promise_s(10.0)
+    assert state.become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(
+        now_boot=0.0
     ).promised_until == promise_s(10.0)
 
 
 def test_leader_is_bound_by_the_promise_that_it_requests() -> None:
     """Rule 1.3 of `safety.md`."""
-    assert leader().begin_heartbeat_round(at=4.0).promised_until == 4.0 + promise_s(L)
+    assert leader().begin_heartbeat_round(now_boot=4.0).promised_until == 4.0 + promise_s(LEASE_S)
 
 
 def test_restart_promises_the_longest_lease_ever_acknowledged() -> None:
     """Rule 1.3 of `safety.md`."""
-    again = LeaseState.started("a", at=7.0, lease_s=1.0, largest_s=2.5)
-    assert again.promised_until == 7.0 + promise_s(2.5)
+    restarted_state = LeaseState.at_startup("a", at=7.0, lease_s=1.0, largest_s=2.5)
+    assert restarted_state.promised_until == 7.0 + promise_s(2.5)
 
 
 def test_first_start_promises_the_configured_lease_duration() -> None:
     """Rule 1.3 of `safety.md`."""
-    first = LeaseState.started("a", at=7.0, lease_s=1.0, largest_s=0.0)
-    assert first.promised_until == 7.0 + promise_s(1.0)
+    initial_state = LeaseState.at_startup("a", at=7.0, lease_s=1.0, largest_s=0.0)
+    assert initial_state.promised_until == 7.0 + promise_s(1.0)
 
 
 @pytest.mark.parametrize("lease_s", [0.0, -1.0, math.nan, math.inf, LEASE_S_MAX * 1.01])
 def test_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
     """Rule 1.3 of `safety.md`."""
     with pytest.raises(InvalidValue):
-        book().promise(at=0.0, lease_s=lease_s)
+        new_state().promise(now_boot=0.0, lease_s=lease_s)
 
 
 # ------------------------------------------------------------------------------------------ 1.4
 
 
-def begins_at(one: LeaseState, *, at: float) -> float:
-    span = heard(one.become_leader().begin_heartbeat_round(at=at), "b").lease_interval(VOTERS)
+def begins_at(state: LeaseState, *, at: float) -> float:
+    span = acknowledged_by(
+        state.become_leader().begin_heartbeat_round(now_boot=at), "b"
+    ).lease_interval(VOTERS)
     assert span is not None
     return span.begins_at
 
 
 def test_remaining_promise_time_decreases_to_zero() -> None:
     """Rule 1.4 of `safety.md`."""
-    one = book().promise(at=0.0, lease_s=L)
-    assert one.promised_lease_remaining_s(0.5) == promise_s(L) - 0.5
-    assert one.promised_lease_remaining_s(9.0) == 0.0
+    state = new_state().promise(now_boot=0.0, lease_s=LEASE_S)
+    assert state.promised_lease_remaining_s(0.5) == promise_s(LEASE_S) - 0.5
+    assert state.promised_lease_remaining_s(9.0) == 0.0
 
 
 def test_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
     """Rule 1.4 of `safety.md`."""
-    one = book().become_candidate(1, at=0.0)
-    one = one.record_vote(1, left_s=0.9, at=0.1).record_vote(1, left_s=0.2, at=0.2)
-    assert begins_at(one, at=0.2) == 1.0
+    state = new_state().become_candidate(1, at=0.0)
+    state = state.record_vote(1, left_s=0.9, now_boot=0.1).record_vote(1, left_s=0.2, now_boot=0.2)
+    assert begins_at(state, at=0.2) == 1.0
 
 
 def test_new_leader_also_waits_for_its_own_promise() -> None:
     """Rule 1.4 of `safety.md`."""
-    one = book(promised_until=3.0).become_candidate(1, at=0.0).record_vote(1, left_s=0.1, at=0.0)
-    assert begins_at(one, at=0.0) == 3.0
+    state = (
+        new_state(promised_until=3.0)
+        .become_candidate(1, at=0.0)
+        .record_vote(1, left_s=0.1, now_boot=0.0)
+    )
+    assert begins_at(state, at=0.0) == 3.0
 
 
 def test_wait_starts_when_the_vote_is_received() -> None:
     """Rule 1.4 of `safety.md`."""
-    one = book().become_candidate(1, at=0.0).record_vote(1, left_s=0.9, at=0.5)
-    assert begins_at(one, at=0.5) == 1.4
+    state = new_state().become_candidate(1, at=0.0).record_vote(1, left_s=0.9, now_boot=0.5)
+    assert begins_at(state, at=0.5) == 1.4
 
 
 def test_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
     """Rule 1.4 of `safety.md`."""
-    one = book().become_candidate(2, at=0.0)
-    assert one.record_vote(1, left_s=1.0, at=0.0) == one
-    assert one.become_leader().record_vote(2, left_s=1.0, at=0.0) == one.become_leader()
+    state = new_state().become_candidate(2, at=0.0)
+    assert state.record_vote(1, left_s=1.0, now_boot=0.0) == state
+    assert state.become_leader().record_vote(2, left_s=1.0, now_boot=0.0) == state.become_leader()
 
 
 @pytest.mark.parametrize("left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
 def test_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
     """Rule 1.4 of `safety.md`."""
     with pytest.raises(InvalidValue):
-        book().become_candidate(1, at=0.0).record_vote(1, left_s=left_s, at=0.0)
+        new_state().become_candidate(1, at=0.0).record_vote(1, left_s=left_s, now_boot=0.0)
 
 
 def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
     """Rule 1.4 of `safety.md`."""
-    one = (
-        book()
+    state = (
+        new_state()
         .become_candidate(1, at=0.0)
-        .record_vote(1, left_s=5.0, at=0.0)
+        .record_vote(1, left_s=5.0, now_boot=0.0)
         .become_candidate(2, at=1.0)
     )
-    assert begins_at(one, at=1.0) == -math.inf
+    assert begins_at(state, at=1.0) == -math.inf
 
 
 # ------------------------------------------------------------------------------------------ 1.5
@@ -236,39 +253,50 @@ def test_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
 
 def test_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
     """Rule 1.5 of `safety.md`."""
-    one, release = heard(leader().begin_heartbeat_round(at=0.0), "b").release(at=0.1)
-    assert release == LeaseRelease(term=1, wait_s=0.0)
-    assert one.lease_interval(VOTERS) is None
-    assert heard(one.begin_heartbeat_round(at=0.2), "b", "c").lease_interval(VOTERS) is None
-    again = (
-        one.become_candidate(2, at=3.0)
-        .record_vote(2, left_s=0.0, at=3.0)
-        .become_leader()
-        .begin_heartbeat_round(at=3.0)
+    state, release = acknowledged_by(leader().begin_heartbeat_round(now_boot=0.0), "b").release(
+        now_boot=0.1
     )
-    assert heard(again, "b").lease_interval(VOTERS) is not None
+    assert release == LeaseRelease(term=1, wait_s=0.0)
+    assert state.lease_interval(VOTERS) is None
+    assert (
+        acknowledged_by(state.begin_heartbeat_round(now_boot=0.2), "b", "c").lease_interval(VOTERS)
+        is None
+    )
+    reelected_state = (
+        state.become_candidate(2, at=3.0)
+        .record_vote(2, left_s=0.0, now_boot=3.0)
+        .become_leader()
+        .begin_heartbeat_round(now_boot=3.0)
+    )
+    assert acknowledged_by(reelected_state, "b").lease_interval(VOTERS) is not None
 
 
 def test_release_passes_the_remaining_wait_to_the_successor() -> None:
     """Rule 1.5 of `safety.md`."""
-    _, release = leader(left_s=0.8).begin_heartbeat_round(at=0.0).release(at=0.3)
+    _, release = leader(left_s=0.8).begin_heartbeat_round(now_boot=0.0).release(now_boot=0.3)
     assert release.wait_s == pytest.approx(0.5)
-    successor = book("b", promised_until=9.0).become_candidate(2, at=4.0, release=release)
+    successor = new_state("b", promised_until=9.0).become_candidate(2, at=4.0, release=release)
     successor = (
-        successor.record_vote(2, left_s=1.0, at=4.0).become_leader().begin_heartbeat_round(at=4.0)
+        successor.record_vote(2, left_s=1.0, now_boot=4.0)
+        .become_leader()
+        .begin_heartbeat_round(now_boot=4.0)
     )
-    span = heard(successor, "a").lease_interval(VOTERS)
+    span = acknowledged_by(successor, "a").lease_interval(VOTERS)
     assert span is not None
     assert span.begins_at == pytest.approx(4.5)
 
 
 def test_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
     """Rule 1.5 of `safety.md`."""
-    late = book(promised_until=9.0).become_candidate(3, at=4.0, release=LeaseRelease(1, 0.0))
-    assert begins_at(late.record_vote(3, left_s=0.0, at=4.0), at=4.0) == 9.0
-    successor = book(promised_until=9.0).become_candidate(2, at=4.0, release=LeaseRelease(1, 0.0))
-    lost = successor.become_candidate(3, at=5.0)
-    assert begins_at(lost.record_vote(3, left_s=0.0, at=5.0), at=5.0) == 9.0
+    late_candidate = new_state(promised_until=9.0).become_candidate(
+        3, at=4.0, release=LeaseRelease(1, 0.0)
+    )
+    assert begins_at(late_candidate.record_vote(3, left_s=0.0, now_boot=4.0), at=4.0) == 9.0
+    successor = new_state(promised_until=9.0).become_candidate(
+        2, at=4.0, release=LeaseRelease(1, 0.0)
+    )
+    second_candidacy = successor.become_candidate(3, at=5.0)
+    assert begins_at(second_candidacy.record_vote(3, left_s=0.0, now_boot=5.0), at=5.0) == 9.0
 
 
 # --------------------------------------------------------------------------- misuse and limits
@@ -278,20 +306,23 @@ def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
         leader(term=2).become_candidate(2, at=0.0)
     with pytest.raises(InvalidValue):
-        book().become_leader()
+        new_state().become_leader()
     with pytest.raises(InvalidValue):
-        book().begin_heartbeat_round(at=0.0)
+        new_state().begin_heartbeat_round(now_boot=0.0)
     with pytest.raises(InvalidValue):
-        book().release(at=0.0)
+        new_state().release(now_boot=0.0)
 
 
 def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
-    one = leader()
+    state = leader()
     for _ in range(ROUNDS_MAX + 10):
-        one = one.begin_heartbeat_round(at=1.0)
-    assert len(one.rounds) == ROUNDS_MAX
-    assert heard(one, "b", number=3).lease_interval(VOTERS) is None
-    assert one.begin_heartbeat_round(at=2.0).rounds == one.begin_heartbeat_round(at=2.0).rounds[-1:]
+        state = state.begin_heartbeat_round(now_boot=1.0)
+    assert len(state.rounds) == ROUNDS_MAX
+    assert acknowledged_by(state, "b", round_number=3).lease_interval(VOTERS) is None
+    assert (
+        state.begin_heartbeat_round(now_boot=2.0).rounds
+        == state.begin_heartbeat_round(now_boot=2.0).rounds[-1:]
+    )
 
 
 def test_lan_and_wan_profiles_have_the_documented_timings() -> None:

@@ -8,16 +8,21 @@ from __future__ import annotations
 import pytest
 
 from tests.election.raft.consensus import lease_ablations as ablations
-from tests.election.raft.consensus.lease_members import Overlap
+from tests.election.raft.consensus.lease_members import LeaseOverlapError
 from tests.election.raft.consensus.lease_model import LeaseModel
 
 STEPS = {3: 70, 5: 140, 6: 160}
-MODELS = (LeaseModel, ablations.MixedLeases, ablations.Static, ablations.StaticMixed)
+MODELS = (
+    LeaseModel,
+    ablations.MixedLeases,
+    ablations.StaticMembership,
+    ablations.StaticMixedLeases,
+)
 
 # The seed stands beside each rule because the search for it is long: the first history, of
 # thousands, in which its absence shows.
-CAUGHT: dict[type[LeaseModel], tuple[int, int]] = {
-    ablations.CountsFromAnswer: (5, 2923),
+FAILING_RUNS: dict[type[LeaseModel], tuple[int, int]] = {
+    ablations.CountsFromResponse: (5, 2923),
     ablations.NoDrift: (5, 2760),
     ablations.OwnLeaseForOthers: (3, 11170),
     ablations.NoWait: (5, 158),
@@ -28,26 +33,26 @@ CAUGHT: dict[type[LeaseModel], tuple[int, int]] = {
 
 
 def run(model: type[LeaseModel], seed: int, nodes: int) -> LeaseModel:
-    made = model(seed, nodes)
+    simulation = model(seed, nodes)
     try:
-        made.run(STEPS[nodes])
-    except Overlap as overlap:
+        simulation.run(STEPS[nodes])
+    except LeaseOverlapError as overlap:
         overlap.add_note(f"{model.__name__}, seed {seed}, {nodes} nodes")
-        overlap.add_note("; ".join(made.trace[-20:]))
+        overlap.add_note("; ".join(simulation.trace[-20:]))
         raise
-    return made
+    return simulation
 
 
 @pytest.mark.parametrize("model", MODELS)
 def test_random_histories_never_have_two_writers(model: type[LeaseModel]) -> None:
-    leases = sum(run(model, seed, nodes).leases for nodes in STEPS for seed in range(60))
-    assert leases > 1000
+    lease_count = sum(run(model, seed, nodes).lease_count for nodes in STEPS for seed in range(60))
+    assert lease_count > 1000
 
 
-@pytest.mark.parametrize("model", CAUGHT)
+@pytest.mark.parametrize("model", FAILING_RUNS)
 def test_omitting_any_lease_rule_allows_two_writers(model: type[LeaseModel]) -> None:
-    nodes, seed = CAUGHT[model]
-    with pytest.raises(Overlap):
+    nodes, seed = FAILING_RUNS[model]
+    with pytest.raises(LeaseOverlapError):
         run(model, seed, nodes)
 
 

@@ -27,19 +27,19 @@ from tests.election.raft.memory_store import MemoryStore
 
 A = RaftServer("a", "localhost:1", "voter", "aa")
 B = RaftServer("b", "localhost:2", "voter", "bb")
-ONE = RaftConfiguration("cc", 7, (A,))
-TWO = ONE.with_member(B)
+ONE_MEMBER = RaftConfiguration("cc", 7, (A,))
+TWO_MEMBERS = ONE_MEMBER.with_member(B)
 
 
 def entry(index: int, term: int = 1) -> RaftEntry:
     return RaftEntry(regular_command(b"%d" % index, 1), index, term)
 
 
-def make_log(upto: int = 5, commit: int = 3) -> tuple[RaftLog, MemoryStore]:
+def make_log(last_index: int = 5, commit: int = 3) -> tuple[RaftLog, MemoryStore]:
     store = MemoryStore()
     log = RaftLog(store)
     log.set_term(1, "a")
-    log.append(bootstrap_entry(ONE), *(entry(index) for index in range(3, upto + 1)))
+    log.append(bootstrap_entry(ONE_MEMBER), *(entry(index) for index in range(3, last_index + 1)))
     log.set_commit(commit)
     log.sync()
     return log, store
@@ -50,7 +50,7 @@ def test_new_log_starts_with_the_fixed_first_entry() -> None:
     log = RaftLog(store)
     assert (log.first, log.last, log.last_term) == (1, 1, 0)
     log.sync()
-    assert store.durable.entries == (FIRST_ENTRY,)
+    assert store.durable_state.entries == (FIRST_ENTRY,)
 
 
 def test_only_what_changed_is_written() -> None:
@@ -70,14 +70,14 @@ def test_a_commit_index_waits_for_the_next_batch() -> None:
     assert len(store.batches) == 1
     log.record_lease_duration(0.4)
     log.sync()
-    assert store.durable.hard_state == HardState(1, "a", 5, 0.4, "cc")
+    assert store.durable_state.hard_state == HardState(1, "a", 5, 0.4, "cc")
 
 
 def test_truncation_without_new_entries_is_persisted() -> None:
     log, store = make_log()
     log.truncate_from(4)
     log.sync()
-    assert store.durable.entries[-1].position == 3
+    assert store.durable_state.entries[-1].position == 3
 
 
 def test_any_sequence_is_read_back_as_it_was() -> None:
@@ -85,36 +85,38 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
     for _ in range(60):
         log, store = make_log(12, 4)
         for _ in range(30):
-            draw = rng.random()
-            if draw < 0.5:
+            roll = rng.random()
+            if roll < 0.5:
                 log.append(entry(log.last + 1, log.last_term + rng.randrange(2)))
-            elif draw < 0.65 and log.last > log.hard_state.commit:
+            elif roll < 0.65 and log.last > log.hard_state.commit:
                 log.truncate_from(rng.randrange(log.hard_state.commit + 1, log.last + 1))
-            elif draw < 0.75:
+            elif roll < 0.75:
                 log.set_commit(rng.randrange(log.hard_state.commit, log.last + 1))
-            elif draw < 0.8:
-                at = log.hard_state.commit
-                term = log.term_at(at)
+            elif roll < 0.8:
+                commit_index = log.hard_state.commit
+                term = log.term_at(commit_index)
                 assert term is not None
-                configuration_index, configuration = log.configuration_at(at)
+                configuration_index, configuration = log.configuration_at(commit_index)
                 log.compact(
-                    RaftSnapshot(at, term, configuration, configuration_index, b"s"),
-                    keep=rng.randrange(4),
+                    RaftSnapshot(commit_index, term, configuration, configuration_index, b"s"),
+                    keep_entries=rng.randrange(4),
                 )
-            elif draw < 0.85:
-                at = log.hard_state.commit + rng.randrange(1, 9)
-                term = log.term_at(at) or log.last_term + 1
-                log.install_snapshot(RaftSnapshot(at, term, ONE, 2, b"i"))
+            elif roll < 0.85:
+                commit_index = log.hard_state.commit + rng.randrange(1, 9)
+                term = log.term_at(commit_index) or log.last_term + 1
+                log.install_snapshot(RaftSnapshot(commit_index, term, ONE_MEMBER, 2, b"i"))
             log.set_term(max(log.hard_state.term, log.last_term), log.hard_state.voted)
             if rng.random() < 0.5:
                 log.sync()
-                again = RaftLog(store)
-                assert again.entries == log.entries
-                assert again.hard_state.commit <= log.hard_state.commit
-                assert replace(again.hard_state, commit=log.hard_state.commit) == log.hard_state
-                assert again.configuration == log.configuration
-                assert again.configuration_index == log.configuration_index
-                assert _find_inconsistency(store.durable) is None
+                reloaded_log = RaftLog(store)
+                assert reloaded_log.entries == log.entries
+                assert reloaded_log.hard_state.commit <= log.hard_state.commit
+                assert (
+                    replace(reloaded_log.hard_state, commit=log.hard_state.commit) == log.hard_state
+                )
+                assert reloaded_log.configuration == log.configuration
+                assert reloaded_log.configuration_index == log.configuration_index
+                assert _find_inconsistency(store.durable_state) is None
 
 
 # ----------------------------------------------------------------------------- Raft's invariants
@@ -155,7 +157,7 @@ def test_a_longer_lease_is_remembered_a_shorter_one_is_not() -> None:
     for lease_s in (0.4, 1.0, 0.4):
         log.record_lease_duration(lease_s)
     log.sync()
-    assert store.durable.hard_state.largest_lease_s == 1.0
+    assert store.durable_state.hard_state.largest_lease_s == 1.0
 
 
 # ----------------------------------------------------------------------------------- members
@@ -163,24 +165,26 @@ def test_a_longer_lease_is_remembered_a_shorter_one_is_not() -> None:
 
 def test_the_newest_configuration_counts_committed_or_not() -> None:
     log, store = make_log()
-    log.append(RaftEntry(configuration_command(ConfigurationChange(ONE, TWO)), 6, 1))
-    assert (log.configuration, log.configuration_index) == (TWO, 6)
-    assert log.configuration_at(5) == (2, ONE)
+    log.append(RaftEntry(configuration_command(ConfigurationChange(ONE_MEMBER, TWO_MEMBERS)), 6, 1))
+    assert (log.configuration, log.configuration_index) == (TWO_MEMBERS, 6)
+    assert log.configuration_at(5) == (2, ONE_MEMBER)
     log.sync()
-    assert RaftLog(store).configuration == TWO
+    assert RaftLog(store).configuration == TWO_MEMBERS
     log.truncate_from(6)
-    assert (log.configuration, log.configuration_index) == (ONE, 2)
+    assert (log.configuration, log.configuration_index) == (ONE_MEMBER, 2)
 
 
 def test_configuration_of_another_cluster_is_refused() -> None:
     log, store = make_log()
-    assert store.durable.hard_state.cluster_id == "cc"
-    other = RaftConfiguration("dd", 7, (A,))
+    assert store.durable_state.hard_state.cluster_id == "cc"
+    foreign_config = RaftConfiguration("dd", 7, (A,))
     with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
-        log.append(RaftEntry(configuration_command(ConfigurationChange(ONE, other)), 6, 1))
+        log.append(
+            RaftEntry(configuration_command(ConfigurationChange(ONE_MEMBER, foreign_config)), 6, 1)
+        )
     log, _ = make_log()
     with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
-        log.install_snapshot(RaftSnapshot(9, 2, other, 2, b""))
+        log.install_snapshot(RaftSnapshot(9, 2, foreign_config, 2, b""))
 
 
 # ---------------------------------------------------------------------------------- snapshots
@@ -188,42 +192,44 @@ def test_configuration_of_another_cluster_is_refused() -> None:
 
 def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     log, store = make_log(9, 8)
-    log.compact(RaftSnapshot(8, 1, ONE, 2, b"state"), keep=2)
+    log.compact(RaftSnapshot(8, 1, ONE_MEMBER, 2, b"state"), keep_entries=2)
     log.sync()
     [batch] = store.batches[1:]
-    assert (batch.first, batch.snapshot) == (6, RaftSnapshot(8, 1, ONE, 2, b"state"))
-    assert [one.position for one in store.durable.entries] == [6, 7, 8, 9]
-    assert log.configuration == ONE
+    assert (batch.first, batch.snapshot) == (6, RaftSnapshot(8, 1, ONE_MEMBER, 2, b"state"))
+    assert [log_entry.position for log_entry in store.durable_state.entries] == [6, 7, 8, 9]
+    assert log.configuration == ONE_MEMBER
 
 
 def test_a_snapshot_of_what_is_not_committed_here_is_refused() -> None:
     log, _ = make_log(9, 5)
     for index, term in ((6, 1), (5, 2)):
         with pytest.raises(RaftInvariantError, match="not committed"):
-            log.compact(RaftSnapshot(index, term, ONE, 2, b""), keep=0)
+            log.compact(RaftSnapshot(index, term, ONE_MEMBER, 2, b""), keep_entries=0)
 
 
 def test_an_installed_snapshot_replaces_what_contradicts_it() -> None:
     log, store = make_log(9, 5)
     log.set_term(2, "")
-    log.install_snapshot(RaftSnapshot(8, 2, TWO, 7, b"theirs"))
+    log.install_snapshot(RaftSnapshot(8, 2, TWO_MEMBERS, 7, b"theirs"))
     log.sync()
-    assert [(one.position, one.term) for one in store.durable.entries] == [(8, 2)]
-    assert (log.configuration, log.configuration_index) == (TWO, 7)
+    assert [(log_entry.position, log_entry.term) for log_entry in store.durable_state.entries] == [
+        (8, 2)
+    ]
+    assert (log.configuration, log.configuration_index) == (TWO_MEMBERS, 7)
     assert log.hard_state.commit == 8
 
 
 def test_installed_snapshot_keeps_later_entries() -> None:
     log, store = make_log(9, 5)
-    log.install_snapshot(RaftSnapshot(8, 1, TWO, 7, b"theirs"))
+    log.install_snapshot(RaftSnapshot(8, 1, TWO_MEMBERS, 7, b"theirs"))
     log.sync()
-    assert [one.position for one in store.durable.entries] == [8, 9]
+    assert [log_entry.position for log_entry in store.durable_state.entries] == [8, 9]
 
 
 def test_an_old_snapshot_is_refused() -> None:
     log, _ = make_log(9, 5)
     with pytest.raises(RaftInvariantError, match="outdated snapshot"):
-        log.install_snapshot(RaftSnapshot(5, 1, ONE, 2, b""))
+        log.install_snapshot(RaftSnapshot(5, 1, ONE_MEMBER, 2, b""))
 
 
 def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
@@ -237,11 +243,11 @@ def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
 
 def test_every_sync_fails_after_one_failed_sync() -> None:
     log, store = make_log()
-    store.full = True
+    store.is_full = True
     log.append(entry(6))
     with pytest.raises(StoreError):
         log.sync()
-    store.full = False
+    store.is_full = False
     with pytest.raises(StoreError):
         log.sync()
 

@@ -46,7 +46,7 @@ from dnslb.election.raft.network.handshake import (
     greeting_frame,
     greeting_from_bytes,
     is_removed,
-    why_refused,
+    refusal_reason,
 )
 from dnslb.errors import InvalidValue
 from tests.election.raft.member_harness import configuration, entry
@@ -60,13 +60,13 @@ def test_frames_are_reassembled_from_arbitrary_chunks(
 ) -> None:
     stream = b"".join(map(frame, frames))
     reader = FrameReader(60)
-    found = []
+    read_frames = []
     while stream:
-        cut = data.draw(st.integers(1, len(stream)))
-        reader.feed(stream[:cut])
-        stream = stream[cut:]
-        found += list(reader.frames())
-    assert found == frames
+        chunk_size = data.draw(st.integers(1, len(stream)))
+        reader.feed(stream[:chunk_size])
+        stream = stream[chunk_size:]
+        read_frames += list(reader.frames())
+    assert read_frames == frames
 
 
 @given(st.binary(max_size=300))
@@ -74,7 +74,7 @@ def test_any_bytes_give_frames_within_the_limit_or_are_refused(data: bytes) -> N
     reader = FrameReader(40)
     reader.feed(data)
     with contextlib.suppress(InvalidValue):
-        assert all(0 < len(one) <= 40 for one in reader.frames())
+        assert all(0 < len(payload) <= 40 for payload in reader.frames())
 
 
 @pytest.mark.parametrize("length", [0, 41, 2**32 - 1])
@@ -120,14 +120,16 @@ def test_arbitrary_bytes_decode_to_a_message_or_raise_invalid_value(data: bytes)
 def test_corrupted_message_decodes_or_raises_invalid_value(
     message: Message, data: st.DataObject
 ) -> None:
-    mangled = bytearray(to_bytes(message))
+    corrupt_bytes = bytearray(to_bytes(message))
     for _ in range(data.draw(st.integers(1, 3))):
-        mangled[data.draw(st.integers(0, len(mangled) - 1))] = data.draw(st.integers(0, 255))
+        corrupt_bytes[data.draw(st.integers(0, len(corrupt_bytes) - 1))] = data.draw(
+            st.integers(0, 255)
+        )
     with contextlib.suppress(InvalidValue):
-        assert to_bytes(from_bytes(bytes(mangled)))
+        assert to_bytes(from_bytes(bytes(corrupt_bytes)))
 
 
-def nested(depth: int) -> bytes:
+def nested_arrays(depth: int) -> bytes:
     return b"\x91" * depth + b"\x00"
 
 
@@ -159,7 +161,7 @@ def test_a_message_beyond_a_bound_is_refused(message: Message) -> None:
 
 
 @pytest.mark.parametrize(
-    "data", [nested(100_000), msgspec.msgpack.encode(["append", 1]), b"\x80\x04\x95"]
+    "data", [nested_arrays(100_000), msgspec.msgpack.encode(["append", 1]), b"\x80\x04\x95"]
 )
 def test_malformed_message_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue):
@@ -167,26 +169,31 @@ def test_malformed_message_bytes_are_rejected(data: bytes) -> None:
 
 
 def test_the_largest_message_fits_its_frame() -> None:
-    largest = RaftEntry(bytes(COMMAND_BYTES_MAX), 2**61, 2**61)
-    almost = RaftEntry(bytes(BATCH_BYTES_MAX // (ENTRIES_MAX - 1)), 2**61, 2**61)
-    entries = (*([almost] * (ENTRIES_MAX - 1)), largest)
+    largest_entry = RaftEntry(bytes(COMMAND_BYTES_MAX), 2**61, 2**61)
+    filler_entry = RaftEntry(bytes(BATCH_BYTES_MAX // (ENTRIES_MAX - 1)), 2**61, 2**61)
+    entries = (*([filler_entry] * (ENTRIES_MAX - 1)), largest_entry)
     assert len(to_bytes(AppendEntries(1, 1, 0.4, 1, 1, 1, 1, entries))) <= MESSAGE_BYTES_MAX
 
 
 # ---------------------------------------------------------------------------------- greetings
 
-US = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
-WAITING = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
+LOCAL_IDENTITY = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
+WAITING_IDENTITY = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
 
 
 def hello(**values: Any) -> Hello:
-    plain = Hello("b", "a", "c1", "ab", 1)
-    return msgspec.structs.replace(plain, **values)
+    default_hello = Hello("b", "a", "c1", "ab", 1)
+    return msgspec.structs.replace(default_hello, **values)
 
 
 def test_greetings_round_trip_within_their_size_limit() -> None:
-    longest = Hello("x" * 128, "y" * 128, "a" * 64, "b" * 64, 255, "probe")
-    for greeting in (hello(), longest, HandshakeRefusal("x" * 500), US.hello("b")):
+    longest_hello = Hello("x" * 128, "y" * 128, "a" * 64, "b" * 64, 255, "probe")
+    for greeting in (
+        hello(),
+        longest_hello,
+        HandshakeRefusal("x" * 500),
+        LOCAL_IDENTITY.hello("b"),
+    ):
         reader = FrameReader(HELLO_BYTES_MAX)
         reader.feed(greeting_frame(greeting))
         [data] = reader.frames()
@@ -217,67 +224,87 @@ def test_greeting_with_an_invalid_field_is_rejected(values: dict[str, Any]) -> N
         greeting_from_bytes(greeting_frame(hello(**values))[4:])
 
 
-DEPARTED = replace(US, leads=True, removed_members={"z": "by eve (index 9)"})
+LEADER_AFTER_REMOVAL = replace(
+    LOCAL_IDENTITY, leads=True, removed_members={"z": "by eve (index 9)"}
+)
 
 
 @pytest.mark.parametrize(
-    ("us", "values", "removed"),
+    ("identity", "values", "expected"),
     [
-        (DEPARTED, {"id": "z"}, True),
-        (DEPARTED, {"id": "z", "cluster_id": ""}, False),
-        (DEPARTED, {"id": "z", "cluster_id": "c2"}, False),
-        (DEPARTED, {"id": "b"}, False),
-        (replace(DEPARTED, leads=False), {"id": "z"}, False),
-        (replace(WAITING, leads=True), {"id": "z", "cluster_id": ""}, False),
+        (LEADER_AFTER_REMOVAL, {"id": "z"}, True),
+        (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": ""}, False),
+        (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": "c2"}, False),
+        (LEADER_AFTER_REMOVAL, {"id": "b"}, False),
+        (replace(LEADER_AFTER_REMOVAL, leads=False), {"id": "z"}, False),
+        (replace(WAITING_IDENTITY, leads=True), {"id": "z", "cluster_id": ""}, False),
     ],
 )
 def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
-    us: LocalIdentity, values: dict[str, Any], removed: bool
+    identity: LocalIdentity, values: dict[str, Any], expected: bool
 ) -> None:
-    assert is_removed(us, hello(**values)) is removed
+    assert is_removed(identity, hello(**values)) is expected
 
 
 @pytest.mark.parametrize(
-    ("us", "values", "sentence"),
+    ("identity", "values", "sentence"),
     [
-        (US, {"to": "z"}, "expected member z, but reached member a"),
-        (US, {"id": "a"}, "two instances have the id a"),
-        (US, {"cluster_id": "c2"}, "b belongs to cluster c2, but a belongs to cluster c1"),
-        (US, {"incarnation": "ff"}, "raft remove_server b; then dnslbctl raft add_voter b b:1"),
+        (LOCAL_IDENTITY, {"to": "z"}, "expected member z, but reached member a"),
+        (LOCAL_IDENTITY, {"id": "a"}, "two instances have the id a"),
         (
-            US,
+            LOCAL_IDENTITY,
+            {"cluster_id": "c2"},
+            "b belongs to cluster c2, but a belongs to cluster c1",
+        ),
+        (
+            LOCAL_IDENTITY,
+            {"incarnation": "ff"},
+            "raft remove_server b; then dnslbctl raft add_voter b b:1",
+        ),
+        (
+            LOCAL_IDENTITY,
             {"incarnation": "ff", "cluster_id": ""},
             "raft remove_server b; then dnslbctl raft add_voter b b:1",
         ),
-        (US, {"id": "d", "cluster_id": ""}, "d is not a member of this cluster"),
-        (replace(US, leads=True), {"id": "z"}, "z is no longer a member: stop z"),
-        (replace(US, leads=True), {"id": "z", "cluster_id": ""}, "z is not a member of this"),
-        (DEPARTED, {"id": "z"}, "z was removed from this cluster by eve (index 9): stop z"),
+        (LOCAL_IDENTITY, {"id": "d", "cluster_id": ""}, "d is not a member of this cluster"),
+        (replace(LOCAL_IDENTITY, leads=True), {"id": "z"}, "z is no longer a member: stop z"),
         (
-            DEPARTED,
+            replace(LOCAL_IDENTITY, leads=True),
+            {"id": "z", "cluster_id": ""},
+            "z is not a member of this",
+        ),
+        (
+            LEADER_AFTER_REMOVAL,
+            {"id": "z"},
+            "z was removed from this cluster by eve (index 9): stop z",
+        ),
+        (
+            LEADER_AFTER_REMOVAL,
             {"id": "z", "cluster_id": ""},
             "z is not a member of this cluster: stop z, or add it with dnslbctl raft add_voter z",
         ),
     ],
 )
 def test_mismatched_peer_is_refused_with_advice(
-    us: LocalIdentity, values: dict[str, Any], sentence: str
+    identity: LocalIdentity, values: dict[str, Any], sentence: str
 ) -> None:
-    refusal = why_refused(us, hello(**values))
+    refusal = refusal_reason(identity, hello(**values))
     assert refusal is not None
     assert sentence in refusal
 
 
 @pytest.mark.parametrize(
-    ("us", "values"),
+    ("identity", "values"),
     [
-        (US, {}),
-        (US, {"cluster_id": ""}),
-        (US, {"id": "z"}),
-        (US, {"incarnation": "ff", "purpose": "probe"}),
-        (WAITING, {"to": "d"}),
-        (WAITING, {"to": "d", "cluster_id": "c7"}),
+        (LOCAL_IDENTITY, {}),
+        (LOCAL_IDENTITY, {"cluster_id": ""}),
+        (LOCAL_IDENTITY, {"id": "z"}),
+        (LOCAL_IDENTITY, {"incarnation": "ff", "purpose": "probe"}),
+        (WAITING_IDENTITY, {"to": "d"}),
+        (WAITING_IDENTITY, {"to": "d", "cluster_id": "c7"}),
     ],
 )
-def test_member_new_node_and_probe_are_accepted(us: LocalIdentity, values: dict[str, Any]) -> None:
-    assert why_refused(us, hello(**values)) is None
+def test_member_new_node_and_probe_are_accepted(
+    identity: LocalIdentity, values: dict[str, Any]
+) -> None:
+    assert refusal_reason(identity, hello(**values)) is None

@@ -21,29 +21,29 @@ from pysyncobj.transport import Transport
 from dnslb.election.raft.consensus import pysyncobj_adapter
 from dnslb.election.raft.consensus.log import RaftInvariantError
 from dnslb.election.raft.consensus.pysyncobj_adapter import EngineClock, SyncObjEngine
-from tests.election.raft.member_harness import MemberHarness, entry, filled
+from tests.election.raft.member_harness import MemberHarness, entry, fill_log
 
 # ------------------------------------------------------------------------- the box around it
 
 
 def test_append_that_conflicts_with_a_committed_entry_stops_the_member() -> None:
-    local = MemberHarness("abc")
-    filled(local, 5)
-    local.call("b", 1, 5, 1, commit=5)
-    local.connect("c")
+    harness = MemberHarness("abc")
+    fill_log(harness, 5)
+    harness.call("b", 1, 5, 1, commit=5)
+    harness.connect("c")
     with pytest.raises(RaftInvariantError):
-        local.call("c", 2, 3, 1, entry(4, 2))
+        harness.call("c", 2, 3, 1, entry(4, 2))
 
 
 def test_two_leaders_of_one_term_stop_the_member() -> None:
-    local = MemberHarness("abc")
-    local.connect("b", "c")
-    local.call("b", 1, 2, 0)
+    harness = MemberHarness("abc")
+    harness.connect("b", "c")
+    harness.call("b", 1, 2, 0)
     with pytest.raises(RaftInvariantError, match="c and b are both the leader of term 1"):
-        local.call("c", 1, 2, 0)
+        harness.call("c", 1, 2, 0)
 
 
-@pytest.mark.parametrize("name", pysyncobj_adapter.METHODS)
+@pytest.mark.parametrize("name", pysyncobj_adapter.OVERRIDDEN_METHODS)
 def test_missing_private_pysyncobj_method_fails_the_import_check(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,17 +67,17 @@ def test_missing_private_pysyncobj_attribute_fails_member_creation(
 
 
 def test_adapter_starts_no_thread_and_opens_no_file() -> None:
-    threads, files = threading.active_count(), len(os.listdir("/proc/self/fd"))
+    thread_count, files = threading.active_count(), len(os.listdir("/proc/self/fd"))
     harnesses = [MemberHarness("abc") for _ in range(3)]
-    harnesses[0].lead("b")
-    assert threading.active_count() == threads
+    harnesses[0].become_leader("b")
+    assert threading.active_count() == thread_count
     assert len(os.listdir("/proc/self/fd")) == files
 
 
 # ------------------------------------------------------------------- pysyncobj without the box
 
 
-class Wire(Transport):  # type: ignore[misc]  # pysyncobj has no types
+class RecordingTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
     def __init__(self) -> None:
         super().__init__(None, None, None)
         self.sent: list[tuple[str, dict[str, Any]]] = []
@@ -90,12 +90,12 @@ class Wire(Transport):  # type: ignore[misc]  # pysyncobj has no types
         self._onMessageReceived(Node(peer), message)
 
 
-class Bare:
+class UpstreamNode:
     """The unmodified pysyncobj as member ``a``, on the adapter's clock."""
 
-    def __init__(self, others: str) -> None:
+    def __init__(self, peer_ids: str) -> None:
         self.mono = 1000.0
-        self.transport = Wire()
+        self.transport = RecordingTransport()
         self.at(0)
         conf = SyncObjConf(
             autoTick=False,
@@ -105,7 +105,7 @@ class Bare:
             commandsWaitLeader=False,
         )
         self.raft = SyncObj(
-            Node("a"), [Node(one) for one in others], conf, transport=self.transport
+            Node("a"), [Node(peer) for peer in peer_ids], conf, transport=self.transport
         )
 
     def at(self, seconds: float) -> None:
@@ -121,8 +121,8 @@ class Bare:
         self.raft.doTick(0.0)
         return int(self.get("raftCurrentTerm"))
 
-    def entries(self, first: int, last: int) -> list[tuple[bytes, int, int]]:
-        return [(b"\x01", index, 1) for index in range(first, last + 1)]
+    def entries(self, first_index: int, last_index: int) -> list[tuple[bytes, int, int]]:
+        return [(b"\x01", index, 1) for index in range(first_index, last_index + 1)]
 
     def call(self, **message: Any) -> None:
         message = {"term": 1, "commit_index": 1, "prevLogIdx": 1, "prevLogTerm": 0, **message}
@@ -131,61 +131,61 @@ class Bare:
 
 def test_upstream_accepts_concurrent_membership_changes() -> None:
     """Defect 1 of pysyncobj."""
-    bare = Bare("")
+    upstream = UpstreamNode("")
     for _ in range(3):
-        bare.at(10)
-        bare.raft.doTick(0.0)
-    for other in "bcd":
-        bare.raft.addNodeToCluster(Node(other))
-    bare.raft.doTick(0.0)
-    assert len(bare.raft.otherNodes) == 3
+        upstream.at(10)
+        upstream.raft.doTick(0.0)
+    for peer in "bcd":
+        upstream.raft.addNodeToCluster(Node(peer))
+    upstream.raft.doTick(0.0)
+    assert len(upstream.raft.otherNodes) == 3
 
 
 def test_upstream_truncates_acknowledged_entries() -> None:
     """Defect 2 of pysyncobj."""
-    bare = Bare("bcde")
-    bare.call(entries=bare.entries(2, 20))
-    assert bare.transport.sent[-1][1]["next_node_idx"] == 21
-    bare.call(entries=bare.entries(2, 5))
-    assert bare.get("raftLog")[-1][1] == 5
+    upstream = UpstreamNode("bcde")
+    upstream.call(entries=upstream.entries(2, 20))
+    assert upstream.transport.sent[-1][1]["next_node_idx"] == 21
+    upstream.call(entries=upstream.entries(2, 5))
+    assert upstream.get("raftLog")[-1][1] == 5
 
 
 def test_upstream_counts_replies_of_any_term() -> None:
     """Defect 3 of pysyncobj."""
-    bare = Bare("bc")
-    bare.transport.receive("b", type="response_vote", term=bare.stand())
-    last = bare.get("raftLog")[-1][1]
-    bare.transport.receive(
-        "b", type="next_node_idx", next_node_idx=last + 1, reset=False, success=True
+    upstream = UpstreamNode("bc")
+    upstream.transport.receive("b", type="response_vote", term=upstream.stand())
+    last_index = upstream.get("raftLog")[-1][1]
+    upstream.transport.receive(
+        "b", type="next_node_idx", next_node_idx=last_index + 1, reset=False, success=True
     )
-    bare.raft.doTick(0.0)
-    assert bare.raft.raftCommitIndex == last
+    upstream.raft.doTick(0.0)
+    assert upstream.raft.raftCommitIndex == last_index
 
 
 def test_upstream_counts_one_vote_twice() -> None:
     """Defect 8 of pysyncobj."""
-    bare = Bare("bcde")
-    term = bare.stand()
+    upstream = UpstreamNode("bcde")
+    term = upstream.stand()
     for _ in range(2):
-        bare.transport.receive("b", type="response_vote", term=term)
-    assert bare.get("raftState") == pysyncobj_adapter.LEADER
+        upstream.transport.receive("b", type="response_vote", term=term)
+    assert upstream.get("raftState") == pysyncobj_adapter.LEADER
 
 
 def test_upstream_does_not_reply_to_a_stale_leader() -> None:
     """Defect 9 of pysyncobj."""
-    bare = Bare("bc")
-    bare.call(term=5, entries=[])
-    sent = len(bare.transport.sent)
-    bare.call(term=4, entries=[])
-    assert len(bare.transport.sent) == sent
+    upstream = UpstreamNode("bc")
+    upstream.call(term=5, entries=[])
+    sent_count = len(upstream.transport.sent)
+    upstream.call(term=4, entries=[])
+    assert len(upstream.transport.sent) == sent_count
 
 
 def test_upstream_crashes_on_a_reply_from_an_unknown_member() -> None:
     """Defect 17 of pysyncobj."""
-    bare = Bare("bc")
-    bare.transport.receive("b", type="response_vote", term=bare.stand())
+    upstream = UpstreamNode("bc")
+    upstream.transport.receive("b", type="response_vote", term=upstream.stand())
     with pytest.raises(KeyError):
-        bare.transport.receive(
+        upstream.transport.receive(
             "z", type="next_node_idx", next_node_idx=2, reset=False, success=True
         )
 

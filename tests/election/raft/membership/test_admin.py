@@ -15,54 +15,54 @@ from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
 Clock = trio.testing.MockClock
 
 
-def administration(leader: RunningNode) -> MembershipChanges:
+def membership_changes(leader: RunningNode) -> MembershipChanges:
     assert leader.node is not None
     return MembershipChanges(leader.node)
 
 
-async def add(made: NodeCluster, leader: RunningNode, one: str, **values: float) -> int:
-    if one not in made.places:
-        await made.start(one)
-    admin = administration(leader)
-    return await admin.add(one, f"{one}:1", "voter", **values)  # type: ignore[arg-type]
+async def add(cluster: NodeCluster, leader: RunningNode, member_id: str, **values: float) -> int:
+    if member_id not in cluster.nodes:
+        await cluster.start(member_id)
+    admin = membership_changes(leader)
+    return await admin.add(member_id, f"{member_id}:1", "voter", **values)  # type: ignore[arg-type]
 
 
 async def test_a_voter_is_added_once_it_has_the_log(autojump_clock: Clock) -> None:
-    async with node_cluster() as (made, leader):
+    async with node_cluster() as (cluster, leader):
         assert leader.node is not None
         for line in range(50):
             await leader.node.propose(b"%d" % line)
-        index = await add(made, leader, "b")
+        index = await add(cluster, leader, "b")
         assert index == leader.member.log.configuration_index
         assert leader.member.configuration.voters == {"a", "b"}
-        assert made.places["b"].member.log.last >= 50
+        assert cluster.nodes["b"].member.log.last >= 50
 
 
 async def test_adding_an_existing_voter_changes_nothing(autojump_clock: Clock) -> None:
-    async with node_cluster() as (made, leader):
-        index = await add(made, leader, "b")
-        last = leader.member.log.last
-        assert await add(made, leader, "b") == index
-        assert await administration(leader).add("a", "a:1", "voter") == index
-        assert leader.member.log.last == last
+    async with node_cluster() as (cluster, leader):
+        index = await add(cluster, leader, "b")
+        last_index = leader.member.log.last
+        assert await add(cluster, leader, "b") == index
+        assert await membership_changes(leader).add("a", "a:1", "voter") == index
+        assert leader.member.log.last == last_index
 
 
 async def test_unreachable_node_is_not_added(autojump_clock: Clock) -> None:
     async with node_cluster() as (_, leader):
-        last = leader.member.log.last
+        last_index = leader.member.log.last
         with pytest.raises(CommandRefused, match="cannot be reached"):
-            await administration(leader).add("b", "b:1", "voter")
-        assert leader.member.log.last == last
+            await membership_changes(leader).add("b", "b:1", "voter")
+        assert leader.member.log.last == last_index
 
 
 async def test_node_that_does_not_catch_up_is_removed_again(
     autojump_clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with node_cluster("b") as (made, leader):
-        await made.start("c")
+    async with node_cluster("b") as (cluster, leader):
+        await cluster.start("c")
 
-        admin = administration(leader)
-        monkeypatch.setattr(admin, "_caught_up", lambda _: False)
+        admin = membership_changes(leader)
+        monkeypatch.setattr(admin, "_is_caught_up", lambda _: False)
         with pytest.raises(
             CommandRefused,
             match=r"c did not catch up with the leader's log within 3 s\. The members",
@@ -83,36 +83,36 @@ async def test_node_that_does_not_catch_up_is_removed_again(
 async def test_add_with_a_mismatched_id_or_address_is_refused(
     member_id: str, address: str, sentence: str, autojump_clock: Clock
 ) -> None:
-    async with node_cluster("b") as (made, leader):
-        await made.start("c")
+    async with node_cluster("b") as (cluster, leader):
+        await cluster.start("c")
         with pytest.raises(CommandRefused, match=sentence):
-            await administration(leader).add(member_id, address, "voter")
+            await membership_changes(leader).add(member_id, address, "voter")
 
 
 async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refused(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c") as (made, leader):
-        await made.stop("c")
-        made.places["c"] = RunningNode("c", MemoryStore("ee"))
-        await made.start("c")
+    async with node_cluster("b", "c") as (cluster, leader):
+        await cluster.stop("c")
+        cluster.nodes["c"] = RunningNode("c", MemoryStore("ee"))
+        await cluster.start("c")
         with pytest.raises(CommandRefused, match="remove-server c` first"):
-            await add(made, leader, "c")
-        await administration(leader).remove("c")
-        await add(made, leader, "c")
+            await add(cluster, leader, "c")
+        await membership_changes(leader).remove("c")
+        await add(cluster, leader, "c")
         assert leader.member.configuration.voters == {"a", "b", "c"}
 
 
 async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> None:
-    async with node_cluster() as (made, leader):
-        other = await made.start("z", found=True)
-        log = other.member.log
+    async with node_cluster() as (cluster, leader):
+        foreign_node = await cluster.start("z", bootstrap=True)
+        log = foreign_node.member.log
         assert log.hard_state.cluster_id == "c1"
         log.hard_state = replace(log.hard_state, cluster_id="c2")
         with pytest.raises(
             CommandRefused, match=r"z belongs to cluster c2, not to this cluster \(c1"
         ):
-            await administration(leader).add("z", "z:1", "voter")
+            await membership_changes(leader).add("z", "z:1", "voter")
 
 
 async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
@@ -121,25 +121,25 @@ async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
     monkeypatch.setattr(
         "dnslb.election.raft.membership.join_version_check.READS_ALL_COMMANDS_SINCE", 1
     )
-    async with node_cluster() as (made, _):
-        await made.stop("a")
-        made.places["a"].version = 2
-        await made.start("a")
-        leader = await made.wait_leader()
-        await add(made, leader, "z")
+    async with node_cluster() as (cluster, _):
+        await cluster.stop("a")
+        cluster.nodes["a"].version = 2
+        await cluster.start("a")
+        leader = await cluster.wait_leader()
+        await add(cluster, leader, "z")
         assert leader.node is not None
         assert leader.node.members_lacking_version(2) == ["z"]
 
 
 async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) -> None:
-    async with node_cluster() as (made, _):
-        await made.stop("a")
-        made.places["a"].version = 2
-        await made.start("a")
-        leader = await made.wait_leader()
-        await made.start("z")
+    async with node_cluster() as (cluster, _):
+        await cluster.stop("a")
+        cluster.nodes["a"].version = 2
+        await cluster.start("a")
+        leader = await cluster.wait_leader()
+        await cluster.start("z")
         with pytest.raises(CommandRefused, match="z runs an older dnslb release than the leader"):
-            await administration(leader).add("z", "z:1", "voter")
+            await membership_changes(leader).add("z", "z:1", "voter")
 
 
 async def test_membership_change_with_a_stale_previous_index_is_refused(
@@ -147,7 +147,7 @@ async def test_membership_change_with_a_stale_previous_index_is_refused(
 ) -> None:
     async with node_cluster("b", "c") as (_, leader):
         await trio.sleep(1)
-        admin, now = administration(leader), leader.member.log.configuration_index
+        admin, now = membership_changes(leader), leader.member.log.configuration_index
         with pytest.raises(CommandRefused, match=rf"INDEX is 2, but .* at log index {now}"):
             await admin.demote("b", previous_index=2)
         index = await admin.demote("b", previous_index=now)
@@ -158,9 +158,9 @@ async def test_membership_change_with_a_stale_previous_index_is_refused(
 async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c", "d") as (made, leader):
-        admin = administration(leader)
-        await made.stop("d")
+    async with node_cluster("b", "c", "d") as (cluster, leader):
+        admin = membership_changes(leader)
+        await cluster.stop("d")
         await trio.sleep(0.45)
         with pytest.raises(CommandRefused, match="is not a member"):
             await admin.remove("z")
@@ -176,12 +176,12 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
 
 
 async def test_follower_refuses_a_membership_change_immediately(autojump_clock: Clock) -> None:
-    async with node_cluster("b", "c") as (made, _):
+    async with node_cluster("b", "c") as (cluster, _):
         await trio.sleep(1)
-        began = trio.current_time()
+        started_at = trio.current_time()
         with pytest.raises(CommandRefused, match="b is not the leader; the leader is a"):
-            await administration(made.places["b"]).demote("c")
-        assert trio.current_time() == began
+            await membership_changes(cluster.nodes["b"]).demote("c")
+        assert trio.current_time() == started_at
 
 
 def test_quorum_check_reports_voters_quorum_and_reachable_members() -> None:

@@ -10,102 +10,104 @@ import trio.testing
 
 from dnslb.api.codec import to_time
 from dnslb.election.raft.network.peer_messages import MemberRemovedMessage
-from tests.election.raft.commands import index, refused
+from tests.election.raft.commands import index, refusal_message
 from tests.election.raft.daemons import raft_cluster
 
 Clock = trio.testing.MockClock
 
 
-@pytest.mark.parametrize("restarted", [True, False])
+@pytest.mark.parametrize("is_restarted", [True, False])
 async def test_removed_member_reports_its_removal_and_who_requested_it(
-    autojump_clock: Clock, tmp_path: Path, restarted: bool
+    autojump_clock: Clock, tmp_path: Path, is_restarted: bool
 ) -> None:
     """This holds whichever side opened the stream."""
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        c = made.daemons["c"]
-        if restarted:
-            await made.shut(c)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        c = cluster.daemons["c"]
+        if is_restarted:
+            await cluster.kill(c)
             await trio.sleep(5)
-            c.rows.clear()
-            await made.open("c")
+            c.alerts.clear()
+            await cluster.open("c")
         await trio.sleep(0.5)
-        await a.raft("remove_server", "c", "0", by="eve")
+        await a.raft("remove_server", "c", "0", author="eve")
         await trio.sleep(0.05)
         assert c.member.node.member.leader == "a"
         assert (c.member.view().role, c.member.view().leader) == ("removed", None)
         await trio.sleep(1.95)
-        at = to_time(round(c.clock.now().wall - 2))
-        told = c.rows["raft-removed", "c"]
-        assert told == f"c was removed from the cluster by eve at {at}"
-        assert ("membership", told) in c.events
+        removed_at = to_time(round(c.clock.now().wall - 2))
+        alert_text = c.alerts["raft-removed", "c"]
+        assert alert_text == f"c was removed from the cluster by eve at {removed_at}"
+        assert ("membership", alert_text) in c.events
         view = c.member.view()
         assert (view.role, view.leader) == ("removed", None)
-        assert [one.role for one in view.members if one.is_self] == ["removed"]
+        assert [server.role for server in view.members if server.is_self] == ["removed"]
         await trio.sleep(30)
-        assert c.rows == {("raft-removed", "c"): told}
-        assert [one for one in c.events if one[0] == "membership"].count(("membership", told)) == 1
-        assert "c was removed from its cluster" in await refused(c, "barrier")
-        assert "from c, which was removed from this cluster by eve" in a.rows["raft-refused", "c"]
+        assert c.alerts == {("raft-removed", "c"): alert_text}
+        assert [event for event in c.events if event[0] == "membership"].count(
+            ("membership", alert_text)
+        ) == 1
+        assert "c was removed from its cluster" in await refusal_message(c, "barrier")
+        assert "from c, which was removed from this cluster by eve" in a.alerts["raft-refused", "c"]
 
 
 async def test_member_removed_while_down_learns_of_it_at_its_next_start(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Any later leader informs it, since all members know. Once it is back, nothing is reported."""
-    async with raft_cluster(tmp_path, "b", "c", "d") as (made, a):
-        c = made.daemons["c"]
-        await made.shut(c)
+    async with raft_cluster(tmp_path, "b", "c", "d") as (cluster, a):
+        c = cluster.daemons["c"]
+        await cluster.kill(c)
         await trio.sleep(2)
-        index(await a.raft("remove_server", "c", "0", by="eve"))
+        index(await a.raft("remove_server", "c", "0", author="eve"))
         await a.raft("leadership_transfer")
-        successor = await made.wait_lease(but="a")
-        c.rows.clear()
-        await made.open("c")
+        successor = await cluster.wait_lease(ignore="a")
+        c.alerts.clear()
+        await cluster.open("c")
         await trio.sleep(10)
-        sentence = c.rows["raft-removed", "c"]
+        sentence = c.alerts["raft-removed", "c"]
         assert sentence.startswith("the leader reports ")
         assert " reports that c was removed from this cluster by eve" in sentence
         assert "by eve at" in sentence
         assert c.member.view().role == "removed"
-        assert "raft-no-leader" not in str(c.rows)
+        assert "raft-no-leader" not in str(c.alerts)
         index(await successor.raft("add_voter", "c", "c:1", "0"))
         await trio.sleep(2)
-        assert "raft-removed" not in str(c.rows)
+        assert "raft-removed" not in str(c.alerts)
         assert c.member.view().role == "follower"
         assert c.member.view().leader == (successor.name, successor.address)
         # What was reported about it then is forgotten.
-        for other in made.daemons.values():
-            if other is not c:
-                await made.shut(other)
+        for daemon in cluster.daemons.values():
+            if daemon is not c:
+                await cluster.kill(daemon)
         await trio.sleep(10)
-        assert ("raft-no-leader", "c") in c.rows
-        assert "c cannot find a leader" in await refused(c, "barrier")
+        assert ("raft-no-leader", "c") in c.alerts
+        assert "c cannot find a leader" in await refusal_message(c, "barrier")
 
 
 async def test_refused_member_is_not_reported_as_unreachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """The refusal includes advice, and is shown for as long as it is the latest information."""
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        c = made.daemons["c"]
-        await made.shut(c)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        c = cluster.daemons["c"]
+        await cluster.kill(c)
         c.directory.rename(tmp_path / "lost")
-        await made.open("c")
+        await cluster.open("c")
         await trio.sleep(60)
-        assert "c lost its state directory" in a.rows["raft-refused", "c"]
+        assert "c lost its state directory" in a.alerts["raft-refused", "c"]
         assert a.severities["raft-refused", "c"] == "warning"
         assert a.steps["raft-refused", "c"] == (
             "if its state is lost, run dnslbctl raft remove-server c; then "
             "dnslbctl raft add-voter c c:1"
         )
-        assert ("raft-silent", "c") not in a.rows
-        await made.shut(c)
+        assert ("raft-silent", "c") not in a.alerts
+        await cluster.kill(c)
         # A brief loss of contact is less informative.
         await trio.sleep(5)
-        assert "c lost its state directory" in a.rows["raft-refused", "c"]
+        assert "c lost its state directory" in a.alerts["raft-refused", "c"]
         await trio.sleep(15)
-        assert "connection refused" in a.rows["raft-silent", "c"]
-        assert ("raft-refused", "c") not in a.rows
+        assert "connection refused" in a.alerts["raft-silent", "c"]
+        assert ("raft-refused", "c") not in a.alerts
 
 
 async def test_list_of_removed_members_is_bounded(autojump_clock: Clock, tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from dnslb.election.raft.membership import admin
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.model.state.stored_state import StoredState
-from tests.election.raft.commands import refused, suffrages
+from tests.election.raft.commands import refusal_message, suffrages
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -23,17 +23,17 @@ def never_catches_up(daemon: RaftDaemon, monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(daemon.member.node.member, "match_of", lambda peer: 0)
 
 
-def places(daemon: RaftDaemon) -> dict[str, str]:
-    return {one.id: one.address for one in daemon.member.view().members}
+def member_addresses(daemon: RaftDaemon) -> dict[str, str]:
+    return {server.id: server.address for server in daemon.member.view().members}
 
 
 async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a), trio.open_nursery() as nursery:
-        await made.open("c")
+    async with raft_cluster(tmp_path, "b") as (cluster, a), trio.open_nursery() as nursery:
+        await cluster.open("c")
         never_catches_up(a, monkeypatch)
-        nursery.start_soon(refused, a, "add_voter", "c", "c:1", "0")
+        nursery.start_soon(refusal_message, a, "add_voter", "c", "c:1", "0")
         await trio.sleep(2)
         assert suffrages(a)["c"] == "staging"
         await trio.sleep(admin.CATCH_UP_S)
@@ -44,32 +44,32 @@ async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
 async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        made.daemons["c2"] = await made.open("c")
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        cluster.daemons["c2"] = await cluster.open("c")
         await a.raft("add_nonvoter", "c", "c:1", "0")
         never_catches_up(a, monkeypatch)
-        sentence = await refused(a, "add_voter", "c", address, "0")
+        sentence = await refusal_message(a, "add_voter", "c", address, "0")
         assert sentence == (
             "c did not catch up with the leader's log within 20 s. The membership is unchanged."
         )
         assert suffrages(a) == {"a": "voter", "b": "voter", "c": "nonvoter"}
-        assert places(a)["c"] == "c:1"
+        assert member_addresses(a)["c"] == "c:1"
 
 
 async def test_failed_promotion_reports_its_cause(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        await made.open("c")
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        await cluster.open("c")
         change = a.member._membership._change
 
-        async def no_vote(new: RaftConfiguration) -> int:
-            if "c" in new.voters:
+        async def refuse_promotion(new_config: RaftConfiguration) -> int:
+            if "c" in new_config.voters:
                 raise CommandRefused("Nothing is voted on today.")
-            return await change(new)
+            return await change(new_config)
 
-        monkeypatch.setattr(a.member._membership, "_change", no_vote)
-        assert await refused(a, "add_voter", "c", "c:1", "0") == (
+        monkeypatch.setattr(a.member._membership, "_change", refuse_promotion)
+        assert await refusal_message(a, "add_voter", "c", "c:1", "0") == (
             "Nothing is voted on today. The membership is unchanged."
         )
         assert suffrages(a) == {"a": "voter", "b": "voter"}
@@ -78,19 +78,19 @@ async def test_failed_promotion_reports_its_cause(
 async def test_unconfirmed_rollback_is_not_reported_as_done(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        await made.open("c")
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        await cluster.open("c")
         never_catches_up(a, monkeypatch)
         change = a.member._membership._change
 
-        async def never_back(new: RaftConfiguration) -> int:
-            if new.find("c") is None:
+        async def fail_rollback(new_config: RaftConfiguration) -> int:
+            if new_config.find("c") is None:
                 await trio.sleep_forever()
-            return await change(new)
+            return await change(new_config)
 
-        monkeypatch.setattr(a.member._membership, "_change", never_back)
+        monkeypatch.setattr(a.member._membership, "_change", fail_rollback)
         with trio.fail_after(admin.CATCH_UP_S + 6):
-            sentence = await refused(a, "add_voter", "c", "c:1", "0")
+            sentence = await refusal_message(a, "add_voter", "c", "c:1", "0")
         assert sentence == (
             "c did not catch up with the leader's log within 20 s. dnslb tried to undo the "
             "membership change for c, but a quorum has not confirmed that "
@@ -104,7 +104,7 @@ async def test_handover_that_is_cancelled_while_writes_drain_lets_them_resume(
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (_, a):
         assert a.lease is not None
-        a.works = 2.0
+        a.work_duration_s = 2.0
         with trio.move_on_after(0.5):
             await a.member.elector.hand_over("b")
         assert a.quiesced_tokens == [f"resume {a.lease.term}"]
@@ -113,17 +113,17 @@ async def test_handover_that_is_cancelled_while_writes_drain_lets_them_resume(
 async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        before = a.lease
-        assert before is not None
-        await made.shut(made.daemons["c"])
+        lease_before = a.lease
+        assert lease_before is not None
+        await cluster.kill(cluster.daemons["c"])
         with trio.move_on_after(0.5) as scope:
             await a.member.elector.hand_over("c")
         assert scope.cancelled_caught
-        assert a.quiesced_tokens == [f"rest {before.term}", f"resume {before.term}"]
+        assert a.quiesced_tokens == [f"rest {lease_before.term}", f"resume {lease_before.term}"]
         assert a.lease is not None
-        assert a.lease.token == before.token
+        assert a.lease.token == lease_before.token
         pause = SetPause(Pause("", "why", "eve", 1.0))
         state = await a.member.store.propose((pause,))
         assert isinstance(state, StoredState)
@@ -132,10 +132,10 @@ async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
 async def test_caught_up_but_unresponsive_node_is_not_promoted(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        await made.open("c")
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        await cluster.open("c")
         monkeypatch.setattr(a.member._membership, "_members_up", lambda: frozenset({"a", "b"}))
-        assert "c did not catch up" in await refused(a, "add_voter", "c", "c:1", "0")
+        assert "c did not catch up" in await refusal_message(a, "add_voter", "c", "c:1", "0")
         assert suffrages(a) == {"a": "voter", "b": "voter"}
 
 
@@ -143,6 +143,6 @@ async def test_transfer_by_the_only_voter_is_refused_without_pausing_writes(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
-        sentence = await refused(a, "leadership_transfer")
+        sentence = await refusal_message(a, "leadership_transfer")
         assert sentence == "a is the only voter, so no member can take over."
         assert a.quiesced_tokens == []

@@ -29,15 +29,22 @@ from dnslb.election.raft.network.handshake import (
     greeting_from_bytes,
 )
 from dnslb.election.raft.network.transport import (
-    GREETING_S,
-    GREETINGS_EACH_MAX,
+    GREETING_TIMEOUT_S,
+    GREETINGS_PER_HOST_MAX,
     QUEUE_FRAMES_MAX,
     UNKNOWN_PEERS_MAX,
     Transport,
 )
 from tests.election.raft.member_harness import configuration
-from tests.election.raft.memory_network import SETTLED_S, Driver, identity, network, raw, read_frame
-from tests.patience import PATIENCE_S
+from tests.election.raft.memory_network import (
+    SETTLED_S,
+    Driver,
+    identity,
+    network,
+    open_raw_stream,
+    read_frame,
+)
+from tests.patience import WAIT_TIMEOUT_S
 
 # ------------------------------------------------------------------------------------- together
 
@@ -49,13 +56,13 @@ async def test_two_members_connect_and_exchange_messages(
         a, b = await net.add("a"), await net.add("b")
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        assert net.drivers["a"].told == [("connected", "b")]
-        assert net.drivers["b"].told == [("connected", "a")]
+        assert net.drivers["a"].events == [("connected", "b")]
+        assert net.drivers["b"].events == [("connected", "a")]
         a.send("b", StaleTermMessage(3))
         b.send("a", RequestVote(4, 5, 6))
         await trio.sleep(SETTLED_S)
-        assert net.drivers["b"].told[-1] == ("a", StaleTermMessage(3))
-        assert net.drivers["a"].told[-1] == ("b", RequestVote(4, 5, 6))
+        assert net.drivers["b"].events[-1] == ("a", StaleTermMessage(3))
+        assert net.drivers["a"].events[-1] == ("b", RequestVote(4, 5, 6))
         assert a.peers == {"b"}
 
 
@@ -67,12 +74,12 @@ async def test_the_greater_id_dials_and_the_other_only_where_that_fails(
         a.set_peers({"b": "b"})
         b.set_peers({"a": "a"})
         await trio.sleep(2)
-        assert net.dialled == [("b", "a")]
+        assert net.dial_attempts == [("b", "a")]
     async with network() as net:
         a, _ = await net.add("a"), await net.add("b")
         a.set_peers({"b": "b"})
         await trio.sleep(2)
-        assert net.dialled == [("a", "b")]
+        assert net.dial_attempts == [("a", "b")]
 
 
 async def test_a_stream_that_ends_is_dialled_again(autojump_clock: trio.testing.MockClock) -> None:
@@ -83,8 +90,8 @@ async def test_a_stream_that_ends_is_dialled_again(autojump_clock: trio.testing.
         await trio.sleep(SETTLED_S)
         await net.streams[0].aclose()
         await trio.sleep(0.5)
-        told = [("connected", "b"), ("disconnected", "b"), ("connected", "b")]
-        assert net.drivers["a"].told == told
+        expected_events = [("connected", "b"), ("disconnected", "b"), ("connected", "b")]
+        assert net.drivers["a"].events == expected_events
 
 
 async def test_removed_peer_is_disconnected_and_not_redialled(
@@ -97,8 +104,8 @@ async def test_removed_peer_is_disconnected_and_not_redialled(
         await trio.sleep(SETTLED_S)
         b.set_peers({})
         await trio.sleep(2)
-        assert net.drivers["b"].told == [("connected", "a"), ("disconnected", "a")]
-        assert len(net.dialled) == 1
+        assert net.drivers["b"].events == [("connected", "a"), ("disconnected", "a")]
+        assert len(net.dial_attempts) == 1
 
 
 async def test_dial_attempts_back_off_and_never_stop(
@@ -108,9 +115,9 @@ async def test_dial_attempts_back_off_and_never_stop(
         b = await net.add("b")
         b.set_peers({"a": "nowhere"})
         await trio.sleep(60)
-        assert 55 < len(net.dialled) < 130
+        assert 55 < len(net.dial_attempts) < 130
         assert (
-            net.drivers["b"].sentences()[0]
+            net.drivers["b"].refusal_messages()[0]
             == "a at nowhere cannot be reached (connection refused)."
         )
 
@@ -123,16 +130,16 @@ async def test_newer_stream_from_a_peer_replaces_the_older_one(
 ) -> None:
     async with network() as net:
         a = await net.add("a")
-        older = await raw(a, net.nursery, "b")
-        await read_frame(older)
-        newer = await raw(a, net.nursery, "b")
-        await read_frame(newer)
+        old_stream = await open_raw_stream(a, net.nursery, "b")
+        await read_frame(old_stream)
+        new_stream = await open_raw_stream(a, net.nursery, "b")
+        await read_frame(new_stream)
         await trio.sleep(SETTLED_S)
         with pytest.raises(trio.BrokenResourceError):
-            await older.send_all(frame(to_bytes(StaleTermMessage(1))))
-        await newer.send_all(frame(to_bytes(StaleTermMessage(2))))
+            await old_stream.send_all(frame(to_bytes(StaleTermMessage(1))))
+        await new_stream.send_all(frame(to_bytes(StaleTermMessage(2))))
         await trio.sleep(SETTLED_S)
-        assert net.drivers["a"].told == [
+        assert net.drivers["a"].events == [
             ("connected", "b"),
             ("disconnected", "b"),
             ("connected", "b"),
@@ -147,20 +154,20 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
     async with network() as net:
         a = await net.add("a")
         driver = net.drivers["a"]
-        older = await raw(a, net.nursery, "b")
-        await read_frame(older)
-        plain = driver.receive
+        old_stream = await open_raw_stream(a, net.nursery, "b")
+        await read_frame(old_stream)
+        real_receive = driver.receive
 
         def receive(peer: str, message: Message) -> None:
-            plain(peer, message)
+            real_receive(peer, message)
             a.disconnect(peer)
 
         monkeypatch.setattr(driver, "receive", receive)
-        await older.send_all(
+        await old_stream.send_all(
             frame(to_bytes(StaleTermMessage(1))) + frame(to_bytes(StaleTermMessage(2)))
         )
         await trio.sleep(SETTLED_S)
-        assert driver.told == [
+        assert driver.events == [
             ("connected", "b"),
             ("b", StaleTermMessage(1)),
             ("disconnected", "b"),
@@ -173,7 +180,7 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
 async def test_full_send_queue_closes_the_stream(autojump_clock: trio.testing.MockClock) -> None:
     async with network() as net:
         a = await net.add("a")
-        await read_frame(await raw(a, net.nursery, "b"))
+        await read_frame(await open_raw_stream(a, net.nursery, "b"))
         await trio.sleep(SETTLED_S)
         for _ in range(QUEUE_FRAMES_MAX):
             a.send("b", StaleTermMessage(1))
@@ -181,7 +188,7 @@ async def test_full_send_queue_closes_the_stream(autojump_clock: trio.testing.Mo
         a.send("b", StaleTermMessage(1))
         await trio.sleep(SETTLED_S)
         assert a.peers == frozenset()
-        assert net.drivers["a"].told[-1] == ("disconnected", "b")
+        assert net.drivers["a"].events[-1] == ("disconnected", "b")
 
 
 async def test_a_queue_is_bounded_in_bytes_too(
@@ -190,7 +197,7 @@ async def test_a_queue_is_bounded_in_bytes_too(
     monkeypatch.setattr(transport, "QUEUE_BYTES_MAX", 100)
     async with network() as net:
         a = await net.add("a")
-        await read_frame(await raw(a, net.nursery, "b"))
+        await read_frame(await open_raw_stream(a, net.nursery, "b"))
         for _ in range(20):
             a.send("b", StaleTermMessage(1))
         await trio.sleep(SETTLED_S)
@@ -200,16 +207,18 @@ async def test_a_queue_is_bounded_in_bytes_too(
 async def test_after_the_greeting_messages_may_be_large(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    large = AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX), 2, 1),))
+    large_append = AppendEntries(
+        1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX), 2, 1),)
+    )
     async with network() as net:
         a, b = await net.add("a"), await net.add("b")
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        b.send("a", large)
-        a.send("b", large)
+        b.send("a", large_append)
+        a.send("b", large_append)
         await trio.sleep(SETTLED_S)
-        assert net.drivers["a"].told[-1] == ("b", large)
-        assert net.drivers["b"].told[-1] == ("a", large)
+        assert net.drivers["a"].events[-1] == ("b", large_append)
+        assert net.drivers["b"].events[-1] == ("a", large_append)
 
 
 async def test_messages_to_a_disconnected_peer_are_dropped(
@@ -218,7 +227,7 @@ async def test_messages_to_a_disconnected_peer_are_dropped(
     async with network() as net:
         a = await net.add("a")
         a.send("b", StaleTermMessage(1))
-        stream = await raw(a, net.nursery, "b")
+        stream = await open_raw_stream(a, net.nursery, "b")
         await read_frame(stream)
         a.send("b", StaleTermMessage(2))
         assert await read_frame(stream) == to_bytes(StaleTermMessage(2))
@@ -243,12 +252,12 @@ async def test_invalid_greeting_closes_the_stream(
 ) -> None:
     async with network() as net:
         a = await net.add("a")
-        ours, theirs = trio.testing.memory_stream_pair()
-        net.nursery.start_soon(a.accept, theirs)
-        await ours.send_all(data)
-        with trio.fail_after(GREETING_S + 1):
-            assert await ours.receive_some() == b""
-        assert net.drivers["a"].told == []
+        local_end, remote_end = trio.testing.memory_stream_pair()
+        net.nursery.start_soon(a.accept, remote_end)
+        await local_end.send_all(data)
+        with trio.fail_after(GREETING_TIMEOUT_S + 1):
+            assert await local_end.receive_some() == b""
+        assert net.drivers["a"].events == []
 
 
 async def test_accept_treats_bytes_already_read_as_the_start_of_the_greeting(
@@ -257,12 +266,12 @@ async def test_accept_treats_bytes_already_read_as_the_start_of_the_greeting(
     async with network() as net:
         a = await net.add("a")
         greeting = MAGIC + greeting_frame(Hello("b", "a", "c1", "ab", 1))
-        for cut in (1, len(MAGIC), len(MAGIC) + 3, len(greeting)):
-            ours, theirs = trio.testing.memory_stream_pair()
-            net.nursery.start_soon(a.accept, theirs, greeting[:cut])
-            if greeting[cut:]:
-                await ours.send_all(greeting[cut:])
-            assert greeting_from_bytes(await read_frame(ours)) == identity("a").hello("b")
+        for offset in (1, len(MAGIC), len(MAGIC) + 3, len(greeting)):
+            local_end, remote_end = trio.testing.memory_stream_pair()
+            net.nursery.start_soon(a.accept, remote_end, greeting[:offset])
+            if greeting[offset:]:
+                await local_end.send_all(greeting[offset:])
+            assert greeting_from_bytes(await read_frame(local_end)) == identity("a").hello("b")
 
 
 async def test_pending_greetings_are_limited_by_closing_the_oldest(
@@ -270,18 +279,18 @@ async def test_pending_greetings_are_limited_by_closing_the_oldest(
 ) -> None:
     async with network() as net:
         a = await net.add("a")
-        silent = []
-        for _ in range(GREETINGS_EACH_MAX):
-            ours, theirs = trio.testing.memory_stream_pair()
-            net.nursery.start_soon(a.accept, theirs)
-            silent.append(ours)
+        idle_streams = []
+        for _ in range(GREETINGS_PER_HOST_MAX):
+            local_end, remote_end = trio.testing.memory_stream_pair()
+            net.nursery.start_soon(a.accept, remote_end)
+            idle_streams.append(local_end)
             await trio.testing.wait_all_tasks_blocked()
-        await read_frame(await raw(a, net.nursery, "b"))
-        assert await silent[0].receive_some() == b""
-        for stream in silent[1:]:
+        await read_frame(await open_raw_stream(a, net.nursery, "b"))
+        assert await idle_streams[0].receive_some() == b""
+        for stream in idle_streams[1:]:
             await stream.send_all(MAGIC + greeting_frame(Hello("c", "a", "c1", "ab", 1)))
             await read_frame(stream)
-        assert trio.current_time() < GREETING_S
+        assert trio.current_time() < GREETING_TIMEOUT_S
 
 
 async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
@@ -290,12 +299,12 @@ async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
     """A node that waits to be added does not know yet which peer will add it."""
     async with network() as net:
         a = await net.add("a")
-        net.drivers["a"].us = LocalIdentity("a", "ab", "", 1, configuration("bc"))
-        for one in ("b", "c", *(f"x{number}" for number in range(2 * UNKNOWN_PEERS_MAX))):
-            await read_frame(await raw(a, net.nursery, one))
+        net.drivers["a"].local_identity = LocalIdentity("a", "ab", "", 1, configuration("bc"))
+        for member_id in ("b", "c", *(f"x{i}" for i in range(2 * UNKNOWN_PEERS_MAX))):
+            await read_frame(await open_raw_stream(a, net.nursery, member_id))
             await trio.testing.wait_all_tasks_blocked()
-        newest = {f"x{number}" for number in range(UNKNOWN_PEERS_MAX, 2 * UNKNOWN_PEERS_MAX)}
-        assert a.peers == {"b", "c"} | newest
+        newest_peers = {f"x{i}" for i in range(UNKNOWN_PEERS_MAX, 2 * UNKNOWN_PEERS_MAX)}
+        assert a.peers == {"b", "c"} | newest_peers
 
 
 @pytest.mark.parametrize(
@@ -306,13 +315,13 @@ async def test_invalid_message_closes_the_stream_and_is_reported(
 ) -> None:
     async with network() as net:
         a = await net.add("a")
-        stream = await raw(a, net.nursery, "b")
+        stream = await open_raw_stream(a, net.nursery, "b")
         await read_frame(stream)
         await stream.send_all(data)
         assert await stream.receive_some() == b""
-        [sentence] = net.drivers["a"].sentences()
+        [sentence] = net.drivers["a"].refusal_messages()
         assert sentence.startswith("b violated the Raft protocol")
-        assert net.drivers["a"].told[-1] == ("disconnected", "b")
+        assert net.drivers["a"].events[-1] == ("disconnected", "b")
 
 
 # ---------------------------------------------------------------------------------------- TCP
@@ -328,11 +337,11 @@ async def test_members_connect_over_real_sockets() -> None:
         nursery.start_soon(trio.serve_listeners, a.accept, [listener])
         port = listener.socket.getsockname()[1]
         b.set_peers({"a": f"127.0.0.1:{port}"})
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             while not b.peers or not a.peers:
                 await trio.testing.wait_all_tasks_blocked()
             b.send("a", RequestVote(1, 2, 3))
-            while ("b", RequestVote(1, 2, 3)) not in driver_a.told:
+            while ("b", RequestVote(1, 2, 3)) not in driver_a.events:
                 await trio.testing.wait_all_tasks_blocked()
         assert (set(a.peers), set(b.peers)) == ({"b"}, {"a"})
         nursery.cancel_scope.cancel()

@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.network.handshake import Hello, LocalIdentity, greeting_frame
-from dnslb.election.raft.network.transport import GREETING_S
+from dnslb.election.raft.network.transport import GREETING_TIMEOUT_S
 from dnslb.errors import CommandRefused
 from tests.election.raft.member_harness import configuration
 from tests.election.raft.memory_network import SETTLED_S, identity, network
@@ -25,14 +25,14 @@ async def test_refusal_reason_is_reported_on_both_ends(
     async with network() as net:
         await net.add("a")
         b = await net.add("b")
-        net.drivers["b"].us = replace(identity("b"), incarnation="ff")
+        net.drivers["b"].local_identity = replace(identity("b"), incarnation="ff")
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        [sentence] = net.drivers["a"].sentences()
+        [sentence] = net.drivers["a"].refusal_messages()
         assert "raft remove-server b; then dnslbctl raft add-voter b" in sentence
-        why = sentence.removeprefix("rejected a connection from b ")
-        assert net.drivers["b"].sentences()[0] == f"the connection to a at a failed {why}"
-        assert ("connected", "b") not in net.drivers["a"].told
+        reason = sentence.removeprefix("rejected a connection from b ")
+        assert net.drivers["b"].refusal_messages()[0] == f"the connection to a at a failed {reason}"
+        assert ("connected", "b") not in net.drivers["a"].events
 
 
 async def test_dialling_side_also_validates_its_peer(
@@ -40,33 +40,33 @@ async def test_dialling_side_also_validates_its_peer(
 ) -> None:
     async with network() as net:
         await net.add("a")
-        net.drivers["a"].us = replace(identity("a"), configuration=configuration("ab"))
+        net.drivers["a"].local_identity = replace(identity("a"), configuration=configuration("ab"))
         b = await net.add("b")
-        other = (
+        other_config = (
             configuration("ab")
             .without("a")
             .with_member(replace(configuration("a").members[0], incarnation="ee"))
         )
-        net.drivers["b"].us = replace(identity("b"), configuration=other)
+        net.drivers["b"].local_identity = replace(identity("b"), configuration=other_config)
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        assert "remove-server a" in net.drivers["b"].sentences()[0]
+        assert "remove-server a" in net.drivers["b"].refusal_messages()[0]
         assert b.peers == frozenset()
 
 
-@pytest.mark.parametrize("proved", [True, False])
+@pytest.mark.parametrize("is_authenticated", [True, False])
 async def test_only_an_authenticated_peer_is_informed_of_its_removal(
-    autojump_clock: trio.testing.MockClock, proved: bool
+    autojump_clock: trio.testing.MockClock, is_authenticated: bool
 ) -> None:
     async with network() as net:
-        await net.add("a", verify_peer=lambda _, __: None if proved else "no certificate")
+        await net.add("a", verify_peer=lambda _, __: None if is_authenticated else "no certificate")
         leader = replace(identity("a"), configuration=configuration("ac"), leads=True)
-        net.drivers["a"].us = leader
+        net.drivers["a"].local_identity = leader
         b = await net.add("b")
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
         failure = net.drivers["b"].rejections[0]
-        assert (failure.responded, failure.removed) == (True, proved)
+        assert (failure.responded, failure.is_removed) == (True, is_authenticated)
 
 
 async def test_wrong_member_id_at_an_address_is_reported(
@@ -77,7 +77,7 @@ async def test_wrong_member_id_at_an_address_is_reported(
         b = await net.add("b")
         b.set_peers({"c": "a"})
         await trio.sleep(1)
-        assert net.drivers["b"].sentences()[0] == (
+        assert net.drivers["b"].refusal_messages()[0] == (
             "the connection to c at a failed because b expected member c, but reached member "
             "a; check the id and address given for c."
         )
@@ -86,23 +86,23 @@ async def test_wrong_member_id_at_an_address_is_reported(
 async def test_peer_certificate_must_match_the_member_id(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    def of_c_only(_: trio.abc.Stream, one: str) -> str | None:
-        return None if one == "c" else f"the certificate is for 'c', not for {one!r}"
+    def accept_only_c(_: trio.abc.Stream, member_id: str) -> str | None:
+        return None if member_id == "c" else f"the certificate is for 'c', not for {member_id!r}"
 
     async with network() as net:
-        await net.add("a", verify_peer=of_c_only)
+        await net.add("a", verify_peer=accept_only_c)
         b = await net.add("b")
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        [sentence] = net.drivers["a"].sentences()
+        [sentence] = net.drivers["a"].refusal_messages()
         assert "the certificate is for 'c', not for 'b'; issue a certificate" in sentence
         assert "dnslb pki issue b " in sentence
     async with network() as net:
         await net.add("a")
-        b = await net.add("b", verify_peer=of_c_only)
+        b = await net.add("b", verify_peer=accept_only_c)
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        assert "the identity of a at a cannot be verified" in net.drivers["b"].sentences()[0]
+        assert "the identity of a at a cannot be verified" in net.drivers["b"].refusal_messages()[0]
 
 
 async def test_peer_that_responds_with_another_id_is_disconnected(
@@ -112,14 +112,14 @@ async def test_peer_that_responds_with_another_id_is_disconnected(
         b = await net.add("b")
 
         async def dial(_: str) -> trio.abc.Stream:
-            ours, theirs = trio.testing.memory_stream_pair()
-            await theirs.send_all(greeting_frame(Hello("z", "b", "c1", "ab", 1)))
-            return ours
+            local_end, remote_end = trio.testing.memory_stream_pair()
+            await remote_end.send_all(greeting_frame(Hello("z", "b", "c1", "ab", 1)))
+            return local_end
 
         b._dial = dial
         b.set_peers({"a": "somewhere"})
         await trio.sleep(SETTLED_S)
-        assert net.drivers["b"].sentences() == ["the member at somewhere is z, not a."]
+        assert net.drivers["b"].refusal_messages() == ["the member at somewhere is z, not a."]
         assert b.peers == frozenset()
 
 
@@ -132,14 +132,14 @@ async def test_dial_to_an_unresponsive_address_times_out(
 
         async def dial(_: str) -> trio.abc.Stream:
             await trio.lowlevel.checkpoint()
-            ours, theirs = trio.testing.memory_stream_pair()
-            streams.append(theirs)
-            return ours
+            local_end, remote_end = trio.testing.memory_stream_pair()
+            streams.append(remote_end)
+            return local_end
 
         b._dial = dial
         b.set_peers({"a": "a"})
-        await trio.sleep(GREETING_S + 0.01)
-        assert net.drivers["b"].sentences() == ["a at a is not responding."]
+        await trio.sleep(GREETING_TIMEOUT_S + 0.01)
+        assert net.drivers["b"].refusal_messages() == ["a at a is not responding."]
 
 
 # -------------------------------------------------------------------------------------- probes
@@ -151,11 +151,11 @@ async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
     async with network() as net:
         await net.add("a")
         b = await net.add("b")
-        net.drivers["a"].us = LocalIdentity("a", "77", "", 3, configuration("bc"))
+        net.drivers["a"].local_identity = LocalIdentity("a", "77", "", 3, configuration("bc"))
         hello = await b.probe("a", "a")
         assert (hello.id, hello.incarnation, hello.cluster_id) == ("a", "77", "")
         assert hello.command_version == 3
-        assert net.drivers["a"].told == net.drivers["b"].told == []
+        assert net.drivers["a"].events == net.drivers["b"].events == []
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.raft.peers.command_routing import STAMP
+from dnslb.election.raft.peers.command_routing import STAMP_PATH
 from dnslb.election.raft.peers.peer_clocks import PeerClocks
 from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, StoreError
 from dnslb.model.command_stamp import Stamp
@@ -19,15 +19,15 @@ from tests.election.raft.daemons import RaftDaemon, raft_cluster
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
-async def issue(daemon: RaftDaemon) -> Command:
+async def issue_drain(daemon: RaftDaemon) -> Command:
     return Command("drain", ("x",), "eve", id="1", stamp=await daemon.member.router.stamp(0.0, 5))
 
 
-def make_older(daemon: RaftDaemon) -> None:
+def emulate_older_release(daemon: RaftDaemon) -> None:
     """Make the member reject the query for a stamp, as older releases do."""
 
     def refuse(parameters: object) -> bytes:
-        raise CommandRefused(f"unknown load balancer {STAMP}")
+        raise CommandRefused(f"unknown load balancer {STAMP_PATH}")
 
     async def no_stamp(age_s: float) -> None:
         await trio.lowlevel.checkpoint()
@@ -44,137 +44,140 @@ async def store_drain(leader: RaftDaemon) -> None:
     await leader.member.store.propose((record,))
 
 
-@pytest.mark.parametrize("others", ["current", "older"])
+@pytest.mark.parametrize("peer_release", ["current", "older"])
 async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
-    tmp_path: Path, others: str
+    tmp_path: Path, peer_release: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await store_drain(a)
         await trio.sleep(1)
-        issued = trio.current_time()
+        issued_at = trio.current_time()
         await trio.sleep(1)
         await store_drain(a)
         await a.member.elector.hand_over("b")
         await trio.sleep(1)
-        c = made.daemons["c"]
-        if others == "older":
-            make_older(a)
-            make_older(c)
-        late = await c.member.router.stamp(trio.current_time() - issued, 5)
-        fresh = await c.member.router.stamp(0.0, 5)
-        assert (late and late.revision, fresh and fresh.revision) == (1, 2)
+        c = cluster.daemons["c"]
+        if peer_release == "older":
+            emulate_older_release(a)
+            emulate_older_release(c)
+        delayed_stamp = await c.member.router.stamp(trio.current_time() - issued_at, 5)
+        fresh_stamp = await c.member.router.stamp(0.0, 5)
+        assert (delayed_stamp and delayed_stamp.revision, fresh_stamp and fresh_stamp.revision) == (
+            1,
+            2,
+        )
 
 
 async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_successor(
     tmp_path: Path,
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        b = made.daemons["b"]
-        made.isolate(b)
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        b = cluster.daemons["b"]
+        cluster.isolate(b)
         await store_drain(a)
         await trio.sleep(0.001)
-        issued = trio.current_time()
+        issued_at = trio.current_time()
         await trio.sleep(0.1)
-        made.cut.clear()
+        cluster.isolated_names.clear()
         await trio.sleep(5)
         await a.member.elector.hand_over("b")
-        stamp = await b.member.router.stamp(trio.current_time() - issued, 5)
+        stamp = await b.member.router.stamp(trio.current_time() - issued_at, 5)
         assert stamp is not None
         assert stamp.revision == 1
 
 
-@pytest.mark.parametrize("gone", ["client", "follower"])
+@pytest.mark.parametrize("disconnected_party", ["client", "follower"])
 async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
-    tmp_path: Path, gone: str
+    tmp_path: Path, disconnected_party: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        b, c, a.works = made.daemons["b"], made.daemons["c"], 5.0
-        kept = [(c, Command("clear", ("y",), "kim"))]
-        if gone == "client":
-            kept.append((b, Command("clear", ("z",), "kim")))
+        b, c, a.work_duration_s = cluster.daemons["b"], cluster.daemons["c"], 5.0
+        kept_commands = [(c, Command("clear", ("y",), "kim"))]
+        if disconnected_party == "client":
+            kept_commands.append((b, Command("clear", ("z",), "kim")))
         async with trio.open_nursery() as nursery:
-            for daemon, command in kept:
+            for daemon, command in kept_commands:
                 nursery.start_soon(daemon.member.router.perform, command, 30)
-            if gone == "follower":
+            if disconnected_party == "follower":
                 b.member.forwarding.notify = lambda *_: None  # type: ignore[method-assign]
             with trio.move_on_after(2):
                 await b.member.router.perform(Command("clear", ("x",), "eve"), 30)
-            if gone == "follower":
-                made.isolate(b)
+            if disconnected_party == "follower":
+                cluster.isolate(b)
         await trio.sleep(10)
-        assert set(a.performed) == {command for _, command in kept}
+        assert set(a.performed_commands) == {command for _, command in kept_commands}
 
 
 async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        b = made.daemons["b"].member
-        ask, delays_s = b.forwarding.forward_query, [3.0]
+        b = cluster.daemons["b"].member
+        forward_query, delays_s = b.forwarding.forward_query, [3.0]
 
         async def stall_once(leader: str, path: str, parameters: dict[str, str]) -> bytes:
             await trio.sleep(delays_s.pop() if delays_s else 0.0)
-            return await ask(leader, path, parameters)
+            return await forward_query(leader, path, parameters)
 
         b.forwarding.forward_query = stall_once  # type: ignore[method-assign,assignment]
-        began = a.clock.now().boot
+        started_at = a.clock.now().boot
         stamp = await b.router.stamp(7.0, 60)
-        trips_s = a.clock.now().boot - began - 3.0
+        round_trips_s = a.clock.now().boot - started_at - 3.0
         assert stamp is not None
-        late_s = stamp.issued_us / 1e6 - (began - 7.0)
-        assert -1e-5 <= late_s <= trips_s  # The stall of 3 s does not count.
+        error_s = stamp.issued_us / 1e6 - (started_at - 7.0)
+        assert -1e-5 <= error_s <= round_trips_s  # The stall of 3 s does not count.
 
 
 async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        command, a.works = await issue(a), 5.0
+        command, a.work_duration_s = await issue_drain(a), 5.0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(a.member.elector.hand_over, "b")
             await trio.sleep(0.1)
-            for daemon in made.daemons.values():
+            for daemon in cluster.daemons.values():
                 nursery.start_soon(daemon.member.router.perform, command, 30)
-        assert [len(made.daemons[name].performed) for name in "abc"] == [0, 3, 0]
+        assert [len(cluster.daemons[name].performed_commands) for name in "abc"] == [0, 3, 0]
 
 
 async def test_refusal_is_not_retried_under_a_stable_leader(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, _):
+    async with raft_cluster(tmp_path, "b") as (cluster, _):
         await trio.sleep(0.5)
         with trio.fail_after(1), pytest.raises(CommandRefused, match=r"^not this one$"):
-            await made.daemons["b"].member.router.perform(Command("drop", ("x",), "eve"), 30)
+            await cluster.daemons["b"].member.router.perform(Command("drop", ("x",), "eve"), 30)
 
 
 @pytest.mark.parametrize("successor", ["current", "older", "none"])
 async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
     tmp_path: Path, successor: str
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(0.5)
-        b, c = made.daemons["b"], made.daemons["c"]
-        command = await issue(b)
+        b, c = cluster.daemons["b"], cluster.daemons["c"]
+        command = await issue_drain(b)
         a.member.node.transport.send = lambda *_: None  # type: ignore[method-assign]
         if successor == "current":
             assert (await b.member.router.perform(command, 30)).ok
-            assert b.performed + c.performed == [command]
+            assert b.performed_commands + c.performed_commands == [command]
             return
         if successor == "older":
-            make_older(b)
-            make_older(c)
+            emulate_older_release(b)
+            emulate_older_release(c)
         else:
-            await made.shut(c)
+            await cluster.kill(c)
         with pytest.raises(CommandInDoubt, match="may or may not have been applied"):
             await b.member.router.perform(command, 10)
-        assert b.performed + c.performed == []
+        assert b.performed_commands + c.performed_commands == []
 
 
 async def test_command_without_a_leader_fails_at_its_timeout(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        await made.shut(a)
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        await cluster.kill(a)
         await trio.sleep(3)
-        b, began = made.daemons["b"].member, trio.current_time()
+        b, started_at = cluster.daemons["b"].member, trio.current_time()
         with pytest.raises(NoLeader, match="nothing was changed"):
             await b.router.perform(Command("sync", (), "eve"), 20)
-        assert 20 <= trio.current_time() - began < 22
+        assert 20 <= trio.current_time() - started_at < 22
         assert await b.router.stamp(0.0, 1) is None
 
 
@@ -187,27 +190,27 @@ async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_p
 
 
 async def test_every_member_names_the_one_whose_clock_is_off(tmp_path: Path) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        clocks = made.daemons["b"].member.status.clocks
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        clocks = cluster.daemons["b"].member.status.clocks
         clocks._clock = FakeClock(wall_at=a.clock.now().wall - trio.current_time() - 3585)
         await trio.sleep(8)
-        for daemon in made.daemons.values():
-            assert [key for key in daemon.rows if key[0] == "raft-clock"] == [("raft-clock", "b")]
-        assert "the clock of b is 3585 s behind that of a" in a.rows["raft-clock", "b"]
+        for daemon in cluster.daemons.values():
+            assert [key for key in daemon.alerts if key[0] == "raft-clock"] == [("raft-clock", "b")]
+        assert "the clock of b is 3585 s behind that of a" in a.alerts["raft-clock", "b"]
         clocks._clock = a.clock
         await trio.sleep(8)
-        assert not any(("raft-clock", "b") in daemon.rows for daemon in made.daemons.values())
+        assert not any(("raft-clock", "b") in daemon.alerts for daemon in cluster.daemons.values())
 
 
 @pytest.mark.parametrize("response", [None, b"nan", b"<html>"])
 async def test_slow_or_invalid_response_is_not_a_clock_difference(
     autojump_clock: MockClock, response: bytes | None
 ) -> None:
-    async def ask(peer: str, path: str) -> bytes:
-        read = clocks.answer()
+    async def query_peer(peer: str, path: str) -> bytes:
+        clock_reading = clocks.handle_query()
         await trio.sleep(60)
-        return response or read
+        return response or clock_reading
 
-    clocks = PeerClocks("a", FakeClock(), ask)
+    clocks = PeerClocks("a", FakeClock(), query_peer)
     await clocks.poll(["b"])
     assert not [*clocks.alerts()]

@@ -11,11 +11,11 @@ import trio.testing
 from dnslb.config.digests import digest_parts
 from dnslb.election.raft.peers.peer_queries import OwnAlerts, PeerPoller
 from dnslb.errors import CommandRefused
-from tests.config.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL_ARGV, Loader
 from tests.election.raft.daemons import raft_cluster
 from tests.providers.alert_recorder import AlertRecorder
 
-OURS = """
+LOCAL_CONFIG = """
 agents = ["a1", "a2"]
 [lb."www.example.org"]
 endpoints = ["http://192.0.2.1:80", "http://192.0.2.2:80"]
@@ -24,17 +24,19 @@ endpoints = ["tcp://192.0.2.1:443"]
 """
 
 
-async def difference(tmp_path: Path, theirs: str) -> str:
-    """Return the differences that ``a`` finds at ``b``, which has the configuration ``theirs``."""
+async def difference(tmp_path: Path, peer_text: str) -> str:
+    """Return the differences that ``a`` finds at ``b``, which has the configuration ``peer_text``."""
     loader = Loader(tmp_path)
-    there, here = (loader.load(text, MINIMAL) for text in (theirs, OURS))
+    peer_config, local_config = (
+        loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG)
+    )
     alerts, b = OwnAlerts(AlertRecorder()), PeerPoller("b", refuse)
-    b.parts = lambda: digest_parts(there)
-    a = PeerPoller("a", lambda peer, path: b.answer(path, alerts))
-    a.parts = lambda: digest_parts(here)
-    await a.poll({"b": there.digest}, here.digest)
-    assert a.difference("b", "another", here.digest) == ""
-    return a.difference("b", there.digest, here.digest)
+    b.parts = lambda: digest_parts(peer_config)
+    a = PeerPoller("a", lambda peer, path: b.handle_query(path, alerts))
+    a.parts = lambda: digest_parts(local_config)
+    await a.poll({"b": peer_config.digest}, local_config.digest)
+    assert a.difference("b", "another", local_config.digest) == ""
+    return a.difference("b", peer_config.digest, local_config.digest)
 
 
 async def refuse(peer: str, path: str) -> bytes:
@@ -43,7 +45,7 @@ async def refuse(peer: str, path: str) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "told"),
+    ("old", "new", "expected"),
     [
         (', "http://192.0.2.2:80"', "", "only a has 192.0.2.2 in www.example.org"),
         ('"tcp://192.0.2.1:443"', '"tcp://192.0.2.1:444"', "192.0.2.1 in api.example.org differ"),
@@ -56,27 +58,29 @@ async def refuse(peer: str, path: str) -> bytes:
     ],
 )
 async def test_two_members_find_out_in_what_their_configurations_differ(
-    tmp_path: Path, old: str, new: str, told: str
+    tmp_path: Path, old: str, new: str, expected: str
 ) -> None:
-    theirs = OURS.replace(old, new)
-    assert theirs != OURS
-    assert told in await difference(tmp_path, theirs)
+    peer_text = LOCAL_CONFIG.replace(old, new)
+    assert peer_text != LOCAL_CONFIG
+    assert expected in await difference(tmp_path, peer_text)
 
 
 async def test_many_differences_are_counted(tmp_path: Path) -> None:
     names = "".join(
         f'[lb."n{i}.example.org"]\nendpoints = ["tcp://192.0.2.1:1"]\n' for i in range(9)
     )
-    assert (await difference(tmp_path, OURS + names)).endswith("; there are 6 more differences")
+    assert (await difference(tmp_path, LOCAL_CONFIG + names)).endswith(
+        "; there are 6 more differences"
+    )
 
 
 async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
-    async def answer(peer: str, path: str) -> bytes:
+    async def respond(peer: str, path: str) -> bytes:
         await trio.lowlevel.checkpoint()
         return b"<html>"
 
-    for ask in (refuse, answer):
-        a = PeerPoller("a", ask)
+    for query_peer in (refuse, respond):
+        a = PeerPoller("a", query_peer)
         await a.poll({"b": "other"}, "ours")
         assert (a.alerts, a.difference("b", "other", "ours")) == ({}, "")
 
@@ -84,14 +88,14 @@ async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
 async def test_certificate_alert_of_one_member_is_shown_by_all_members(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        b, c = made.daemons["b"], made.daemons["c"]
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        b, c = cluster.daemons["b"], cluster.daemons["c"]
         b.member.own_alerts.put("warning", "certificate-ends", "b", "valid until noon", "renew it")
         await trio.sleep(8)
         for daemon in (a, c):
-            assert daemon.rows["certificate-ends", "b"] == "b: valid until noon"
-        assert b.rows["certificate-ends", "b"] == "valid until noon"
+            assert daemon.alerts["certificate-ends", "b"] == "b: valid until noon"
+        assert b.alerts["certificate-ends", "b"] == "valid until noon"
         b.member.own_alerts.clear("certificate-ends", "b")
         await trio.sleep(8)
         for daemon in (a, b, c):
-            assert ("certificate-ends", "b") not in daemon.rows
+            assert ("certificate-ends", "b") not in daemon.alerts

@@ -15,66 +15,70 @@ from tests.election.raft.daemons import raft_cluster
 Clock = trio.testing.MockClock
 
 
-@pytest.mark.parametrize("how", ["shutdown", "command", "removal"])
-@pytest.mark.parametrize(("impaired", "healthy"), ["bc", "cb"])
+@pytest.mark.parametrize("trigger", ["shutdown", "command", "removal"])
+@pytest.mark.parametrize(("impaired_id", "healthy_id"), ["bc", "cb"])
 @pytest.mark.parametrize(
     ("severity", "kind"), [("warning", "provider-unreachable"), ("critical", "state-directory")]
 )
 async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
     autojump_clock: Clock,
     tmp_path: Path,
-    how: str,
-    impaired: str,
-    healthy: str,
+    trigger: str,
+    impaired_id: str,
+    healthy_id: str,
     severity: Severity,
     kind: str,
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await trio.sleep(1)
-        made.daemons[impaired].member.own_alerts.put(severity, kind, impaired, "broken", "fix it")
-        if how == "shutdown":
+        cluster.daemons[impaired_id].member.own_alerts.put(
+            severity, kind, impaired_id, "broken", "fix it"
+        )
+        if trigger == "shutdown":
             await a.member.elector.leave()
-        elif how == "command":
+        elif trigger == "command":
             await a.raft("leadership_transfer")
         else:
             await a.raft("remove_server", "a", "0")
-        assert (await made.wait_lease(but="a")).name == healthy
+        assert (await cluster.wait_lease(ignore="a")).name == healthy_id
 
 
-@pytest.mark.parametrize(("current", "outdated"), ["bc", "cb"])
+@pytest.mark.parametrize(("current_id", "outdated_id"), ["bc", "cb"])
 @pytest.mark.parametrize("is_impaired", [False, True])
 async def test_transfer_prefers_a_working_member_with_the_active_configuration(
-    autojump_clock: Clock, tmp_path: Path, current: str, outdated: str, is_impaired: bool
+    autojump_clock: Clock, tmp_path: Path, current_id: str, outdated_id: str, is_impaired: bool
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        for name, daemon in made.daemons.items():
-            daemon.member.announce_config_digest("old" if name == outdated else "new")
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        for name, daemon in cluster.daemons.items():
+            daemon.member.announce_config_digest("old" if name == outdated_id else "new")
         await a.member.store.propose((ActivateConfig(ConfigDigests("new")),))
         if is_impaired:
-            alerts = made.daemons[current].member.own_alerts
-            alerts.put("warning", "provider-unreachable", current, "", "")
+            alerts = cluster.daemons[current_id].member.own_alerts
+            alerts.put("warning", "provider-unreachable", current_id, "", "")
         await trio.sleep(1)
         await a.member.elector.leave()
-        assert (await made.wait_lease(but="a")).name == (outdated if is_impaired else current)
+        assert (await cluster.wait_lease(ignore="a")).name == (
+            outdated_id if is_impaired else current_id
+        )
 
 
-@pytest.mark.parametrize("named", ["a", "b", None])
+@pytest.mark.parametrize("target_id", ["a", "b", None])
 async def test_leader_knows_whether_an_operator_named_it(
-    autojump_clock: Clock, tmp_path: Path, named: str | None
+    autojump_clock: Clock, tmp_path: Path, target_id: str | None
 ) -> None:
-    async with raft_cluster(tmp_path, "b") as (made, a):
-        command = ("leadership_transfer_to_server", named, f"{named}:1")
-        await a.raft(*(command if named else ("leadership_transfer",)))
-        leader = (await made.wait_lease(but="" if named == "a" else "a")).member
-        assert (leader.elector.named_term == leader.node.member.term) == (named is not None)
+    async with raft_cluster(tmp_path, "b") as (cluster, a):
+        command = ("leadership_transfer_to_server", target_id, f"{target_id}:1")
+        await a.raft(*(command if target_id else ("leadership_transfer",)))
+        leader = (await cluster.wait_lease(ignore="" if target_id == "a" else "a")).member
+        assert (leader.elector.named_term == leader.node.member.term) == (target_id is not None)
 
 
 async def test_impaired_member_takes_over_if_no_other_is_connected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
-        made.daemons["b"].member.own_alerts.put("warning", "provider-unreachable", "b", "", "")
-        await made.shut(made.daemons["c"])
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
+        cluster.daemons["b"].member.own_alerts.put("warning", "provider-unreachable", "b", "", "")
+        await cluster.kill(cluster.daemons["c"])
         await trio.sleep(1)
         assert await a.member.elector.hand_over(None) == ("b", 2)
 
@@ -83,9 +87,9 @@ async def test_impaired_member_takes_over_if_no_other_is_connected(
 async def test_many_planned_transfers_raise_no_alert(
     autojump_clock: Clock, tmp_path: Path, pause_s: float
 ) -> None:
-    async with raft_cluster(tmp_path, "b", "c") as (made, _):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, _):
         await trio.sleep(2)  # The alerts of members that wait to be added end.
         for _ in range(24):
-            await (await made.wait_lease()).raft("leadership_transfer")
+            await (await cluster.wait_lease()).raft("leadership_transfer")
             await trio.sleep(pause_s)
-            assert not [row for daemon in made.daemons.values() for row in daemon.rows]
+            assert not [alert for daemon in cluster.daemons.values() for alert in daemon.alerts]

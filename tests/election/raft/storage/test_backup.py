@@ -14,8 +14,8 @@ from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 
 async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
-    data, stale = await daemon.member.snapshot()
-    return set(from_bytes(data, "backup").state.operator.pauses), stale
+    data, stale_reason = await daemon.member.snapshot()
+    return set(from_bytes(data, "backup").state.operator.pauses), stale_reason
 
 
 async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
@@ -35,9 +35,9 @@ async def test_isolated_member_reports_that_it_may_be_stale(
         await pause(a, "old")
         await backup(cluster.daemons[name])
         cluster.isolate(cluster.daemons[name])
-        content, stale = await backup(cluster.daemons[name])
+        content, stale_reason = await backup(cluster.daemons[name])
         assert content == {"old"}
-        assert stale
+        assert stale_reason
 
 
 async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.storage import decision_diff
-from dnslb.election.raft.storage.decision_diff import AGE_S_OFF_MAX, DecisionStep
+from dnslb.election.raft.storage.decision_diff import AGE_TOLERANCE_S, DecisionStep
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, to_bytes
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
@@ -28,109 +28,120 @@ from tests.decide.guard.limits import apply_limits
 from tests.election.large_decision import all_withdrawn
 
 NAMES = [f"www{n}.example.org" for n in range(200)]
-KEY, OTHER = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
+KEY, OTHER_KEY = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
 A: Member = (NAMES[0], "192.0.2.1")
 B: Member = (NAMES[1], "192.0.2.1")
 
 
-def memory(later_s: float = 0.0) -> GuardMemory:
+def guard_memory(elapsed_s: float = 0.0) -> GuardMemory:
     """The same one, so much later."""
     return GuardMemory(
-        WithdrawalWindow(1.0 + later_s, {NAMES[0]: 3, "": 500}, frozenset({A})),
-        {KEY: HeldWithdrawals(4, 2.0 + later_s, frozenset({"192.0.2.1"}))},
-        {(name, "192.0.2.1"): Flaps(2, 4.0 + later_s, 3.0 + later_s) for name in NAMES},
+        WithdrawalWindow(1.0 + elapsed_s, {NAMES[0]: 3, "": 500}, frozenset({A})),
+        {KEY: HeldWithdrawals(4, 2.0 + elapsed_s, frozenset({"192.0.2.1"}))},
+        {(name, "192.0.2.1"): Flaps(2, 4.0 + elapsed_s, 3.0 + elapsed_s) for name in NAMES},
         4,
-        {A: 5.0 + later_s},
+        {A: 5.0 + elapsed_s},
     )
 
 
 def now(machine: ReplicatedStateMachine) -> GuardMemory:
     """Return the state that a new leader takes over, with all ages as of the newest record."""
-    guard, past_s = machine.state.checkpoint.guard, machine.anchor_age_s
+    guard, elapsed_s = machine.state.checkpoint.guard, machine.anchor_age_s
     window = guard.window
     return GuardMemory(
-        window and replace(window, age_s=window.age_s + past_s),
-        {key: replace(one, age_s=one.age_s + past_s) for key, one in guard.held.items()},
+        window and replace(window, age_s=window.age_s + elapsed_s),
+        {key: replace(hold, age_s=hold.age_s + elapsed_s) for key, hold in guard.held.items()},
         {
             member: Flaps(
-                one.count,
-                None if one.returned_age_s is None else one.returned_age_s + past_s,
-                one.changed_age_s + past_s,
+                flaps.count,
+                None if flaps.returned_age_s is None else flaps.returned_age_s + elapsed_s,
+                flaps.changed_age_s + elapsed_s,
             )
-            for member, one in guard.flaps.items()
+            for member, flaps in guard.flaps.items()
         },
         guard.episodes,
-        {member: age_s + past_s for member, age_s in guard.lost.items()},
+        {member: age_s + elapsed_s for member, age_s in guard.lost.items()},
         guard.kept_out,
     )
 
 
-def recorded(machine: ReplicatedStateMachine, record: RecordDecisions, wall: float) -> list[int]:
+def record_in_steps(
+    machine: ReplicatedStateMachine, record: RecordDecisions, wall: float
+) -> list[int]:
     """Returns the bytes of each step."""
-    steps = [to_bytes((s,), by="a", wall=wall) for s in machine.as_diff(record).split(wall)]
+    steps = [to_bytes((s,), proposer="a", wall=wall) for s in machine.as_diff(record).split(wall)]
     for step in steps:
         machine.apply(3, step)
     return [len(step) for step in steps]
 
 
-def started(guard: GuardMemory) -> ReplicatedStateMachine:
+def machine_with(guard: GuardMemory) -> ReplicatedStateMachine:
     machine = ReplicatedStateMachine()
-    recorded(machine, RecordDecisions({}, guard), 50.0)
+    record_in_steps(machine, RecordDecisions({}, guard), 50.0)
     assert now(machine) == guard
     return machine
 
 
 def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
-    machine = started(memory())
-    step = machine.as_diff(RecordDecisions({}, memory(7.0)))
+    machine = machine_with(guard_memory())
+    step = machine.as_diff(RecordDecisions({}, guard_memory(7.0)))
     assert step == DecisionStep(50.0, 7.0, 4, 8.0, published=503)
-    assert sum(recorded(machine, RecordDecisions({}, memory(7.0)), 57.25)) < 100
-    assert now(machine) == memory(7.0)
+    assert sum(record_in_steps(machine, RecordDecisions({}, guard_memory(7.0)), 57.25)) < 100
+    assert now(machine) == guard_memory(7.0)
 
 
 @pytest.mark.parametrize(
-    "new",
+    "new_memory",
     [
         GuardMemory(),
-        replace(memory(7), window=None, episodes=9),
-        replace(memory(7), window=WithdrawalWindow(0.0, {NAMES[1]: 2, "": 9}, frozenset({B}))),
-        replace(memory(7), window=WithdrawalWindow(8.0, {NAMES[0]: 3}, frozenset())),
+        replace(guard_memory(7), window=None, episodes=9),
         replace(
-            memory(7), window=WithdrawalWindow(8.0, {NAMES[0]: 3, NAMES[1]: 500}, frozenset({A, B}))
+            guard_memory(7), window=WithdrawalWindow(0.0, {NAMES[1]: 2, "": 9}, frozenset({B}))
         ),
-        replace(memory(7), held={OTHER: HeldWithdrawals(5, 0.0, frozenset({"192.0.2.9"}))}),
+        replace(guard_memory(7), window=WithdrawalWindow(8.0, {NAMES[0]: 3}, frozenset())),
         replace(
-            memory(7), held={KEY: HeldWithdrawals(4, 9.0, frozenset({"192.0.2.1", "192.0.2.2"}))}
+            guard_memory(7),
+            window=WithdrawalWindow(8.0, {NAMES[0]: 3, NAMES[1]: 500}, frozenset({A, B})),
         ),
-        replace(memory(7), flaps={A: Flaps(3, 1.0, 0.0), B: Flaps(2, None, 10.0)}),
-        replace(memory(7), lost={B: 0.0}),
-        replace(memory(7), lost={A: 12.0 + 2 * AGE_S_OFF_MAX}),
-        replace(memory(7), kept_out=frozenset({A, B})),
+        replace(
+            guard_memory(7), held={OTHER_KEY: HeldWithdrawals(5, 0.0, frozenset({"192.0.2.9"}))}
+        ),
+        replace(
+            guard_memory(7),
+            held={KEY: HeldWithdrawals(4, 9.0, frozenset({"192.0.2.1", "192.0.2.2"}))},
+        ),
+        replace(guard_memory(7), flaps={A: Flaps(3, 1.0, 0.0), B: Flaps(2, None, 10.0)}),
+        replace(guard_memory(7), lost={B: 0.0}),
+        replace(guard_memory(7), lost={A: 12.0 + 2 * AGE_TOLERANCE_S}),
+        replace(guard_memory(7), kept_out=frozenset({A, B})),
     ],
 )
-@pytest.mark.parametrize("rows", [1, 7, 2000])
+@pytest.mark.parametrize("rows_max", [1, 7, 2000])
 def test_applying_the_delta_yields_the_new_guard_state(
-    monkeypatch: pytest.MonkeyPatch, new: GuardMemory, rows: int
+    monkeypatch: pytest.MonkeyPatch, new_memory: GuardMemory, rows_max: int
 ) -> None:
-    monkeypatch.setattr(decision_diff, "ROWS_MAX", rows)
-    machine = started(memory())
-    recorded(machine, RecordDecisions({}, new), 57.0)
-    assert now(machine) == new
-    recorded(machine, RecordDecisions({}, memory(9.0)), 59.0)
-    assert now(machine) == memory(9.0)
+    monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", rows_max)
+    machine = machine_with(guard_memory())
+    record_in_steps(machine, RecordDecisions({}, new_memory), 57.0)
+    assert now(machine) == new_memory
+    record_in_steps(machine, RecordDecisions({}, guard_memory(9.0)), 59.0)
+    assert now(machine) == guard_memory(9.0)
 
 
 def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
-    machine = started(memory())
-    lost = replace(memory(7), lost={A: 12.0, B: 0.0})
-    owned = {KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
-    assert sum(recorded(machine, RecordDecisions(owned, lost), 57.0)) < 250
-    assert len(to_bytes((RecordDecisions(owned, lost),), by="a", wall=57.0)) > 10_000
+    machine = machine_with(guard_memory())
+    new_memory = replace(guard_memory(7), lost={A: 12.0, B: 0.0})
+    owned_rrsets = {KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
+    assert sum(record_in_steps(machine, RecordDecisions(owned_rrsets, new_memory), 57.0)) < 250
+    assert (
+        len(to_bytes((RecordDecisions(owned_rrsets, new_memory),), proposer="a", wall=57.0))
+        > 10_000
+    )
 
 
 def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
     machine, record = ReplicatedStateMachine(), all_withdrawn(20_000)
-    sizes = recorded(machine, record, 50.0)
+    sizes = record_in_steps(machine, record, 50.0)
     assert sum(sizes) > 4 * COMMAND_BYTES_MAX
     assert max(sizes) < COMMAND_BYTES_MAX / 2
     assert now(machine) == record.guard
@@ -138,49 +149,51 @@ def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> 
 
 
 def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
-    machine, other = started(memory()), ReplicatedStateMachine()
-    recorded(machine, RecordDecisions({}, memory(7)), 57.0)
-    other.load(machine.save()())
-    assert (other.composed_wall, now(other)) == (57.0, memory(7))
-    for one in (machine, other):
-        recorded(one, RecordDecisions({}, replace(memory(9), lost={B: 1.0})), 59.0)
-    assert other.save()() == machine.save()()
+    machine, restored_machine = machine_with(guard_memory()), ReplicatedStateMachine()
+    record_in_steps(machine, RecordDecisions({}, guard_memory(7)), 57.0)
+    restored_machine.load(machine.save()())
+    assert (restored_machine.composed_wall, now(restored_machine)) == (57.0, guard_memory(7))
+    for replica in (machine, restored_machine):
+        record_in_steps(replica, RecordDecisions({}, replace(guard_memory(9), lost={B: 1.0})), 59.0)
+    assert restored_machine.save()() == machine.save()()
 
 
 def test_delta_based_on_an_outdated_decision_is_refused() -> None:
-    machine = started(memory())
-    late = machine.as_diff(RecordDecisions({}, memory(9)))
-    recorded(machine, RecordDecisions({}, memory(8)), 58.0)
+    machine = machine_with(guard_memory())
+    stale_diff = machine.as_diff(RecordDecisions({}, guard_memory(9)))
+    record_in_steps(machine, RecordDecisions({}, guard_memory(8)), 58.0)
     with pytest.raises(InvalidValue, match="computed from an outdated version"):
-        machine.apply(5, to_bytes((late,), by="a", wall=59.0))
-    assert now(machine) == memory(8)
+        machine.apply(5, to_bytes((stale_diff,), proposer="a", wall=59.0))
+    assert now(machine) == guard_memory(8)
 
 
 def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its foreign records would be taken for ours after a change of leader."""
-    monkeypatch.setattr(decision_diff, "ROWS_MAX", 1)
+    monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", 1)
     machine = ReplicatedStateMachine()
-    owned = {RRsetKey(f"www.{zone}", "A"): OwnedRRset(zone, 60, ("192.0.2.1",)) for zone in "xyz"}
-    recorded(machine, RecordDecisions(dict(owned), GuardMemory(), {"": "old"}), 50.0)
+    owned_rrsets = {
+        RRsetKey(f"www.{zone}", "A"): OwnedRRset(zone, 60, ("192.0.2.1",)) for zone in "xyz"
+    }
+    record_in_steps(machine, RecordDecisions(dict(owned_rrsets), GuardMemory(), {"": "old"}), 50.0)
 
-    def ours(place: str) -> set[str]:
+    def zones_at(location: str) -> set[str]:
         checkpoint = machine.state.checkpoint
-        at_all = checkpoint.places.get("")
-        zones = {one.zone for one in checkpoint.owned.values()}
-        return {zone for zone in zones if checkpoint.places.get(zone, at_all) == place}
+        default_location = checkpoint.places.get("")
+        zones = {rrset.zone for rrset in checkpoint.owned.values()}
+        return {zone for zone in zones if checkpoint.places.get(zone, default_location) == location}
 
-    for record, wanted in (
+    for record, allowed_zones in (
         # Moved: nothing is known to be ours there yet. Then x is, and y is not.
         (RecordDecisions({}, GuardMemory(), {"": "new", "x": "old", "y": "old", "z": "old"}), ""),
         (RecordDecisions({}, GuardMemory(), {"x": ""}), "x"),
         (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardMemory(), {"y": ""}), "x"),
     ):
         for step in machine.as_diff(record).split(60.0):
-            machine.apply(3, to_bytes((step,), by="a", wall=60.0))
-            assert ours("new") <= set(wanted)
-    assert ours("new") == {"x"}
+            machine.apply(3, to_bytes((step,), proposer="a", wall=60.0))
+            assert zones_at("new") <= set(allowed_zones)
+    assert zones_at("new") == {"x"}
 
 
 def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
@@ -189,23 +202,30 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     """Nothing was written yet, so all of it is requested again, but the budget is spent
     only once.
     """
-    monkeypatch.setattr(decision_diff, "ROWS_MAX", 7)
+    monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", 7)
     lbs = [f"www{n}.example.org" for n in range(60)]
-    shared, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)
-    asked = [
-        Withdrawal(lb, RRsetKey(lb, "A"), shared, frozenset(), True, 0.5, shared) for lb in lbs
+    shared_addresses, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)
+    withdrawals = [
+        Withdrawal(
+            lb, RRsetKey(lb, "A"), shared_addresses, frozenset(), True, 0.5, shared_addresses
+        )
+        for lb in lbs
     ]
-    one_more = Withdrawal(lbs[0], RRsetKey(lbs[0], "AAAA"), frozenset("x"), frozenset(), True, 1.0)
-    published, at = dict.fromkeys(lbs, 2), Now(100.0, 100.0, 100.0)
+    extra_withdrawal = Withdrawal(
+        lbs[0], RRsetKey(lbs[0], "AAAA"), frozenset("x"), frozenset(), True, 1.0
+    )
+    published_counts, start_time = dict.fromkeys(lbs, 2), Now(100.0, 100.0, 100.0)
     leader = WithdrawalGuard()
-    assert not apply_limits(leader, asked, published, settings, at)
-    record = RecordDecisions({}, leader.to_stored({}, at))
-    machine = started(replace(memory(), held={}))
+    assert not apply_limits(leader, withdrawals, published_counts, settings, start_time)
+    record = RecordDecisions({}, leader.to_stored({}, start_time))
+    machine = machine_with(replace(guard_memory(), held={}))
     steps = list(machine.as_diff(record).split(60.0))
     assert len(steps) > 20
     for step in steps:
-        machine.apply(3, to_bytes((step,), by="a", wall=60.0))
-        successor, now_ = WithdrawalGuard(), at.later(3)
-        successor.restore(machine.state.checkpoint.guard, machine.anchor_age_s + 3, now_)
-        assert not apply_limits(successor, asked, published, settings, now_)
-        assert apply_limits(successor, [one_more], published, settings, now_)
+        machine.apply(3, to_bytes((step,), proposer="a", wall=60.0))
+        successor, takeover_time = WithdrawalGuard(), start_time.later(3)
+        successor.restore(machine.state.checkpoint.guard, machine.anchor_age_s + 3, takeover_time)
+        assert not apply_limits(successor, withdrawals, published_counts, settings, takeover_time)
+        assert apply_limits(
+            successor, [extra_withdrawal], published_counts, settings, takeover_time
+        )

@@ -21,7 +21,7 @@ async def test_a_decision_for_all_names_is_recorded_by_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     record = all_withdrawn(10_000)
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         state = await a.member.store.propose((record,))
         assert state.checkpoint.guard == record.guard
         assert state.checkpoint.owned == record.owned
@@ -29,7 +29,7 @@ async def test_a_decision_for_all_names_is_recorded_by_all_members(
         assert a.member.node.member.log.entries[-1].command[1] == DELTA_SINCE
         await trio.sleep(1)
         for name in "bc":
-            assert made.daemons[name].states[-1][0] == state
+            assert cluster.daemons[name].states[-1][0] == state
 
 
 async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
@@ -38,20 +38,20 @@ async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
     """It configures 10,000 endpoints at most, and knows neither steps nor parts. Flaps are left
     out, and are recorded once it is upgraded."""
     record = all_withdrawn(7_000)
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         monkeypatch.setitem(a.member.node._versions, "b", 2)
         assert await a.member.store.propose((record,))
         machine = a.member.machine
-        stored = machine.state.checkpoint
-        assert machine.language == 1
-        assert stored.owned == record.owned
-        assert stored.guard == replace(record.guard, flaps={}, lost={})
+        checkpoint = machine.state.checkpoint
+        assert machine.version_in_use == 1
+        assert checkpoint.owned == record.owned
+        assert checkpoint.guard == replace(record.guard, flaps={}, lost={})
         entries = a.member.node.member.log.entries
         assert {e.command[1] for e in entries if e.command[:1] == COMMAND} == {1}
         monkeypatch.undo()
         assert await a.member.store.propose((record,))
         await trio.sleep(1)
-        for daemon in made.daemons.values():
+        for daemon in cluster.daemons.values():
             assert daemon.member.machine.state.checkpoint == replace(
-                stored, guard=record.guard, places=record.places
+                checkpoint, guard=record.guard, places=record.places
             )

@@ -24,12 +24,12 @@ DRAIN = Command("drain", ("192.0.2.1",), "kim", "why")
 def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulated time would run on while a thread works, so its work is done at once."""
 
-    async def at_once(work: Callable[[], object], **options: object) -> object:
+    async def run_inline(work: Callable[[], object], **options: object) -> object:
         await trio.lowlevel.checkpoint()
         return work()
 
-    monkeypatch.setattr(trio.to_thread, "run_sync", at_once)
-    monkeypatch.setattr("dnslb.election.state_directory.LOCK_AGAIN_S", 0.0)
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
+    monkeypatch.setattr("dnslb.election.state_directory.LOCK_RETRY_S", 0.0)
 
 
 def pauses(daemon: RaftDaemon) -> set[str]:
@@ -70,7 +70,7 @@ async def test_restart_finds_all_that_was_acknowledged(
         await trio.sleep(3)
         assert [kind for kind, _ in a.events].count("state-store") == 1
         await pause(a, "afterwards")
-        await cluster.shut(a)
+        await cluster.kill(a)
         await cluster.open("a")
         await trio.sleep(3)
         assert pauses(a) == {"in the snapshot", "in the log", "afterwards"}
@@ -86,13 +86,13 @@ async def test_cluster_restarts_after_all_directories_were_removed(
         shutil.rmtree(tmp_path / "raft")
         await trio.sleep(2)
         for daemon in cluster.daemons.values():
-            await cluster.shut(daemon)
+            await cluster.kill(daemon)
         for name in "abc":
             await cluster.open(name)
         await trio.sleep(5)
         await pause(await cluster.wait_lease(), "new")
         await trio.sleep(1)
-        assert [pauses(one) for one in cluster.daemons.values()] == [{"kept", "new"}] * 3
+        assert [pauses(daemon) for daemon in cluster.daemons.values()] == [{"kept", "new"}] * 3
 
 
 async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory(
@@ -107,8 +107,8 @@ async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory
         assert a.lease is not None
         a.directory.unlink()
         assert (await a.member.router.perform(DRAIN, 5)).ok
-        assert a.performed == [DRAIN]
-        assert ("state-directory", str(a.directory)) not in a.rows
+        assert a.performed_commands == [DRAIN]
+        assert ("state-directory", str(a.directory)) not in a.alerts
 
 
 async def test_leader_hands_over_if_another_process_has_its_directory(
@@ -117,7 +117,7 @@ async def test_leader_hands_over_if_another_process_has_its_directory(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         shutil.rmtree(a.directory)
         with StateDirectory(a.directory):
-            await cluster.wait_lease(but="a")
+            await cluster.wait_lease(ignore="a")
             assert a.lease is None
             assert not (a.directory / "raft.sqlite").exists()
 

@@ -25,7 +25,7 @@ from dnslb.election.raft.consensus.log import (
     configuration_command,
 )
 from dnslb.election.raft.membership.admin import MembershipChanges
-from dnslb.election.raft.network.handshake import why_refused
+from dnslb.election.raft.network.handshake import refusal_reason
 from dnslb.election.raft.storage.recovery import inspect_lost_cluster, recover_cluster
 from dnslb.election.raft.storage.sqlite_store import SqliteStore, why_no_store
 from dnslb.errors import CommandRefused
@@ -38,15 +38,15 @@ from tests.election.raft.nodes import RunningNode, node_cluster
 Clock = trio.testing.MockClock
 
 
-def recover(store: RaftStorage, us: str, log: RaftLog | None = None) -> None:
+def recover(store: RaftStorage, member_id: str, log: RaftLog | None = None) -> None:
     log = log or RaftLog(store)
-    remains = inspect_lost_cluster(log, us)
-    epoch = next_epoch(0.0, remains.epoch)
-    member = replace(remains.me, address=f"{us}:1")
+    lost_cluster = inspect_lost_cluster(log, member_id)
+    epoch = next_epoch(0.0, lost_cluster.epoch)
+    member = replace(lost_cluster.me, address=f"{member_id}:1")
     store.commit(recover_cluster(log, member, cluster_id="c2", incarnation="ff", epoch=epoch))
 
 
-def survivor(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
+def survivor_log(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
     """``a`` of a, b, c: entries 3 to 6 are known to be committed, 7 and 8 only logged."""
     log = RaftLog(store)
     log.append(bootstrap_entry(configuration("abc")), *(entry(index, 4) for index in range(3, 9)))
@@ -55,7 +55,7 @@ def survivor(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
     log.record_lease_duration(0.4)
     if compacted:
         state = b"\n".join(b"%d" % index for index in range(3, 6))
-        log.compact(RaftSnapshot(5, 4, configuration("abc"), 2, state), keep=2)
+        log.compact(RaftSnapshot(5, 4, configuration("abc"), 2, state), keep_entries=2)
     log.sync()
     return log
 
@@ -66,98 +66,105 @@ def survivor(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
 async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
-    async with node_cluster("b") as (made, leader):
-        made.places["c"] = RunningNode("c", SqliteStore(tmp_path))
-        await made.join(leader, "c")
+    async with node_cluster("b") as (cluster, leader):
+        cluster.nodes["c"] = RunningNode("c", SqliteStore(tmp_path))
+        await cluster.join(leader, "c")
         assert leader.node is not None
         await leader.node.propose(b"both know it")
         await trio.sleep(1)
-        await made.stop("c")
-        made.places["c"].store.close()
+        await cluster.stop("c")
+        cluster.nodes["c"].store.close()
         await leader.node.propose(b"the old ones alone know it")
         store = SqliteStore(tmp_path)
         recover(store, "c")
         store.close()
-        made.places["c"].store = SqliteStore(tmp_path)
+        cluster.nodes["c"].store = SqliteStore(tmp_path)
         leader.refusals.clear()
-        alone = await made.start("c")
+        recovered_node = await cluster.start("c")
         with trio.fail_after(20):
-            while alone.member.lease() is None:  # noqa: ASYNC110 (mock clock)
+            while recovered_node.member.lease() is None:  # noqa: ASYNC110 (mock clock)
                 await trio.sleep(0.01)
         await trio.sleep(20)
-        assert alone.node is not None
-        assert alone.machine.lines == [b"both know it"]
-        assert (alone.member.role, leader.member.role) == ("leader", "leader")
-        assert alone.member.configuration.voters == {"c"}
+        assert recovered_node.node is not None
+        assert recovered_node.machine.lines == [b"both know it"]
+        assert (recovered_node.member.role, leader.member.role) == ("leader", "leader")
+        assert recovered_node.member.configuration.voters == {"c"}
         assert leader.member.configuration.voters == {"a", "b", "c"}
-        assert (alone.member.configuration.cluster_id, alone.member.configuration.epoch) == (
+        assert (
+            recovered_node.member.configuration.cluster_id,
+            recovered_node.member.configuration.epoch,
+        ) == (
             "c2",
             8,
         )
-        await alone.node.propose(b"the new one alone knows it")
+        await recovered_node.node.propose(b"the new one alone knows it")
         await leader.node.propose(b"again the old ones alone")
         await trio.sleep(5)
         assert b"the new one alone knows it" not in leader.machine.lines
-        assert b"again the old ones alone" not in alone.machine.lines
+        assert b"again the old ones alone" not in recovered_node.machine.lines
         # The old ones dial the new one; made to dial them, it is refused as well.
         assert "a belongs to cluster c1, but c belongs to cluster c2; stop" in " ".join(
             leader.refusals
         )
-        alone.node.transport.set_peers({"a": "a:1", "b": "b:1"})
+        recovered_node.node.transport.set_peers({"a": "a:1", "b": "b:1"})
         await trio.sleep(5)
-        told = " ".join((*alone.refusals, *leader.refusals))
-        assert "c belongs to cluster c2, but a belongs to cluster c1; stop" in told
-        assert alone.node.transport.peers == frozenset()
-        old = MembershipChanges(leader.node)
-        await old.remove("c")
+        refusals = " ".join((*recovered_node.refusals, *leader.refusals))
+        assert "c belongs to cluster c2, but a belongs to cluster c1; stop" in refusals
+        assert recovered_node.node.transport.peers == frozenset()
+        old_admin = MembershipChanges(leader.node)
+        await old_admin.remove("c")
         with pytest.raises(
             CommandRefused, match=r"c belongs to cluster c2, not to this cluster \(c1"
         ):
-            await old.add("c", "c:1", "voter")
+            await old_admin.add("c", "c:1", "voter")
         with pytest.raises(
             CommandRefused, match=r"a belongs to cluster c1, not to this cluster \(c2"
         ):
-            await MembershipChanges(alone.node).add("a", "a:1", "voter")
-        store = alone.store  # type: ignore[assignment]
-        await made.stop("c")
+            await MembershipChanges(recovered_node.node).add("a", "a:1", "voter")
+        store = recovered_node.store  # type: ignore[assignment]
+        await cluster.stop("c")
         store.close()
 
 
 async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
     """Not even by its incarnation, where an old member forgot its cluster."""
     store = MemoryStore("aa")
-    before = survivor(store).incarnation
+    old_incarnation = survivor_log(store).incarnation
     recover(store, "a")
-    assert (before, RaftLog(store).incarnation) == ("aa", "ff")
-    async with node_cluster("b") as (made, leader):
+    assert (old_incarnation, RaftLog(store).incarnation) == ("aa", "ff")
+    async with node_cluster("b") as (cluster, leader):
         assert leader.node is not None
-        us = leader.node.identity()
-        other = made.places["b"].node
-        assert other is not None
-        hello = replace(other.identity(), incarnation="ff", cluster_id="").hello("a")
-        assert "lost its state directory, or another instance" in (why_refused(us, hello) or "")
+        local_identity = leader.node.identity()
+        peer_node = cluster.nodes["b"].node
+        assert peer_node is not None
+        hello = replace(peer_node.identity(), incarnation="ff", cluster_id="").hello("a")
+        assert "lost its state directory, or another instance" in (
+            refusal_reason(local_identity, hello) or ""
+        )
 
 
 async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
     autojump_clock: Clock,
 ) -> None:
-    async with node_cluster("b", "c") as (made, leader):
+    async with node_cluster("b", "c") as (cluster, leader):
         assert leader.node is not None
         await leader.node.propose(b"kept")
         await trio.sleep(1)
-        for one in "abc":
-            await made.stop(one)
-        recover(made.places["c"].store, "c")
-        alone = await made.start("c")
-        await made.wait_leader()
-        for one in "ab":
-            made.places[one] = RunningNode(one, MemoryStore(f"e{one}"))
-            await made.join(alone, one)
-        assert alone.node is not None
-        await alone.node.propose(b"new")
+        for member_id in "abc":
+            await cluster.stop(member_id)
+        recover(cluster.nodes["c"].store, "c")
+        recovered_node = await cluster.start("c")
+        await cluster.wait_leader()
+        for member_id in "ab":
+            cluster.nodes[member_id] = RunningNode(member_id, MemoryStore(f"e{member_id}"))
+            await cluster.join(recovered_node, member_id)
+        assert recovered_node.node is not None
+        await recovered_node.node.propose(b"new")
         await trio.sleep(1)
-        assert [made.places[one].machine.lines for one in "abc"] == [[b"kept", b"new"]] * 3
-        assert alone.member.configuration.voters == {"a", "b", "c"}
+        assert [cluster.nodes[member_id].machine.lines for member_id in "abc"] == [
+            [b"kept", b"new"]
+        ] * 3
+        assert recovered_node.member.configuration.voters == {"a", "b", "c"}
 
 
 # ------------------------------------------------------------------------------ what is written
@@ -166,28 +173,35 @@ async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
 @pytest.mark.parametrize("compacted", [False, True])
 def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compacted: bool) -> None:
     store = SqliteStore(tmp_path)
-    before = survivor(store, compacted=compacted)
-    recover(store, "a", before)
+    old_log = survivor_log(store, compacted=compacted)
+    recover(store, "a", old_log)
     store.close()
     store = SqliteStore(tmp_path)
     log = RaftLog(store)
-    facts = log.hard_state
-    assert (facts.term, facts.voted, facts.commit, facts.cluster_id) == (5, "a", 9, "c2")
-    assert facts.largest_lease_s == 0.4
-    assert [one.position for one in log.entries] == [*range(before.first, 10)]
-    kept = [one for one in before.entries if one.position > 2]
-    assert [one for one in log.entries if 2 < one.position < 9] == kept
+    hard_state = log.hard_state
+    assert (hard_state.term, hard_state.voted, hard_state.commit, hard_state.cluster_id) == (
+        5,
+        "a",
+        9,
+        "c2",
+    )
+    assert hard_state.largest_lease_s == 0.4
+    assert [log_entry.position for log_entry in log.entries] == [*range(old_log.first, 10)]
+    kept_entries = [log_entry for log_entry in old_log.entries if log_entry.position > 2]
+    assert [log_entry for log_entry in log.entries if 2 < log_entry.position < 9] == kept_entries
     if not compacted:
         assert log.entries[:2] == [FIRST_ENTRY, RaftEntry(NO_OP, 2, 0)]
     machine = RecordingStateMachine()
     now = Now(mono=0.0, boot=0.0, wall=0.0)
     member = RaftMember("a", log, machine, RaftSettings(LAN), random.Random(1), now)
-    while not member.ready:
+    while not member.is_ready:
         now = now._replace(mono=now.mono + 1.0, boot=now.boot + 1.0)
         member.tick(now)
     assert machine.lines == [b"%d" % index for index in range(3, 9)]
     assert member.configuration == log.configuration_at(9)[1]
-    assert [(one.id, one.suffrage) for one in member.configuration.members] == [("a", "voter")]
+    assert [(server.id, server.suffrage) for server in member.configuration.members] == [
+        ("a", "voter")
+    ]
     if log.snapshot is not None:
         assert log.snapshot.configuration.cluster_id == "c2"
     store.close()
@@ -196,16 +210,16 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compact
 def test_recovery_lists_members_whose_removal_is_not_committed() -> None:
     """The last change is not known to be committed: without it c can elect together with b."""
     store = MemoryStore()
-    log = survivor(store)
-    fewer = configuration("ab")
-    change = ConfigurationChange(configuration("abc"), fewer)
+    log = survivor_log(store)
+    smaller_config = configuration("ab")
+    change = ConfigurationChange(configuration("abc"), smaller_config)
     log.append(RaftEntry(configuration_command(change), 9, 4))
-    assert log.configuration == fewer
-    remains = inspect_lost_cluster(log, "a")
-    assert [one.id for one in remains.others] == ["b", "c"]
-    assert (remains.commit, remains.last, remains.term) == (6, 9, 4)
+    assert log.configuration == smaller_config
+    lost_cluster = inspect_lost_cluster(log, "a")
+    assert [server.id for server in lost_cluster.other_members] == ["b", "c"]
+    assert (lost_cluster.commit_index, lost_cluster.last_index, lost_cluster.term) == (6, 9, 4)
     log.set_commit(9)
-    assert [one.id for one in inspect_lost_cluster(log, "a").others] == ["b"]
+    assert [server.id for server in inspect_lost_cluster(log, "a").other_members] == ["b"]
 
 
 def test_cluster_can_be_recovered_from_a_nonvoter() -> None:
@@ -220,35 +234,35 @@ def test_cluster_can_be_recovered_from_a_nonvoter() -> None:
 
 
 def test_the_epoch_is_above_the_old_one_and_the_wall_clock() -> None:
-    remains = inspect_lost_cluster(survivor(MemoryStore()), "a")
-    assert remains.epoch == 7
-    assert next_epoch(3.0, remains.epoch) == 8
-    assert next_epoch(1_800_000_000.9, remains.epoch) == 1_800_000_000
+    lost_cluster = inspect_lost_cluster(survivor_log(MemoryStore()), "a")
+    assert lost_cluster.epoch == 7
+    assert next_epoch(3.0, lost_cluster.epoch) == 8
+    assert next_epoch(1_800_000_000.9, lost_cluster.epoch) == 1_800_000_000
 
 
 # ---------------------------------------------------------------------------------- what is not
 
 
 def test_recovery_is_refused_for_a_non_member_or_the_only_voter() -> None:
-    waiting = RaftLog(MemoryStore())
+    empty_log = RaftLog(MemoryStore())
     with pytest.raises(CommandRefused, match="does not belong to a cluster yet"):
-        inspect_lost_cluster(waiting, "a")
+        inspect_lost_cluster(empty_log, "a")
     with pytest.raises(CommandRefused, match=r"d is not a member .* \(members: a, b, c\)"):
-        inspect_lost_cluster(survivor(MemoryStore()), "d")
-    alone = RaftLog(MemoryStore())
-    alone.append(bootstrap_entry(configuration("a", "b")))
+        inspect_lost_cluster(survivor_log(MemoryStore()), "d")
+    sole_voter_log = RaftLog(MemoryStore())
+    sole_voter_log.append(bootstrap_entry(configuration("a", "b")))
     with pytest.raises(CommandRefused, match="a is the only voter of cluster c1"):
-        inspect_lost_cluster(alone, "a")
+        inspect_lost_cluster(sole_voter_log, "a")
 
 
 def test_second_recovery_is_refused_and_changes_nothing() -> None:
     store = MemoryStore()
-    survivor(store)
+    survivor_log(store)
     recover(store, "a")
-    once = store.load()
+    recovered_state = store.load()
     with pytest.raises(CommandRefused, match="the only voter of cluster c2"):
         recover(store, "a")
-    assert store.load() == once
+    assert store.load() == recovered_state
 
 
 def test_store_check_reports_a_missing_store_and_modifies_nothing(tmp_path: Path) -> None:
@@ -256,6 +270,6 @@ def test_store_check_reports_a_missing_store_and_modifies_nothing(tmp_path: Path
     assert list(tmp_path.iterdir()) == []
     store = SqliteStore(tmp_path)
     store.close()
-    before = (tmp_path / "raft.sqlite").read_bytes()
+    bytes_before = (tmp_path / "raft.sqlite").read_bytes()
     assert why_no_store(tmp_path) is None
-    assert (tmp_path / "raft.sqlite").read_bytes() == before
+    assert (tmp_path / "raft.sqlite").read_bytes() == bytes_before

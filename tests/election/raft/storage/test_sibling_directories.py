@@ -21,7 +21,7 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
 from tests.election.raft.daemons import raft_cluster
 
-OURS = "127.0.0.1:7648"
+OWN_ADDRESS = "127.0.0.1:7648"
 
 
 @pytest.fixture(autouse=True)
@@ -29,7 +29,9 @@ def _new_process() -> None:
     sibling_directories.previous_member_id.cache_clear()
 
 
-def founded(directory: Path, name: str, address: str = OURS, *, used_at: float = 0.0) -> None:
+def bootstrap_directory(
+    directory: Path, name: str, address: str = OWN_ADDRESS, *, used_at: float = 0.0
+) -> None:
     with StateDirectory(directory / name):
         log = RaftLog(SqliteStore(directory / name))
         assert bootstrap_cluster(log, member_id=name, address=address, cluster_id="ab", epoch=1)
@@ -39,86 +41,94 @@ def founded(directory: Path, name: str, address: str = OURS, *, used_at: float =
             os.utime(path, (used_at, used_at))
 
 
-def loaded(directory: Path, *more: str) -> Config:
-    argv = ("-election", "raft", "-raft-dir", str(directory), "-raft-address", OURS, *more)
+def config_for(directory: Path, *extra_args: str) -> Config:
+    argv = (
+        "-election",
+        "raft",
+        "-raft-dir",
+        str(directory),
+        "-raft-address",
+        OWN_ADDRESS,
+        *extra_args,
+    )
     return load_config(argv, {})
 
 
-def renamed(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def set_hostname(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: name)
 
 
 def test_a_member_without_an_id_keeps_that_of_its_old_host_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    renamed(monkeypatch, "web-2")
-    assert loaded(tmp_path).instance_id == "web-2"
+    set_hostname(monkeypatch, "web-2")
+    assert config_for(tmp_path).instance_id == "web-2"
     sibling_directories.previous_member_id.cache_clear()
-    founded(tmp_path, "web-1")
-    before = sorted(path.name for path in tmp_path.rglob("*"))
-    config = loaded(tmp_path)
+    bootstrap_directory(tmp_path, "web-1")
+    files_before = sorted(path.name for path in tmp_path.rglob("*"))
+    config = config_for(tmp_path)
     assert (config.instance_id, config.state_dir) == ("web-1", tmp_path / "web-1")
     assert any('instance-identifier = "web-1"' in text for text in config.warnings)
-    assert sorted(path.name for path in tmp_path.rglob("*")) == before
-    assert loaded(tmp_path, "-instance-id", "web-2").instance_id == "web-2"
+    assert sorted(path.name for path in tmp_path.rglob("*")) == files_before
+    assert config_for(tmp_path, "-instance-id", "web-2").instance_id == "web-2"
 
 
 def test_container_with_a_new_hostname_reuses_the_most_recent_instance_id(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for number, name in enumerate(("c3", "c1", "c2")):
-        founded(tmp_path, name, used_at=1e9 + number)
-    renamed(monkeypatch, "c4")
-    assert loaded(tmp_path).instance_id == "c2"
+    for index, name in enumerate(("c3", "c1", "c2")):
+        bootstrap_directory(tmp_path, name, used_at=1e9 + index)
+    set_hostname(monkeypatch, "c4")
+    assert config_for(tmp_path).instance_id == "c2"
 
 
 @pytest.mark.parametrize(
-    "beside", ["another address", "own directory", "copy", "waiting", "broken"]
+    "sibling_kind", ["another address", "own directory", "copy", "waiting", "broken"]
 )
 def test_instance_id_is_not_taken_from_cloned_running_or_backup_directories(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, beside: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sibling_kind: str
 ) -> None:
     """These come from a cloned machine, from other members on this host, and from backups."""
-    renamed(monkeypatch, "web-2")
-    if beside == "another address":
-        founded(tmp_path, "web-1", "127.0.0.2:7648")
+    set_hostname(monkeypatch, "web-2")
+    if sibling_kind == "another address":
+        bootstrap_directory(tmp_path, "web-1", "127.0.0.2:7648")
     else:
-        founded(tmp_path, "web-1")
-    if beside == "own directory":
+        bootstrap_directory(tmp_path, "web-1")
+    if sibling_kind == "own directory":
         (tmp_path / "web-2").mkdir()
-    elif beside == "copy":
+    elif sibling_kind == "copy":
         shutil.move(tmp_path / "web-1", tmp_path / "web-1.before")
-    elif beside == "waiting":
+    elif sibling_kind == "waiting":
         shutil.rmtree(tmp_path / "web-1")
         with StateDirectory(tmp_path / "web-1"):
             SqliteStore(tmp_path / "web-1").close()
-    elif beside == "broken":
+    elif sibling_kind == "broken":
         (tmp_path / "web-1" / "raft.sqlite").write_bytes(b"SQLite format 3\0" + bytes(4000))
-    assert loaded(tmp_path).instance_id == "web-2"
+    assert config_for(tmp_path).instance_id == "web-2"
 
 
 async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (made, a):
-        b = await made.open("b", bootstrap=True)
+    async with raft_cluster(tmp_path) as (cluster, a):
+        b = await cluster.open("b", bootstrap=True)
         await trio.sleep(2)
         assert b.member.view().role == "leader"
-        await made.shut(a)
-        await made.shut(b)
-        c = await made.open("c", bootstrap=True)
+        await cluster.kill(a)
+        await cluster.kill(b)
+        c = await cluster.open("c", bootstrap=True)
         await trio.sleep(2)
         assert c.member.view().role == "waiting"
-        assert (Kind.RAFT_WAITING, "c") in c.rows
+        assert (Kind.RAFT_WAITING, "c") in c.alerts
         assert c.severities[Kind.RAFT_WAITING, "c"] == "critical"
         # Both ended in the same moment, so either may count as the last one that ran.
         assert any(
-            f'instance-identifier = "{one}"' in c.steps[Kind.RAFT_WAITING, "c"] for one in "ab"
+            f'instance-identifier = "{name}"' in c.steps[Kind.RAFT_WAITING, "c"] for name in "ab"
         )
-        await made.shut(c)
+        await cluster.kill(c)
         for name in "ab":
             shutil.move(tmp_path / name, tmp_path / f"{name}.away")
-        await made.open("c", bootstrap=True)
+        await cluster.open("c", bootstrap=True)
         await trio.sleep(2)
         assert c.member.view().role == "leader"
 
@@ -126,14 +136,14 @@ async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
 async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
-    async with raft_cluster(tmp_path) as (made, a):
-        b = await made.open("b")
+    async with raft_cluster(tmp_path) as (cluster, a):
+        b = await cluster.open("b")
         await trio.sleep(2)
         assert b.steps[Kind.RAFT_WAITING, "b"].startswith(
             "run on a current member: dnslbctl raft add-voter b b:1 0"
         )
-        await made.shut(a)
-        c = await made.open("c")
+        await cluster.kill(a)
+        c = await cluster.open("c")
         await trio.sleep(2)
         assert 'instance-identifier = "a"' in c.steps[Kind.RAFT_WAITING, "c"]
         assert "add-voter c c:1" in c.steps[Kind.RAFT_WAITING, "c"]

@@ -29,17 +29,17 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.election.raft.storage.sqlite_store import (
     DATABASE_NAME,
-    FORGET_ENTRIES_MAX,
+    DELETE_ENTRIES_MAX,
     SqliteStore,
     copy_store,
 )
 from dnslb.errors import StoreError
-from tests.election.raft.storage.writer_process import COMPACT_EVERY, KEEP, command
+from tests.election.raft.storage.writer_process import COMPACT_EVERY, ENTRIES_KEPT, command
 
-ROOT = Path(__file__).resolve().parents[4]
+REPO_ROOT = Path(__file__).resolve().parents[4]
 
 
-def read(directory: Path) -> StoredMember:
+def read_store(directory: Path) -> StoredMember:
     store = SqliteStore(directory)
     try:
         return store.load()
@@ -47,7 +47,7 @@ def read(directory: Path) -> StoredMember:
         store.close()
 
 
-def written(directory: Path, count: int = 12) -> StoredMember:
+def write_store(directory: Path, count: int = 12) -> StoredMember:
     """A store with some entries and a snapshot, cleanly closed."""
     store = SqliteStore(directory)
     log = RaftLog(store)
@@ -56,37 +56,41 @@ def written(directory: Path, count: int = 12) -> StoredMember:
         log.append(RaftEntry(command(index), index, 3))
     log.set_commit(count - 3)
     log.record_lease_duration(0.4)
-    log.compact(RaftSnapshot(count - 4, 3, RaftConfiguration(), 0, b"the state"), keep=2)
+    log.compact(RaftSnapshot(count - 4, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2)
     log.begin_run("0a")
     log.sync()
     log.close()
-    return read(directory)
+    return read_store(directory)
 
 
 # ------------------------------------------------------------------------------- what it keeps
 
 
 def test_first_start_creates_a_unique_persistent_incarnation_id(tmp_path: Path) -> None:
-    first = read(tmp_path)
-    assert (first.hard_state, first.entries, first.snapshot) == (HardState(), (), None)
-    assert len(bytes.fromhex(first.incarnation)) == 8
-    assert read(tmp_path).incarnation == first.incarnation
-    other = tmp_path / "other"
-    other.mkdir()
-    assert read(other).incarnation != first.incarnation
+    initial_state = read_store(tmp_path)
+    assert (initial_state.hard_state, initial_state.entries, initial_state.snapshot) == (
+        HardState(),
+        (),
+        None,
+    )
+    assert len(bytes.fromhex(initial_state.incarnation)) == 8
+    assert read_store(tmp_path).incarnation == initial_state.incarnation
+    other_directory = tmp_path / "other"
+    other_directory.mkdir()
+    assert read_store(other_directory).incarnation != initial_state.incarnation
 
 
 def test_a_store_that_is_in_use_can_be_copied(tmp_path: Path) -> None:
     """The copy includes the content of its write-ahead log."""
-    stored, copy = written(tmp_path), tmp_path / "copy"
-    copy.mkdir()
+    stored_member, clone = write_store(tmp_path), tmp_path / "copy"
+    clone.mkdir()
     store = SqliteStore(tmp_path)
     log = RaftLog(store)
     log.append(RaftEntry(command(12), 12, 3))
     log.sync()
-    copy_store(tmp_path, copy)
+    copy_store(tmp_path, clone)
     store.close()
-    assert read(copy).entries == (*stored.entries, RaftEntry(command(12), 12, 3))
+    assert read_store(clone).entries == (*stored_member.entries, RaftEntry(command(12), 12, 3))
 
 
 def test_copying_a_missing_store_creates_nothing(tmp_path: Path) -> None:
@@ -95,11 +99,11 @@ def test_copying_a_missing_store_creates_nothing(tmp_path: Path) -> None:
 
 
 def test_what_was_committed_is_read_back(tmp_path: Path) -> None:
-    stored = written(tmp_path)
-    assert stored.hard_state == HardState(3, "b", 9, 0.4, "")
-    assert [entry.position for entry in stored.entries] == [6, 7, 8, 9, 10, 11]
-    assert stored.entries[-1] == RaftEntry(command(11), 11, 3)
-    assert stored.snapshot == RaftSnapshot(8, 3, RaftConfiguration(), 0, b"the state")
+    stored_member = write_store(tmp_path)
+    assert stored_member.hard_state == HardState(3, "b", 9, 0.4, "")
+    assert [entry.position for entry in stored_member.entries] == [6, 7, 8, 9, 10, 11]
+    assert stored_member.entries[-1] == RaftEntry(command(11), 11, 3)
+    assert stored_member.snapshot == RaftSnapshot(8, 3, RaftConfiguration(), 0, b"the state")
 
 
 def _add(log: RaftLog, member: RaftServer) -> None:
@@ -109,7 +113,7 @@ def _add(log: RaftLog, member: RaftServer) -> None:
 
 
 def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) -> None:
-    written(tmp_path)
+    write_store(tmp_path)
     log = RaftLog(SqliteStore(tmp_path))
     _add(log, RaftServer("b", "b:1", "voter", "bb"))
     log.begin_run("0b")
@@ -119,41 +123,43 @@ def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) 
     log.sync()
     log.close()
     log = RaftLog(SqliteStore(tmp_path))
-    assert [log.has_run(one) for one in ("0a", "0b", "0c")] == [True, True, False]
-    assert [log.accepted_run(one) for one in "bc"] == ["02", ""]
+    assert [log.has_run(run_id) for run_id in ("0a", "0b", "0c")] == [True, True, False]
+    assert [log.accepted_run(member_id) for member_id in "bc"] == ["02", ""]
     _add(log, RaftServer("b", "b:1", "voter", "b2"))
     assert log.accepted_run("b") == "", "it lost its state directory, and what ran there"
     log.close()
 
 
-@pytest.mark.parametrize(("commits", "left"), [(1, 2 * FORGET_ENTRIES_MAX), (3, 6)])
-def test_long_log_is_deleted_in_batches(tmp_path: Path, commits: int, left: int) -> None:
+@pytest.mark.parametrize(("commits", "remaining_entries"), [(1, 2 * DELETE_ENTRIES_MAX), (3, 6)])
+def test_long_log_is_deleted_in_batches(
+    tmp_path: Path, commits: int, remaining_entries: int
+) -> None:
     """A commit that deleted all of it at once would hold up heartbeats."""
     log = RaftLog(SqliteStore(tmp_path))
     log.set_term(3, "b")
-    for index in range(2, 3 * FORGET_ENTRIES_MAX):
+    for index in range(2, 3 * DELETE_ENTRIES_MAX):
         log.append(RaftEntry(command(index), index, 3))
     log.set_commit(log.last)
     log.sync()
-    log.compact(RaftSnapshot(log.last, 3, RaftConfiguration(), 0, b"the state"), keep=2)
+    log.compact(RaftSnapshot(log.last, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2)
     for _ in range(commits):
         log.append(RaftEntry(command(log.last + 1), log.last + 1, 3))
         log.sync()
     log.close()
-    assert len(read(tmp_path).entries) == left
+    assert len(read_store(tmp_path).entries) == remaining_entries
 
 
 def test_database_uses_wal_with_full_sync_and_exclusive_locking(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
-    ask = store._database.execute
-    assert ask("pragma journal_mode").fetchone() == ("wal",)
-    assert ask("pragma synchronous").fetchone() == (2,)
-    assert ask("pragma locking_mode").fetchone() == ("exclusive",)
+    execute = store._database.execute
+    assert execute("pragma journal_mode").fetchone() == ("wal",)
+    assert execute("pragma synchronous").fetchone() == (2,)
+    assert execute("pragma locking_mode").fetchone() == ("exclusive",)
     store.close()
 
 
 def test_database_file_is_readable_only_by_its_owner(tmp_path: Path) -> None:
-    read(tmp_path)
+    read_store(tmp_path)
     assert (tmp_path / DATABASE_NAME).stat().st_mode & 0o777 == 0o600
 
 
@@ -162,7 +168,7 @@ def test_opening_a_store_that_is_in_use_is_refused(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="in use by another process"):
         SqliteStore(tmp_path)
     store.close()
-    read(tmp_path)
+    read_store(tmp_path)
 
 
 def test_closed_store_refuses_writes(tmp_path: Path) -> None:
@@ -183,59 +189,59 @@ def start_writer(directory: Path, *arguments: str) -> subprocess.Popen[str]:
         str(directory),
         *arguments,
     ]
-    return subprocess.Popen(line, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+    return subprocess.Popen(line, cwd=REPO_ROOT, stdout=subprocess.PIPE, text=True)
 
 
-def check_written(stored: StoredMember, index: int, term: int) -> None:
+def check_written(stored_member: StoredMember, index: int, term: int) -> None:
     """Check that everything reported as durable is present and intact."""
-    assert stored.hard_state.term >= term
-    assert stored.entries[-1].position >= index
-    for entry in stored.entries:
+    assert stored_member.hard_state.term >= term
+    assert stored_member.entries[-1].position >= index
+    for entry in stored_member.entries:
         assert entry in (
             FIRST_ENTRY,
             RaftEntry(command(entry.position), entry.position, entry.term),
         )
     if index >= COMPACT_EVERY:
-        assert stored.snapshot is not None
-        assert stored.snapshot.state == b"state of %d" % stored.snapshot.index
-        assert stored.entries[0].position == stored.snapshot.index - KEEP
+        assert stored_member.snapshot is not None
+        assert stored_member.snapshot.state == b"state of %d" % stored_member.snapshot.index
+        assert stored_member.entries[0].position == stored_member.snapshot.index - ENTRIES_KEPT
 
 
-def kill_and_look(directory: Path, lines: int) -> None:
+def kill_and_verify(directory: Path, lines: int) -> None:
     with start_writer(directory) as process:
         assert process.stdout is not None
-        said = [process.stdout.readline() for _ in range(lines)]
+        output_lines = [process.stdout.readline() for _ in range(lines)]
         process.send_signal(signal.SIGKILL)
-        said += process.stdout.readlines()
-    index, term = map(int, [line for line in said if line.endswith("\n")][-1].split())
-    check_written(read(directory), index, term)
+        output_lines += process.stdout.readlines()
+    index, term = map(int, [line for line in output_lines if line.endswith("\n")][-1].split())
+    check_written(read_store(directory), index, term)
 
 
 def test_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
     for lines in (1, 13, 39, 64):
-        kill_and_look(tmp_path, lines)
+        kill_and_verify(tmp_path, lines)
 
 
 @pytest.mark.long
 def test_repeated_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
     rng = random.Random(4)
     for _ in range(200):
-        kill_and_look(tmp_path, rng.randrange(1, 150))
+        kill_and_verify(tmp_path, rng.randrange(1, 150))
 
 
 def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
     with start_writer(tmp_path, "150000") as process:
         output, _ = process.communicate()
-    *said, failed, refused = output.splitlines()
-    assert failed.startswith("failed: The Raft store")
-    assert "was not applied" in failed
-    assert refused.startswith("refused: ")
-    assert "no longer accepts writes" in refused
-    index, term = map(int, said[-1].split())
-    stored = read(tmp_path)
-    check_written(stored, index, term)
-    assert stored.entries[-1].position == index
-    assert stored.hard_state.term == term
+    *progress_lines, failure_line, refusal_line = output.splitlines()
+    assert failure_line.startswith("failed: The Raft store")
+    assert "was not applied" in failure_line
+    assert refusal_line.startswith("refused: ")
+    assert "no longer accepts writes" in refusal_line
+    index, term = map(int, progress_lines[-1].split())
+    stored_member = read_store(tmp_path)
+    check_written(stored_member, index, term)
+    assert stored_member.entries[-1].position == index
+    assert stored_member.hard_state.term == term
 
 
 # ------------------------------------------------------------------------------- torn, rotten
@@ -244,50 +250,50 @@ def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
 def test_wal_truncated_at_any_point_recovers_to_an_earlier_commit(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     log = RaftLog(store)
-    pasts: list[tuple[RaftEntry, ...]] = [()]
+    log_versions: list[tuple[RaftEntry, ...]] = [()]
     for index in range(2, 9):
         log.append(RaftEntry(regular_command(b"x" * 700, index), index, 0))
         log.sync()
-        pasts.append(tuple(log.entries))
+        log_versions.append(tuple(log.entries))
     wal = tmp_path / f"{DATABASE_NAME}-wal"
-    whole, length = tmp_path / DATABASE_NAME, wal.stat().st_size
-    seen = set()
-    for cut in range(length, 0, -1499):
-        torn = tmp_path / "torn"
-        shutil.rmtree(torn, ignore_errors=True)
-        torn.mkdir()
-        shutil.copy(whole, torn / DATABASE_NAME)
-        (torn / f"{DATABASE_NAME}-wal").write_bytes(wal.read_bytes()[:cut])
-        seen.add(pasts.index(read(torn).entries))
+    database_path, length = tmp_path / DATABASE_NAME, wal.stat().st_size
+    recovered_versions = set()
+    for truncated_size in range(length, 0, -1499):
+        torn_directory = tmp_path / "torn"
+        shutil.rmtree(torn_directory, ignore_errors=True)
+        torn_directory.mkdir()
+        shutil.copy(database_path, torn_directory / DATABASE_NAME)
+        (torn_directory / f"{DATABASE_NAME}-wal").write_bytes(wal.read_bytes()[:truncated_size])
+        recovered_versions.add(log_versions.index(read_store(torn_directory).entries))
     log.close()
-    assert len(seen) > 5
+    assert len(recovered_versions) > 5
 
 
-def flipped(directory: Path, at: int) -> Path:
-    rotten = directory / "rotten"
-    shutil.rmtree(rotten, ignore_errors=True)
-    rotten.mkdir()
+def copy_with_flipped_bit(directory: Path, offset: int) -> Path:
+    corrupt_directory = directory / "rotten"
+    shutil.rmtree(corrupt_directory, ignore_errors=True)
+    corrupt_directory.mkdir()
     data = bytearray((directory / DATABASE_NAME).read_bytes())
-    data[at] ^= 0x10
-    (rotten / DATABASE_NAME).write_bytes(data)
-    return rotten
+    data[offset] ^= 0x10
+    (corrupt_directory / DATABASE_NAME).write_bytes(data)
+    return corrupt_directory
 
 
 def test_flipped_bit_is_detected_or_harmless(tmp_path: Path) -> None:
-    stored = written(tmp_path)
+    stored_member = write_store(tmp_path)
     size = (tmp_path / DATABASE_NAME).stat().st_size
     rng = random.Random(1)
-    refused = 0
+    refusal_count = 0
     for _ in range(80):
-        rotten = flipped(tmp_path, rng.randrange(size))
+        corrupt_directory = copy_with_flipped_bit(tmp_path, rng.randrange(size))
         try:
-            assert read(rotten) == stored
+            assert read_store(corrupt_directory) == stored_member
         except StoreError:
-            refused += 1
-    assert refused > 5
+            refusal_count += 1
+    assert refusal_count > 5
 
 
-DAMAGES = {
+CORRUPTIONS = {
     "update log set command = x'0001' where position = 9": "checksum mismatch in entry 9",
     "delete from log where position = 8": "entry 9 of term 3 follows 7",
     "delete from log where position > 8": "entries up to 9 are committed, but its log ends at 8",
@@ -301,17 +307,17 @@ DAMAGES = {
 }
 
 
-@pytest.mark.parametrize("statement", DAMAGES)
+@pytest.mark.parametrize("statement", CORRUPTIONS)
 def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
-    written(tmp_path)
+    write_store(tmp_path)
     with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
         database.execute(statement)
     database.close()
-    with pytest.raises(StoreError) as refused:
-        read(tmp_path)
-    assert DAMAGES[statement] in str(refused.value)
-    if "no such table" not in DAMAGES[statement]:
-        assert "remove-server" in str(refused.value)
+    with pytest.raises(StoreError) as exc_info:
+        read_store(tmp_path)
+    assert CORRUPTIONS[statement] in str(exc_info.value)
+    if "no such table" not in CORRUPTIONS[statement]:
+        assert "remove-server" in str(exc_info.value)
 
 
 @pytest.mark.parametrize(
@@ -322,27 +328,27 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
     ],
 )
 def test_what_another_program_wrote_is_refused(tmp_path: Path, statement: str, reason: str) -> None:
-    written(tmp_path)
+    write_store(tmp_path)
     with sqlite3.connect(tmp_path / DATABASE_NAME) as database:
         database.execute(statement)
     database.close()
     with pytest.raises(StoreError, match=reason):
-        read(tmp_path)
+        read_store(tmp_path)
 
 
 @pytest.mark.parametrize("content", [b"not a database at all, but long enough", b"\0" * 8192])
 def test_file_that_is_not_a_database_is_refused(tmp_path: Path, content: bytes) -> None:
     (tmp_path / DATABASE_NAME).write_bytes(content)
     with pytest.raises(StoreError):
-        read(tmp_path)
+        read_store(tmp_path)
 
 
 def test_a_truncated_database_is_refused(tmp_path: Path) -> None:
-    written(tmp_path)
+    write_store(tmp_path)
     path = tmp_path / DATABASE_NAME
     os.truncate(path, path.stat().st_size // 2)
     with pytest.raises(StoreError):
-        read(tmp_path)
+        read_store(tmp_path)
 
 
 def test_a_symbolic_link_is_not_followed(tmp_path: Path) -> None:

@@ -82,85 +82,96 @@ CHANGES: tuple[StateChange, ...] = (
 
 
 def test_every_change_type_round_trips_and_is_applied() -> None:
-    data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), by="n1", wall=77.0)
+    data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), proposer="n1", wall=77.0)
     assert from_bytes(data) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
     machine = ReplicatedStateMachine()
     state = StoredState()
     for change in CHANGES:
         state = state.apply(change)
     assert machine.apply(3, data) == state == machine.state
-    assert machine.marked == {"example.org"}
-    assert (machine.by, machine.version) == ("n1", 1)
-    assert (machine.composed, machine.composed_wall) == (1, 77.0)
+    assert machine.marked_zones == {"example.org"}
+    assert (machine.proposer, machine.version) == ("n1", 1)
+    assert (machine.decision_count, machine.composed_wall) == (1, 77.0)
 
 
 def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
     machine = ReplicatedStateMachine()
-    machine.apply(3, to_bytes((RECORD,), by="n1", wall=77.0))
-    machine.apply(4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), by="n2", wall=99.0))
-    assert (machine.by, machine.version) == ("n2", 2)
-    assert (machine.composed, machine.composed_wall) == (1, 77.0)
+    machine.apply(3, to_bytes((RECORD,), proposer="n1", wall=77.0))
+    machine.apply(4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), proposer="n2", wall=99.0))
+    assert (machine.proposer, machine.version) == ("n2", 2)
+    assert (machine.decision_count, machine.composed_wall) == (1, 77.0)
 
 
 def test_snapshot_restores_the_complete_state() -> None:
-    machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), by="n1", wall=77.0))
-    other.load(machine.save()())
-    assert (other.state, other.marked) == (machine.state, machine.marked)
-    assert (other.composed_wall, other.by) == (77.0, "")
-    assert other.save()() == machine.save()()
+    machine, restored_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
+    machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), proposer="n1", wall=77.0))
+    restored_machine.load(machine.save()())
+    assert (restored_machine.state, restored_machine.marked_zones) == (
+        machine.state,
+        machine.marked_zones,
+    )
+    assert (restored_machine.composed_wall, restored_machine.proposer) == (77.0, "")
+    assert restored_machine.save()() == machine.save()()
     with pytest.raises(StoreError, match="snapshot of the replicated state"):
-        other.load(b"nothing of the kind")
+        restored_machine.load(b"nothing of the kind")
 
 
 def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
     """A snapshot from before command versions existed counts as the first version."""
-    machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes(CHANGES, by="n1", wall=1.0))
-    assert (version_needed(CHANGES), machine.language) == (1, 1)
-    newer = (ActivateConfig(ConfigDigests("d", {})),)
-    assert version_needed((*CHANGES, *newer)) == 2
-    machine.apply(4, to_bytes(newer, by="n1", wall=1.0))
-    machine.apply(5, to_bytes(CHANGES, by="n1", wall=1.0))
-    other.load(machine.save()())
-    assert other.language == 2
-    saved, marked, _ = msgspec.msgpack.decode(machine.save()())
-    other.load(msgspec.msgpack.encode([saved, marked]))
-    assert other.language == 1
+    machine, restored_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
+    machine.apply(3, to_bytes(CHANGES, proposer="n1", wall=1.0))
+    assert (version_needed(CHANGES), machine.version_in_use) == (1, 1)
+    newer_changes = (ActivateConfig(ConfigDigests("d", {})),)
+    assert version_needed((*CHANGES, *newer_changes)) == 2
+    machine.apply(4, to_bytes(newer_changes, proposer="n1", wall=1.0))
+    machine.apply(5, to_bytes(CHANGES, proposer="n1", wall=1.0))
+    restored_machine.load(machine.save()())
+    assert restored_machine.version_in_use == 2
+    saved_state, marked_zones, _ = msgspec.msgpack.decode(machine.save()())
+    restored_machine.load(msgspec.msgpack.encode([saved_state, marked_zones]))
+    assert restored_machine.version_in_use == 1
 
 
 def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
-    lost = ("www.example.org", "192.0.2.2")
-    guard = replace(RECORD.guard, lost={lost: 4.0}, kept_out=frozenset({lost}))
-    added = replace(RECORD, guard=guard, places={"example.org": "p1"})
-    assert version_needed((added,)) == DELTA_SINCE
-    plain = without_new_fields((added, *CHANGES))
-    assert (plain, version_needed(plain)) == ((RECORD, *CHANGES), 1)
-    machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((added,), by="n1", wall=1.0))
-    other.load(machine.save()())
-    assert other.state == machine.state
-    assert other.state.checkpoint.places == {"example.org": "p1"}
+    lost_member = ("www.example.org", "192.0.2.2")
+    guard = replace(RECORD.guard, lost={lost_member: 4.0}, kept_out=frozenset({lost_member}))
+    extended_record = replace(RECORD, guard=guard, places={"example.org": "p1"})
+    assert version_needed((extended_record,)) == DELTA_SINCE
+    legacy_changes = without_new_fields((extended_record, *CHANGES))
+    assert (legacy_changes, version_needed(legacy_changes)) == ((RECORD, *CHANGES), 1)
+    machine, other_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
+    machine.apply(3, to_bytes((extended_record,), proposer="n1", wall=1.0))
+    other_machine.load(machine.save()())
+    assert other_machine.state == machine.state
+    assert other_machine.state.checkpoint.places == {"example.org": "p1"}
 
 
 def test_malformed_command_changes_nothing() -> None:
     machine = ReplicatedStateMachine()
-    good = to_bytes(CHANGES, by="n1", wall=1.0)
-    for bad in (b"", b"\x00", good[:-1], good + b"\x00", good.replace(b"settle", b"sattle")):
+    valid_command = to_bytes(CHANGES, proposer="n1", wall=1.0)
+    for malformed_command in (
+        b"",
+        b"\x00",
+        valid_command[:-1],
+        valid_command + b"\x00",
+        valid_command.replace(b"settle", b"sattle"),
+    ):
         with pytest.raises(InvalidValue, match="invalid command"):
-            machine.apply(3, bad)
+            machine.apply(3, malformed_command)
     assert (machine.state, machine.version) == (StoredState(), 0)
 
 
 def long_command() -> tuple[ActivateConfig, tuple[bytes, ...]]:
-    newest = ActivateConfig(
+    activation = ActivateConfig(
         ConfigDigests("d", {f"www{n}.example.org": bytes(100) for n in range(10_000)})
     )
-    return newest, split_command(to_bytes((newest,), by="n1", wall=1.0), by="n1", wall=1.0)
+    return activation, split_command(
+        to_bytes((activation,), proposer="n1", wall=1.0), by="n1", wall=1.0
+    )
 
 
 def test_split_command_takes_effect_with_its_last_part() -> None:
-    newest, parts = long_command()
+    activation, parts = long_command()
     assert len(parts) > 2
     assert max(map(len, parts)) < COMMAND_BYTES_MAX
     machine = ReplicatedStateMachine()
@@ -170,16 +181,16 @@ def test_split_command_takes_effect_with_its_last_part() -> None:
         data = machine.save()()
         machine = ReplicatedStateMachine()
         machine.load(data)
-        assert (machine.state, machine.language) == (StoredState(), DELTA_SINCE)
-    assert machine.apply(9, parts[-1]).checkpoint.precedent == newest.precedent
+        assert (machine.state, machine.version_in_use) == (StoredState(), DELTA_SINCE)
+    assert machine.apply(9, parts[-1]).checkpoint.precedent == activation.precedent
 
 
 def test_incomplete_split_command_has_no_effect() -> None:
-    newest, parts = long_command()
+    activation, parts = long_command()
     machine = ReplicatedStateMachine()
     for part in parts[:-1]:
         machine.apply(3, part)
-    machine.apply(4, to_bytes(CHANGES, by="n2", wall=2.0))
+    machine.apply(4, to_bytes(CHANGES, proposer="n2", wall=2.0))
     state = machine.state
     for part in parts[1:]:
         with pytest.raises(InvalidValue, match="its earlier parts are missing"):
@@ -188,7 +199,7 @@ def test_incomplete_split_command_has_no_effect() -> None:
     # A new leader sends it from the beginning, whatever was left of the first attempt.
     for part in (*parts[:2], *parts):
         machine.apply(6, part)
-    assert machine.state.checkpoint.precedent == newest.precedent
+    assert machine.state.checkpoint.precedent == activation.precedent
 
 
 async def test_auto_detected_checks_are_stored_only_once_all_members_support_them(
@@ -197,17 +208,17 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
     """The shared command version stays the same, so a member can roll back to the
     previous release.
     """
-    learned = RecordAutoChecks(
+    auto_checks = RecordAutoChecks(
         {"www.example.org": StoredAutoCheck(AutoCheck("https", 443), ("192.0.2.1",))}
     )
-    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+    async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         monkeypatch.setitem(a.member.node._versions, "b", DELTA_SINCE)
         with pytest.raises(StoreError, match="the dnslb version on b is too old"):
-            await a.member.store.propose((learned,))
+            await a.member.store.propose((auto_checks,))
         await a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
         monkeypatch.undo()
-        await a.member.store.propose((learned,))
+        await a.member.store.propose((auto_checks,))
         await trio.sleep(1)
-        for daemon in made.daemons.values():
-            assert daemon.member.machine.state.checkpoint.ways == learned.ways
-            assert daemon.member.machine.language == DELTA_SINCE
+        for daemon in cluster.daemons.values():
+            assert daemon.member.machine.state.checkpoint.ways == auto_checks.ways
+            assert daemon.member.machine.version_in_use == DELTA_SINCE

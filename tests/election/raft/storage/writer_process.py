@@ -21,7 +21,7 @@ from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import StoreError
 
 COMPACT_EVERY = 40
-KEEP = 7
+ENTRIES_KEPT = 7
 
 
 def command(index: int) -> bytes:
@@ -40,16 +40,18 @@ def main(directory: Path, bytes_max: int) -> None:
         if index % 5 == 0:
             # A new leader's word for it: the tail is taken back and written again.
             log.truncate_from(index - 1)
-            for again in (index - 1, index):
-                log.append(RaftEntry(command(again), again, log.hard_state.term))
+            for entry_index in (index - 1, index):
+                log.append(RaftEntry(command(entry_index), entry_index, log.hard_state.term))
         if index > 3:
             log.set_commit(index - 3)
         if index % COMPACT_EVERY == 0:
-            at = log.hard_state.commit
-            term = log.term_at(at)
+            commit_index = log.hard_state.commit
+            term = log.term_at(commit_index)
             assert term is not None
-            state = RaftSnapshot(at, term, RaftConfiguration(), 0, b"state of %d" % at)
-            log.compact(state, keep=KEEP)
+            state = RaftSnapshot(
+                commit_index, term, RaftConfiguration(), 0, b"state of %d" % commit_index
+            )
+            log.compact(state, keep_entries=ENTRIES_KEPT)
         try:
             log.sync()
         except StoreError as e:
@@ -57,8 +59,8 @@ def main(directory: Path, bytes_max: int) -> None:
             log.append(RaftEntry(command(index + 1), index + 1, log.hard_state.term))
             try:
                 log.sync()
-            except StoreError as again_refused:
-                print(f"refused: {again_refused}", flush=True)
+            except StoreError as second_error:
+                print(f"refused: {second_error}", flush=True)
             return
         print(index, log.hard_state.term, flush=True)
 

@@ -20,7 +20,7 @@ from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, che
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.system.servers.named import NamedZone, StartNamed, named
 
 __all__ = ["named"]
@@ -57,19 +57,21 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
 ):
     monkeypatch.setattr(resolver_module, "_is_unusable", lambda ip: False)
     server, requests = named(NamedZone("example.org", RECORDS)), list[bytes]()
-    resolver = SystemResolver(ResolvConf((server.address[0],), timeout_s=PATIENCE_S), server.port)
+    resolver = SystemResolver(
+        ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S), server.port
+    )
     serve = partial(trio.serve_tcp, partial(respond, requests), 0, host="127.0.0.1")
     port = (await nursery.start(serve))[0].socket.getsockname()[1]
-    monkeypatch.setattr("dnslb.sources.prober.checks.cname.WAIT_S", PATIENCE_S)
-    wake, woken = trio.open_memory_channel[None](1)
+    monkeypatch.setattr("dnslb.sources.prober.checks.cname.WAIT_S", WAIT_TIMEOUT_S)
+    wake_sender, wake_receiver = trio.open_memory_channel[None](1)
 
     with CheckRunner[int](
-        nursery, TrustStore(), partial(wake.send_nowait, None), resolver
+        nursery, TrustStore(), partial(wake_sender.send_nowait, None), resolver
     ) as runner:
 
         async def check(target: str, **options: str) -> tuple[bool | None, str]:
             runner.start(0, monitor_of(target, port, **options))
-            await woken.receive()
+            await wake_receiver.receive()
             ((_, result),) = runner.collect()
             assert result is not None
             return result.healthy, result.reason.kind
@@ -111,22 +113,22 @@ async def test_target_is_up_if_any_address_is(autojump_clock, results, healthy):
 
 
 async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_clock):
-    asked: list[str] = []
-    working, host, monitor = V4, HostAddresses((V4, OTHER_V4)), monitor_of("a.example.")
+    checked_hosts: list[str] = []
+    healthy_ip, host, monitor = V4, HostAddresses((V4, OTHER_V4)), monitor_of("a.example.")
 
-    async def check(one: Monitor) -> CheckResult:
-        asked.append(one.host)
-        await trio.sleep(0.1 if one.host == working else 60)
+    async def check(ip_monitor: Monitor) -> CheckResult:
+        checked_hosts.append(ip_monitor.host)
+        await trio.sleep(0.1 if ip_monitor.host == healthy_ip else 60)
         return SUCCESS
 
     await check_any_address(monitor, host, check)
-    asked.clear()
+    checked_hosts.clear()
     await check_any_address(monitor, host, check)
-    assert asked == [V4]
-    working = OTHER_V4
+    assert checked_hosts == [V4]
+    healthy_ip = OTHER_V4
     with trio.fail_after(monitor.timeout_s):
         await check_any_address(monitor, host, check)
-    assert host.passed == {monitor: OTHER_V4}
+    assert host.passing_address == {monitor: OTHER_V4}
 
 
 async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_result_in_use(
@@ -138,9 +140,9 @@ async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_re
             return LookupResult((V4,))
 
     targets, monitor = TargetResolver(nursery, SlowResolver()), monitor_of("a.example.")
-    first = await targets.find(monitor)
-    assert isinstance(first, CheckResult)
-    assert first.healthy is None
+    first_result = await targets.find(monitor)
+    assert isinstance(first_result, CheckResult)
+    assert first_result.healthy is None
     await trio.sleep(4 + TTL_S_MIN)
     with trio.fail_after(2):
         assert await targets.find(monitor) == HostAddresses((V4,))
@@ -150,7 +152,7 @@ async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
     autojump_clock, nursery: trio.Nursery
 ):
     resolver = FailingResolver(failure_takes_s=4)
-    resolver.failing = {"a.example."}
+    resolver.failing_names = {"a.example."}
     targets, monitor = TargetResolver(nursery, resolver), monitor_of("a.example.")
     await targets.find(monitor)
     assert targets.retain({(monitor.host, monitor.port)}) == set()
@@ -159,15 +161,15 @@ async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
 
 
 class FailingResolver(SystemResolver):
-    """Resolves every name, except that lookups of the names in ``failing`` fail."""
+    """Resolves every name, except that lookups of the names in ``failing_names`` fail."""
 
     def __init__(self, failure_takes_s: float = 0.0) -> None:
         super().__init__()
-        self.failing: set[str] = set()
+        self.failing_names: set[str] = set()
         self._failure_takes_s = failure_takes_s
 
     async def find_public_addresses(self, name: str) -> LookupResult[str]:
-        if name in self.failing:
+        if name in self.failing_names:
             await trio.sleep(self._failure_takes_s)
             raise LookupFailed("cannot be looked up (A): SERVFAIL")
         return LookupResult((V4,), 300 if name == "b.example." else 1)
@@ -180,8 +182,8 @@ async def votes_on_first_target(targets: TargetResolver, seconds: int) -> list[b
     """Look up two targets of one name every second, and return the results for the first."""
     votes: list[bool | None] = []
     for _ in range(seconds):
-        found = await targets.find(monitor_of("a.example."))
-        votes.append(found.healthy if isinstance(found, CheckResult) else True)
+        result = await targets.find(monitor_of("a.example."))
+        votes.append(result.healthy if isinstance(result, CheckResult) else True)
         await targets.find(monitor_of("b.example."))
         await trio.sleep(1)
     return votes
@@ -194,20 +196,20 @@ async def test_target_whose_lookups_keep_failing_is_down_while_another_target_re
     resolver = FailingResolver(failure_takes_s)
     targets = TargetResolver(nursery, resolver)
     await votes_on_first_target(targets, 1)
-    resolver.failing = {"a.example."}
+    resolver.failing_names = {"a.example."}
     votes = await votes_on_first_target(targets, 40)
     assert set(votes[votes.index(False) :]) == {False}
     assert votes.index(False) <= 2 * (TTL_S_MIN + failure_takes_s) + 1
-    resolver.failing = set()
+    resolver.failing_names = set()
     assert (await votes_on_first_target(targets, 20))[-1] is True
 
 
 async def test_single_failed_lookup_is_inconclusive(autojump_clock, nursery: trio.Nursery):
     resolver = FailingResolver()
     targets = TargetResolver(nursery, resolver)
-    resolver.failing = {"a.example."}
+    resolver.failing_names = {"a.example."}
     votes = await votes_on_first_target(targets, 2)
-    resolver.failing = set()
+    resolver.failing_names = set()
     assert {*votes, *await votes_on_first_target(targets, 10)} == {None, True}
 
 
@@ -218,9 +220,9 @@ async def test_resolver_outage_is_inconclusive_although_another_target_is_still_
     resolver = FailingResolver(failure_takes_s)
     targets = TargetResolver(nursery, resolver)
     await votes_on_first_target(targets, 1)
-    resolver.failing = {"a.example.", "b.example."}
+    resolver.failing_names = {"a.example.", "b.example."}
     assert set(await votes_on_first_target(targets, 60)) == {True, None}
-    resolver.failing = set()
+    resolver.failing_names = set()
     assert False not in await votes_on_first_target(targets, 30)
 
 
@@ -230,4 +232,4 @@ def test_older_agents_get_no_url_for_the_check_of_a_target():
     (entry,) = json.loads(wire.rich_body)
     assert entry.keys().isdisjoint(("url", "check"))
     assert json.loads(wire.legacy_body) == []
-    assert read_monitors(wire.rich_body, rich=True).monitors.monitors == (monitor,)
+    assert read_monitors(wire.rich_body, is_rich=True).monitors.monitors == (monitor,)

@@ -49,16 +49,16 @@ async def test_exit_code_determines_health_and_message(
     plugin: Path, code: int, healthy: bool | None, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOKEN", "s3cret")
-    one = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {code}")
-    result = await http_check_paths.check_without_task(one)
+    exec_monitor = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {code}")
+    result = await http_check_paths.check_without_task(exec_monitor)
     assert outcome(result) == (healthy, message.format(plugin))
 
 
 async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
     """Without a response, Debian's check_dig reports WARNING and its check_time UNKNOWN."""
     for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
-        one = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
-        assert (await check_once(one, CheckContext(TrustStore()))).healthy is healthy
+        exec_monitor = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
+        assert (await check_once(exec_monitor, CheckContext(TrustStore()))).healthy is healthy
 
 
 async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
@@ -68,27 +68,31 @@ async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
 
 
 async def test_slow_command_times_out() -> None:
-    one = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
-    assert (await check_once(one, CheckContext(TrustStore()))).message == "timed out after 0.5 s"
+    exec_monitor = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
+    assert (
+        await check_once(exec_monitor, CheckContext(TrustStore()))
+    ).message == "timed out after 0.5 s"
 
 
 async def test_concurrent_commands_are_limited(
     plugin: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    running = most = 0
+    running_count = peak_count = 0
 
     async def run(_: Monitor) -> exec_check.CheckResult:
-        nonlocal running, most
-        running += 1
-        most = max(most, running)
+        nonlocal running_count, peak_count
+        running_count += 1
+        peak_count = max(peak_count, running_count)
         await trio.lowlevel.checkpoint()
-        running -= 1
+        running_count -= 1
         return exec_check.CheckResult(True, decode_reason("success"))
 
     monkeypatch.setattr(exec_check, "check", run)
-    many = [monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.AT_ONCE_MAX)]
-    assert len(await http_check_paths.check_all(many)) == len(many)
-    assert most == exec_check.AT_ONCE_MAX
+    monitors = [
+        monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.CONCURRENCY_MAX)
+    ]
+    assert len(await http_check_paths.check_all(monitors)) == len(monitors)
+    assert peak_count == exec_check.CONCURRENCY_MAX
 
 
 def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
@@ -96,10 +100,10 @@ def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
         "exec://192.0.2.1:25/usr/lib/check_x -H {host} -p {port} --url=/a",
         "exec://[2001:db8::1]/usr/lib/check_x -H {host}",
     ):
-        one = Endpoint(monitor(url), "192.0.2.9")
-        assert one.label == url
-        assert Endpoint.from_id(one.id).id == one.id
-        assert one.matches_selector(url)
+        endpoint = Endpoint(monitor(url), "192.0.2.9")
+        assert endpoint.label == url
+        assert Endpoint.from_id(endpoint.id).id == endpoint.id
+        assert endpoint.matches_selector(url)
     assert monitor(url).arguments == ("/usr/lib/check_x", "-H", "2001:db8::1")
 
 
@@ -108,10 +112,10 @@ def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
     url = "exec://192.0.2.1/bin/true"
     with pytest.raises(InvalidValue, match="exec checks are allowed only in the local"):
         Monitor.from_url(url)
-    announced = read_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), rich=True)
-    assert not announced.monitors.monitors
-    assert "exec checks are allowed only in the local" in announced.problems[0]
-    assert not read_monitors(b'["%s"]' % url.encode(), rich=False).monitors.monitors
-    told = wire(monitor(url), HTTP)
-    assert b"exec" not in told.rich_body + told.legacy_body
-    assert told.left_out == (url,)
+    received_monitors = read_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), is_rich=True)
+    assert not received_monitors.monitors.monitors
+    assert "exec checks are allowed only in the local" in received_monitors.problems[0]
+    assert not read_monitors(b'["%s"]' % url.encode(), is_rich=False).monitors.monitors
+    wire_monitors = wire(monitor(url), HTTP)
+    assert b"exec" not in wire_monitors.rich_body + wire_monitors.legacy_body
+    assert wire_monitors.omitted_urls == (url,)

@@ -31,10 +31,10 @@ from dnslb.sources.prober.checks.web import client_identity
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.doubles.nginx import free_ports, nginx
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
 
-PORTS = ("http", "https", "mutual")
+PORT_NAMES = ("http", "https", "mutual")
 CONFIG = """
 ssl_certificate server.pem; ssl_certificate_key server.pem;
 server {{
@@ -65,7 +65,7 @@ class Site(NamedTuple):
 @pytest.fixture(scope="module")
 def site(tmp_path_factory) -> Iterator[Site]:
     directory, ca = tmp_path_factory.mktemp("nginx"), trustme.CA()
-    ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
+    ports = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
     ca.cert_pem.write_to_path(directory / "ca.pem")
     ca.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(
         directory / "server.pem"
@@ -74,7 +74,7 @@ def site(tmp_path_factory) -> Iterator[Site]:
         yield Site(directory, ports, ca)
 
 
-def issue(ca, directory, name="checker", **options):
+def issue_client_cert(ca, directory, name="checker", **options):
     leaf = ca.issue_cert("client.example.org", common_name=name, **options)
     leaf.cert_chain_pems[0].write_to_path(directory / "client.crt")
     leaf.private_key_pem.write_to_path(directory / "client.key")
@@ -87,7 +87,7 @@ async def check(monitor, trust=None):
 
 def as_received_by_agent(monitor):
     body = WireMonitors(MonitorList((monitor,), (0,))).rich_body
-    return json.loads(body)[0], read_monitors(body, rich=True).monitors.monitors[0]
+    return json.loads(body)[0], read_monitors(body, is_rich=True).monitors.monitors[0]
 
 
 @pytest.mark.parametrize(("version", "address"), [("v1", "127.0.0.1"), ("v2", "")])
@@ -128,28 +128,30 @@ def test_checks_with_a_header_avoid_the_fast_paths_which_send_none(protocol):
 def test_every_auto_detected_check_keeps_the_header():
     server = template_endpoint("www.example.org", "192.0.2.1", proxy_protocol="v2")
     checks = endpoints_of(server, AutoCheck("https", 443), "/up")
-    assert [one.monitor.proxy_protocol for one in checks] == ["v2"] * 3
+    assert [candidate.monitor.proxy_protocol for candidate in checks] == ["v2"] * 3
 
 
 async def test_renewed_client_certificate_is_used_without_a_restart(site, tmp_path):
-    trust, certificate = TrustStore(), issue(site.ca, tmp_path, "first")
-    first, second = (
+    trust, certificate = TrustStore(), issue_client_cert(site.ca, tmp_path, "first")
+    old_monitor, new_monitor = (
         site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=certificate)
         for name in ("first", "second")
     )
-    assert (await check(first, trust)).healthy
-    issue(site.ca, tmp_path, "second")
-    with trio.fail_after(PATIENCE_S):
-        while not (await check(second, trust)).healthy:
+    assert (await check(old_monitor, trust)).healthy
+    issue_client_cert(site.ca, tmp_path, "second")
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        while not (await check(new_monitor, trust)).healthy:
             pass  # The files are reloaded in the background.
 
 
 @pytest.mark.parametrize("problem", ["expired", "other CA"])
 async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem):
     if problem == "expired":
-        certificate = issue(site.ca, tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC))
+        certificate = issue_client_cert(
+            site.ca, tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC)
+        )
     else:
-        certificate = issue(trustme.CA(), tmp_path)
+        certificate = issue_client_cert(trustme.CA(), tmp_path)
     # nginx rejects a certificate with an error page, and other servers with a TLS alert.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.directory / "server.pem")
@@ -158,19 +160,19 @@ async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, problem
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
     def reject_one_client():
-        with listener.socket.dup() as copy, socket.socket(fileno=copy.detach()) as server:
-            server.settimeout(PATIENCE_S)
-            plain, _ = server.accept()
+        with listener.socket.dup() as duplicate, socket.socket(fileno=duplicate.detach()) as server:
+            server.settimeout(WAIT_TIMEOUT_S)
+            tcp_socket, _ = server.accept()
         with (
-            plain,
+            tcp_socket,
             context.wrap_socket(
-                plain.dup(), server_side=True, do_handshake_on_connect=False
+                tcp_socket.dup(), server_side=True, do_handshake_on_connect=False
             ) as tls,
         ):
             with pytest.raises(ssl.SSLCertVerificationError):
                 tls.do_handshake()
             with contextlib.suppress(ConnectionResetError):
-                while plain.recv(4096):
+                while tcp_socket.recv(4096):
                     pass
 
     async with listener, trio.open_nursery() as nursery:
@@ -187,29 +189,29 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
 ):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(site.directory / "server.pem")
-    trust, certificate, responses = TrustStore(), issue(site.ca, tmp_path), [b""]
+    trust, certificate, responses = TrustStore(), issue_client_cert(site.ca, tmp_path), [b""]
 
     async def serve(stream):
         await stream.receive_some()
         await stream.send_all(responses[0])
 
-    async def healthy(port):
+    async def is_healthy(port):
         script = {"send": "GET\r\n"} if protocol == "tls" else {}
         monitor = site.monitor(protocol, port, certificate=certificate, **script)
         return (await check(monitor, trust)).healthy
 
     async with endpoints.serving(serve, context) as port:
-        assert await healthy(port) is None
+        assert await is_healthy(port) is None
         responses[0] = b"HTTP/1.1 200 OK\r\n\r\n"
-        assert await healthy(port) is True
+        assert await is_healthy(port) is True
         responses[0] = b""
-        assert await healthy(port) is False
+        assert await is_healthy(port) is False
         monkeypatch.setattr(client_identity, "wall_s", lambda: 1e12)  # the certificate has expired
-        assert await healthy(port) is None
+        assert await is_healthy(port) is None
     async with endpoints.serving(endpoints.hang_up) as port:  # before it sees the certificate
-        assert await healthy(port) is False
-    with endpoints.refusing() as port:
-        assert await healthy(port) is False
+        assert await is_healthy(port) is False
+    with endpoints.refusing_port() as port:
+        assert await is_healthy(port) is False
 
 
 async def test_alert_is_read_although_the_server_has_reset_the_connection(site, tmp_path):
@@ -219,10 +221,10 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
     is_reset = trio.Event()
 
     def reject_one_client():
-        plain, _ = server.accept()
-        plain.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        tcp_socket, _ = server.accept()
+        tcp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         with pytest.raises(ssl.SSLCertVerificationError):
-            context.wrap_socket(plain, server_side=True)
+            context.wrap_socket(tcp_socket, server_side=True)
         trio.from_thread.run_sync(is_reset.set)
 
     async def exchange(connection):
@@ -230,9 +232,11 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
         await connection.send(b"PING")
         return await connection.read(1)
 
-    with socket.create_server(("127.0.0.1", 0)) as server, trio.fail_after(PATIENCE_S):
-        server.settimeout(PATIENCE_S)
-        monitor = site.monitor("tls", server.getsockname()[1], certificate=issue(site.ca, tmp_path))
+    with socket.create_server(("127.0.0.1", 0)) as server, trio.fail_after(WAIT_TIMEOUT_S):
+        server.settimeout(WAIT_TIMEOUT_S)
+        monitor = site.monitor(
+            "tls", server.getsockname()[1], certificate=issue_client_cert(site.ca, tmp_path)
+        )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
             result = await tls.run(monitor, TrustStore(), None, exchange)
@@ -244,34 +248,36 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
 async def test_dnslb_check_warns_before_the_client_certificate_expires(
     site, tmp_path, days, warnings
 ):
-    ends = datetime.now(UTC) + timedelta(days)
-    certificate = issue(site.ca, tmp_path, not_after=ends)
+    not_after = datetime.now(UTC) + timedelta(days)
+    certificate = issue_client_cert(site.ca, tmp_path, not_after=not_after)
     monitor = site.monitor("https", "mutual", "/", certificate=certificate)
     lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
     notices = (await check_endpoints_once([lb])).notices
-    text = f"{certificate[0]} has the expiry date {ends:%Y-%m-%d %H:%M}Z"
-    assert [text in one.sentence for one in notices] == [True] * warnings
+    text = f"{certificate[0]} has the expiry date {not_after:%Y-%m-%d %H:%M}Z"
+    assert [text in notice.sentence for notice in notices] == [True] * warnings
 
 
 async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_path):
     monitor = site.monitor(
         "https", "mutual", "/", body="CN=agent", certificate=("/secret/a.crt", "/secret/a.key")
     )
-    entry, received = as_received_by_agent(monitor)
+    entry, agent_monitor = as_received_by_agent(monitor)
     assert "/secret" not in json.dumps(entry)
-    assert received.client_certificate == AGENT_CERTIFICATE
-    without = await check(received)
-    assert without.healthy is None
-    assert "--client-crt" in without.message
-    trust = TrustStore(agent_certificate=issue(site.ca, tmp_path, "agent"))
-    assert (await check(received, trust)).healthy
+    assert agent_monitor.client_certificate == AGENT_CERTIFICATE
+    no_cert_result = await check(agent_monitor)
+    assert no_cert_result.healthy is None
+    assert "--client-crt" in no_cert_result.message
+    trust = TrustStore(agent_certificate=issue_client_cert(site.ca, tmp_path, "agent"))
+    assert (await check(agent_monitor, trust)).healthy
 
 
 async def test_missing_certificate_file_gives_no_vote(site, tmp_path):
-    gone = str(tmp_path / "gone.pem")
-    result = await check(site.monitor("https", "mutual", "/", certificate=(gone, gone)))
+    missing_path = str(tmp_path / "gone.pem")
+    result = await check(
+        site.monitor("https", "mutual", "/", certificate=(missing_path, missing_path))
+    )
     assert result.healthy is None
-    assert gone in result.message
+    assert missing_path in result.message
 
 
 def test_older_agents_find_no_url_for_these_checks(site):
@@ -280,16 +286,16 @@ def test_older_agents_find_no_url_for_these_checks(site):
         site.monitor("https", "https", proxy_protocol="v1"),
         site.monitor("https", "mutual", certificate=AGENT_CERTIFICATE),
     ):
-        entry, received = as_received_by_agent(monitor)
+        entry, agent_monitor = as_received_by_agent(monitor)
         assert not entry.keys() & {"url", "check"}
         assert not monitor.is_go_compatible
-        assert received == monitor
+        assert agent_monitor == monitor
 
 
 def test_unusable_certificate_files_are_refused_with_the_cause(tmp_path):
     (tmp_path / "other").mkdir()
-    crt, key = map(Path, issue(trustme.CA(), tmp_path))
-    _, other_key = map(Path, issue(trustme.CA(), tmp_path / "other"))
+    crt, key = map(Path, issue_client_cert(trustme.CA(), tmp_path))
+    _, other_key = map(Path, issue_client_cert(trustme.CA(), tmp_path / "other"))
     assert read_client_certificate(crt, key) == (str(crt), str(key))
     for files, cause in (
         ((None, key), "client-key is set without client-crt"),

@@ -21,7 +21,7 @@ FAILURE = CheckResult(False, decode_reason("SERVFAIL"))
 
 
 @pytest.fixture
-def checked(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
+def checked_monitors(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
     """Register a check under the name ``tcp`` that fails; return the monitors that it gets."""
     monitors = []
 
@@ -33,20 +33,20 @@ def checked(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
     return monitors
 
 
-async def test_prober_runs_the_registered_check(checked: list[Monitor]) -> None:
+async def test_prober_runs_the_registered_check(checked_monitors: list[Monitor]) -> None:
     async with endpoints.serving(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         assert await http_check_paths.check_without_task(monitor) == FAILURE
-    assert checked == [monitor]
+    assert checked_monitors == [monitor]
 
 
-async def test_dnslb_check_runs_the_registered_check(checked: list[Monitor]) -> None:
+async def test_dnslb_check_runs_the_registered_check(checked_monitors: list[Monitor]) -> None:
     async with endpoints.serving(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
         trial = await endpoint_trial.check_endpoints_once([lb])
-    assert [failure.sentence for failure in trial.failed] == [FAILURE.message]
-    assert checked == [monitor]
+    assert [failure.sentence for failure in trial.failures] == [FAILURE.message]
+    assert checked_monitors == [monitor]
 
 
 async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:

@@ -24,14 +24,14 @@ LOOPBACK = "127.0.0.1"
 
 @contextlib.contextmanager
 def no_descriptor_left() -> Iterator[None]:
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    lowest_free = os.open(os.devnull, os.O_RDONLY)
-    os.close(lowest_free)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free, hard))
+    soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    lowest_free_fd = os.open(os.devnull, os.O_RDONLY)
+    os.close(lowest_free_fd)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free_fd, hard_limit))
     try:
         yield
     finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft_limit, hard_limit))
 
 
 async def test_a_listener_is_healthy() -> None:
@@ -40,7 +40,7 @@ async def test_a_listener_is_healthy() -> None:
 
 
 async def test_a_closed_port_is_refused() -> None:
-    with endpoints.refusing() as port:
+    with endpoints.refusing_port() as port:
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
     assert outcome(result) == (False, "connection refused")
 
@@ -64,9 +64,9 @@ async def test_connection_is_closed_gracefully_without_reset() -> None:
         listener.bind((LOOPBACK, 0))
         listener.listen()
         await tcp.check_tcp(Monitor("tcp", LOOPBACK, listener.getsockname()[1]))
-        accepted, _ = listener.accept()
-        with accepted:
-            assert accepted.recv(1) == b""
+        connection, _ = listener.accept()
+        with connection:
+            assert connection.recv(1) == b""
 
 
 @pytest.mark.parametrize("leaves_port", [True, False])
@@ -76,24 +76,24 @@ def test_checks_at_high_volume_leave_no_port_in_time_wait(leaves_port: bool) -> 
         listener.listen()
         sock.bind((LOOPBACK, 0))  # connect() may choose a port that other connections have, too
         sock.connect(listener.getsockname())
-        own = sock.getsockname()
-        accepted, _ = listener.accept()
+        local_address = sock.getsockname()
+        connection, _ = listener.accept()
         tcp.close_gracefully(sock, leaves_port=leaves_port)
-        assert accepted.recv(1) == b""
-        accepted.close()
+        assert connection.recv(1) == b""
+        connection.close()
         with pytest.raises(OSError, match="in use") if leaves_port else contextlib.nullcontext():
-            successor.bind(own)
+            successor.bind(local_address)
 
 
 async def test_a_cancelled_check_closes_its_socket() -> None:
-    before = set(os.listdir("/proc/self/fd"))
-    with endpoints.silent() as port:
-        held = set(os.listdir("/proc/self/fd"))
+    initial_fds = set(os.listdir("/proc/self/fd"))
+    with endpoints.timeout_port() as port:
+        open_fds = set(os.listdir("/proc/self/fd"))
         with trio.move_on_after(0.01) as scope:
             await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
         assert scope.cancelled_caught
-        assert set(os.listdir("/proc/self/fd")) == held
-    assert set(os.listdir("/proc/self/fd")) == before
+        assert set(os.listdir("/proc/self/fd")) == open_fds
+    assert set(os.listdir("/proc/self/fd")) == initial_fds
 
 
 async def test_file_descriptor_exhaustion_yields_unknown() -> None:
@@ -122,14 +122,14 @@ def test_connection_reset_after_accept_counts_as_success() -> None:
         listener.listen()
         port = listener.getsockname()[1]
         with tcp.begin(LOOPBACK, port) as sock:
-            accepted, _ = listener.accept()
-            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            accepted.close()
+            connection, _ = listener.accept()
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            connection.close()
             assert outcome(tcp.finish(sock, port)) == (True, "success")
 
 
 def test_immediate_connection_refusal_means_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ECONNREFUSED)
-    with pytest.raises(CheckFailed) as caught:
+    with pytest.raises(CheckFailed) as exc_info:
         tcp.begin(LOOPBACK, 80)
-    assert outcome(caught.value.result) == (False, "connection refused")
+    assert outcome(exc_info.value.result) == (False, "connection refused")

@@ -25,7 +25,7 @@ from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatc
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import HUNG_UP, NOT_HTTP
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.request_pacer import GAP_S
+from dnslb.sources.prober.request_pacer import REQUEST_GAP_S
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 # An unclosed element or comment extends to the end of the page, as in a browser. If it failed to
@@ -44,15 +44,15 @@ _CERTIFICATE_FIXES = {
 }
 
 
-def is_worth_diagnosing(monitor: Monitor, why: Reason, *, has_passed: bool) -> bool:
+def is_worth_diagnosing(monitor: Monitor, reason: Reason, *, has_passed: bool) -> bool:
     """Return whether to look for the cause of a failed check.
 
     Most failures of auto-detected checks are skipped, because auto-detection has its own
     explanations.
     """
-    if not is_page_check(monitor) or http.is_body_mismatch(monitor, why):
+    if not is_page_check(monitor) or http.is_body_mismatch(monitor, reason):
         return True
-    return why in (HUNG_UP.reason, NOT_HTTP.reason) and not has_passed
+    return reason in (HUNG_UP.reason, NOT_HTTP.reason) and not has_passed
 
 
 async def diagnose(
@@ -69,43 +69,43 @@ async def diagnose(
     return _advice(monitor, why) or await explain(monitor, names, trust, why, has_passed=has_passed)
 
 
-def _advice(monitor: Monitor, why: Reason) -> str:
-    if why.cause is None or is_page_check(monitor):
+def _advice(monitor: Monitor, reason: Reason) -> str:
+    if reason.cause is None or is_page_check(monitor):
         return ""
-    return f"; {cause_advice(why.cause)}"
+    return f"; {cause_advice(reason.cause)}"
 
 
 async def explain(
-    monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_passed: bool
+    monitor: Monitor, names: Collection[str], trust: TrustStore, reason: Reason, *, has_passed: bool
 ) -> str:
-    """Return diagnostic text to append to ``why``, the reason of a check with a bad response.
+    """Return diagnostic text to append to the ``reason`` of a check with a bad response.
 
     The text has no parentheses, because alerts and logs put the whole reason in parentheses. It
     names the path only if the endpoint's URL does not show it.
     """
     path_note = ""
-    if not any((monitor.path, why.redirected_to)) and why.kind == "status":
+    if not any((monitor.path, reason.redirected_to)) and reason.kind == "status":
         path_note = f" for the default path {DEFAULT_PATH}"
     if not has_passed and http.expression_of(monitor) is None:
         for attempt, settings in _attempts(monitor, names):
-            if why.may_be_rate_limit:
-                await trio.sleep(GAP_S)
+            if reason.may_be_rate_limit:
+                await trio.sleep(REQUEST_GAP_S)
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
                     return f"{path_note}; the check passes with {' and '.join(settings)}"
-    if not has_passed and (fix := _CERTIFICATE_FIXES.get(why)):
+    if not has_passed and (fix := _CERTIFICATE_FIXES.get(reason)):
         return f"; {fix}"
-    if why == NOT_HTTP.reason:
+    if reason == NOT_HTTP.reason:
         return f"; to check only the port, use tcp://{monitor.host_port}"
-    if why == _UNAUTHORIZED and _has_login(monitor):
+    if reason == _UNAUTHORIZED and _has_login(monitor):
         return f"{path_note}; the server rejects the configured user and password"
-    if why == _UNAUTHORIZED and not has_passed:
+    if reason == _UNAUTHORIZED and not has_passed:
         return f"{path_note}; set user and password, or add 401 to expect"
-    is_redirect = why.leads_to or why == http.TOO_MANY_REDIRECTS.reason
+    is_redirect = reason.leads_to or reason == http.TOO_MANY_REDIRECTS.reason
     body_text = "" if is_redirect else await _body_excerpt(monitor, trust, names)
     if not body_text:
         return path_note
-    if why.kind == "status":
+    if reason.kind == "status":
         return f'{path_note}, body "{body_text}"'
     source_note = "" if monitor.path else f" from the default path {DEFAULT_PATH}"
     return f'; received "{body_text}"{source_note}'
@@ -147,19 +147,19 @@ def _is_host(name: str) -> bool:
     return False
 
 
-async def _body_excerpt(monitor: Monitor, trust: TrustStore, names: Collection[str]) -> str:
+async def _body_excerpt(monitor: Monitor, trust_store: TrustStore, names: Collection[str]) -> str:
     """Return the start of the body that the check gets after redirects; see `excerpt_of`."""
     options = monitor.http or HttpOptions()
     if options.headers or options.method == "HEAD":
         return ""  # some servers echo rejected credentials
     # Read the body of every response except a redirect that the check would follow.
     expect = (200, 299, 400, 599, *monitor.expect)
-    any_answer = replace(monitor, expect=expect, http=replace(options, body="any"))
+    lenient_monitor = replace(monitor, expect=expect, http=replace(options, body="any"))
     target = http.first_target(monitor)
     with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
         for _ in range(http.REQUESTS_MAX):
-            response = await http.send_request(any_answer, target, trust, None)
-            outcome = http.evaluate_response(any_answer, target, response, names)
+            response = await http.send_request(lenient_monitor, target, trust_store, None)
+            outcome = http.evaluate_response(lenient_monitor, target, response, names)
             if isinstance(outcome, CheckResult):
                 return excerpt_of(response.body)
             target = outcome

@@ -26,26 +26,26 @@ _SETTINGS = b"\x04" + bytes(5)
 _GREETING = PREFACE + b"\r\nSM\r\n\r\n" + bytes(3) + _SETTINGS
 
 
-async def find_mismatch(monitor: Monitor, trust: TrustStore, why: Reason) -> Reason | None:
-    """Return a reason that names the protocol the server expects, if that explains ``why``."""
-    if why.kind not in ("not-http", "other") or why.cause or why.redirected_to:
+async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> Reason | None:
+    """Return a reason that names the protocol the server expects, if that explains ``reason``."""
+    if reason.kind not in ("not-http", "other") or reason.cause or reason.redirected_to:
         return None
-    if http.is_body_mismatch(monitor, why):
+    if http.is_body_mismatch(monitor, reason):
         return None
     with contextlib.suppress(CheckFailed), trio.move_on_after(monitor.timeout_s):
-        if await _speaks_only_http2(monitor, trust, why):
+        if await _is_http2_only(monitor, trust_store, reason):
             # Keep the kind "not-http", by which auto-detection falls back to a TCP check.
-            return Reason(why.kind, cause="http2")
-    has_hung_up = why == HUNG_UP.reason
+            return Reason(reason.kind, cause="http2")
+    has_hung_up = reason == HUNG_UP.reason
     return EXPECTS_PROXY if has_hung_up and await expects_proxy_protocol(monitor) else None
 
 
-async def _speaks_only_http2(monitor: Monitor, trust: TrustStore, why: Reason) -> bool:
+async def _is_http2_only(monitor: Monitor, trust_store: TrustStore, reason: Reason) -> bool:
     if monitor.protocol == "http":
-        return why.kind == "not-http" and await _responds_to_preface(monitor)
-    if await _negotiate(monitor, trust.context_for(monitor)) == "http/1.1":
+        return reason.kind == "not-http" and await _responds_to_preface(monitor)
+    if await _negotiate(monitor, trust_store.context_for(monitor)) == "http/1.1":
         return False
-    return await _negotiate(monitor, await trust.http2_context(monitor)) == "h2"
+    return await _negotiate(monitor, await trust_store.http2_context(monitor)) == "h2"
 
 
 async def _responds_to_preface(monitor: Monitor) -> bool:
@@ -59,9 +59,9 @@ async def _negotiate(monitor: Monitor, context: ssl.SSLContext) -> str | None:
     """Return the protocol that the server selects with ALPN; None if the handshake fails."""
     with await proxy_header.connect(monitor) as sock:
         try:
-            plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-            stream = await http.handshake(http.first_target(monitor), plain, context, None, monitor)
+            tcp = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+            stream = await http.handshake(http.first_target(monitor), tcp, context, None, monitor)
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return None
-        selected: str | None = stream.selected_alpn_protocol()
-        return selected
+        alpn_protocol: str | None = stream.selected_alpn_protocol()
+        return alpn_protocol

@@ -30,7 +30,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
     if monitor.proxy_protocol:
         return False  # The check sends a header already, so a missing one is not the cause.
     target = http.first_target(monitor)
-    if target.secure:
+    if target.is_https:
         request = _client_hello(target.host)
     else:
         request = CheckExchange(
@@ -41,15 +41,15 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
             with await tcp.connect(monitor.host, monitor.port) as sock:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
                 await stream.send_all(LOCAL_HEADER + request)
-                return _VALID_REPLY.match(await stream.receive_some(http.CHUNK)) is not None
+                return _VALID_REPLY.match(await stream.receive_some(http.CHUNK_BYTES)) is not None
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return False
     return False
 
 
 def _client_hello(server_name: str) -> bytes:
-    outgoing = ssl.MemoryBIO()
+    output_bio = ssl.MemoryBIO()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with contextlib.suppress(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname=server_name).do_handshake()
-    return outgoing.read()
+        context.wrap_bio(ssl.MemoryBIO(), output_bio, server_hostname=server_name).do_handshake()
+    return output_bio.read()

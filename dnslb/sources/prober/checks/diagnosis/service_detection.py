@@ -13,7 +13,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import proxy_header, tls
 from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.services import mysql
-from dnslb.sources.prober.checks.tcp_script import goodbye_for
+from dnslb.sources.prober.checks.tcp_script import quit_message_for
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
@@ -35,12 +35,12 @@ class Sample(NamedTuple):
 
 
 async def sample_response(
-    monitor: Monitor, request: bytes, wait_s: float, trust: TrustStore | None = None
+    monitor: Monitor, request: bytes, wait_s: float, trust_store: TrustStore | None = None
 ) -> Sample | None:
     """Send ``request``, which may be empty, and wait up to ``wait_s`` for the server's first data.
 
-    Returns None if the connection fails. With ``trust``, the conversation runs inside TLS. A MySQL
-    handshake is always finished, because unfinished ones get this host blocked.
+    Returns None if the connection fails. With ``trust_store``, the conversation runs inside TLS. A
+    MySQL handshake is always finished, because unfinished ones get this host blocked.
     """
     sample: Sample | None = None
 
@@ -54,24 +54,24 @@ async def sample_response(
         if mysql.is_greeting(sample.data):
             with contextlib.suppress(CheckFailed), trio.move_on_after(LOGIN_S_MAX):
                 sample = Sample(sample.data, *await mysql.log_in_once(connection))
-        return goodbye_for(request, sample.data)
+        return quit_message_for(request, sample.data)
 
-    with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connecting:
+    with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connect_scope:
 
         async def begin(connection: Connection) -> bytes:
-            connecting.deadline = math.inf
+            connect_scope.deadline = math.inf
             return await exchange(connection)
 
-        if trust is not None:
-            await tls.run(monitor, trust, None, begin)
+        if trust_store is not None:
+            await tls.run(monitor, trust_store, None, begin)
         else:
             with await proxy_header.connect(monitor) as sock:
                 connection = Connection(sock)
-                await connection.close_politely(await begin(connection), math.inf)
+                await connection.close_gracefully(await begin(connection), math.inf)
     return sample
 
 
-async def ask_server(
+async def query_server(
     monitor: Monitor, query: Callable[[Connection], Awaitable[T]], timeout_s: float
 ) -> T | None:
     """Run ``query`` on a new connection; return None if that fails or times out."""
@@ -79,6 +79,6 @@ async def ask_server(
         connection = Connection(await proxy_header.connect(monitor))
         with connection.sock:
             response = await query(connection)
-            await connection.close_politely(b"", math.inf)
+            await connection.close_gracefully(b"", math.inf)
             return response
     return None

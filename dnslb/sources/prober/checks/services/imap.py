@@ -10,7 +10,7 @@ from dnslb.sources.prober.result import failed
 async def exchange(connection: Connection) -> Reply:
     greeting = (await connection.read_line()).upper()
     if greeting.startswith((b"* OK", b"* PREAUTH")):
-        return Reply(goodbye=b"a LOGOUT\r\n")
+        return Reply(quit_message=b"a LOGOUT\r\n")
     if greeting.startswith(b"* BYE"):
         return Reply(failed("the IMAP server rejects connections (BYE)"))
     raise unexpected("IMAP")

@@ -9,8 +9,8 @@ from dnslb.sources.prober.result import failed
 _BIND = bytes.fromhex("300c 020101 6007 020103 0400 8000")
 _UNBIND = bytes.fromhex("3005 020102 4200")
 _SEQUENCE, _INTEGER, _BIND_RESPONSE, _ENUMERATED = 0x30, 0x02, 0x61, 0x0A
-_CANNOT_SERVE = {51: "busy", 52: "unavailable"}
-_WORKING = (0, 7, 8, 13, 48, 49, 50, 53)
+_UNAVAILABLE_CODES = {51: "busy", 52: "unavailable"}
+_HEALTHY_CODES = (0, 7, 8, 13, 48, 49, 50, 53)
 """The result codes for success and for a refused bind, such as an anonymous or unencrypted one."""
 
 
@@ -20,17 +20,17 @@ async def exchange(connection: Connection) -> Reply:
     await connection.read(await _read_header(connection, _INTEGER))
     await _read_header(connection, _BIND_RESPONSE)
     code = int.from_bytes(await connection.read(await _read_header(connection, _ENUMERATED)))
-    if code in _CANNOT_SERVE:
-        return Reply(failed(f"the LDAP server is {_CANNOT_SERVE[code]}, result code {code}"))
-    if code in _WORKING:
-        return Reply(goodbye=_UNBIND)
+    if code in _UNAVAILABLE_CODES:
+        return Reply(failed(f"the LDAP server is {_UNAVAILABLE_CODES[code]}, result code {code}"))
+    if code in _HEALTHY_CODES:
+        return Reply(quit_message=_UNBIND)
     return Reply(passes_despite(f"LDAP result code {code}"), _UNBIND)
 
 
 async def _read_header(connection: Connection, tag: int) -> int:
     """Read the tag and length of a BER element, and return the length."""
-    found, length = await connection.read(2)
-    if found != tag or length > 0x84:
+    read_tag, length = await connection.read(2)
+    if read_tag != tag or length > 0x84:
         raise unexpected("LDAP")
     # Active Directory uses the long form even for short elements.
     return length if length < 0x80 else int.from_bytes(await connection.read(length - 0x80))

@@ -9,10 +9,10 @@ from dnslb.sources.prober.result import failed
 # With a clean session and an empty client id, the check cannot displace another client.
 CONNECT = b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x3c\x00\x00"
 _CONNACK = b"\x20\x02"
-ACCEPTED = _CONNACK + b"\0\0"
+CONNACK_ACCEPTED = _CONNACK + b"\0\0"
 """The response of a broker that has opened a session."""
 DISCONNECT = b"\xe0\x00"
-_ACCEPTED, _UNAVAILABLE = 0, 3
+_ACCEPTED_CODE, _UNAVAILABLE_CODE = 0, 3
 _LOGIN_REFUSED = (2, 4, 5)
 
 
@@ -21,9 +21,9 @@ async def exchange(connection: Connection) -> Reply:
     if await connection.read(2) != _CONNACK:
         raise unexpected("MQTT")
     _, code = await connection.read(2)
-    if code == _UNAVAILABLE:
+    if code == _UNAVAILABLE_CODE:
         return Reply(failed("the MQTT broker is unavailable, return code 3"))
-    if code == _ACCEPTED:
-        return Reply(goodbye=DISCONNECT)
+    if code == _ACCEPTED_CODE:
+        return Reply(quit_message=DISCONNECT)
     # A broker that refuses a client closes the connection itself.
     return Reply() if code in _LOGIN_REFUSED else Reply(passes_despite(f"MQTT return code {code}"))

@@ -29,7 +29,7 @@ from dnslb.sources.prober.checks.service_base import (
     ServerStates,
     Session,
     passes_despite,
-    quoted,
+    quote_error,
 )
 from dnslb.sources.prober.checks.web.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
@@ -40,7 +40,7 @@ REFUSED_RETRY_S = 300.0
 By default, fail2ban bans a host after five failures in ten minutes. This stays below that, with
 room for `dnslb check`.
 """
-REFUSED = CheckResult(True, Reason("login-refused"))
+LOGIN_REFUSED_RESULT = CheckResult(True, Reason("login-refused"))
 
 # CLIENT_LONG_PASSWORD, CLIENT_PROTOCOL_41, CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH
 _CAPABILITIES = 0x1 | 0x200 | 0x8000 | 0x80000
@@ -49,7 +49,7 @@ _QUIT = b"\x01"
 _GREETING, _OK, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
 _PACKET_BYTES_MAX = 1024
 _OFFLINE_MODE = 3032
-_CANNOT_SERVE = {
+_UNAVAILABLE_CODES = {
     1040: "too many connections",
     1041: "out of memory",
     1047: "not ready for queries",  # a Galera node that is not part of the primary component
@@ -59,9 +59,9 @@ _CANNOT_SERVE = {
     _OFFLINE_MODE: "offline mode",
     3168: "not available",
 }
-_LOGIN_REFUSED = (1044, 1045, 1698)
+_LOGIN_REFUSED_CODES = (1044, 1045, 1698)
 """The errors that an account for the check can resolve."""
-_HOST_REJECTED = (1129, 1130)
+_HOST_REJECTED_CODES = (1129, 1130)
 """The errors by which a working server rejects this host, instead of sending a greeting."""
 
 
@@ -75,9 +75,9 @@ async def check(
 ) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
     until = service_base.soft_deadline(monitor)
-    state = states.of(monitor)
+    state = states.state_for(monitor)
     async with state.lock:
-        if (connection := state.unfinished) is None:
+        if (connection := state.unfinished_session) is None:
             is_backing_off = mono_s() < state.refused_at + REFUSED_RETRY_S
             try:
                 sock = await tcp.connect(monitor.host, monitor.port, half_open=is_backing_off)
@@ -91,10 +91,12 @@ async def check(
                 return state.refusal
             _keep_alive(sock)
             proxy_header.send_header(sock, monitor)
-            connection = state.unfinished = Session(sock, monitor)
+            connection = state.unfinished_session = Session(sock, monitor)
         if services is not None:
             services.connected()
-        return (await service_base.judge(partial(_finish, state), connection, states, until)).result
+        return (
+            await service_base.run_exchange(partial(_finish, state), connection, states, until)
+        ).result
 
 
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
@@ -140,16 +142,16 @@ def _close(state: ServerState, session: Session) -> None:
 async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
     state.refused_at = -math.inf
     while True:
-        number, payload = await _read_packet(connection)
+        sequence_id, payload = await _read_packet(connection)
         kind = payload[:1]
         if kind == _ERROR:
             state.last_error = payload
             return _result_of_error(payload, state)
         if kind == _GREETING and not state.has_sent_login:
             state.has_sent_login = True
-            await connection.send(_packet(number + 1, _LOGIN))
+            await connection.send(_packet(sequence_id + 1, _LOGIN))
         elif kind == _AUTH_SWITCH and state.has_sent_login:
-            await connection.send(_packet(number + 1, b""))  # send an empty password
+            await connection.send(_packet(sequence_id + 1, b""))  # send an empty password
         elif kind == _OK and state.has_sent_login:
             await connection.send(_packet(0, _QUIT))
             return SUCCESS
@@ -162,19 +164,19 @@ def _result_of_error(packet: bytes, state: ServerState) -> CheckResult:
     message = packet[9:] if packet[3:4] == b"#" else packet[3:]  # "#" precedes an SQLSTATE
     if b"in offline mode" in message:  # newer versions have several codes for it
         code = _OFFLINE_MODE
-    if code in _CANNOT_SERVE:
-        return failed(f"MySQL responded with error {code}, {_CANNOT_SERVE[code]}")
-    error = f"{code} {quoted(message)}"
+    if code in _UNAVAILABLE_CODES:
+        return failed(f"MySQL responded with error {code}, {_UNAVAILABLE_CODES[code]}")
+    error = f"{code} {quote_error(message)}"
     if not state.has_sent_login:
-        return SUCCESS if code in _HOST_REJECTED else passes_despite(error)
+        return SUCCESS if code in _HOST_REJECTED_CODES else passes_despite(error)
     state.refused_at = mono_s()
-    unlisted = passes_despite(f"{error}; next login in 5 minutes")
-    state.refusal = REFUSED if code in _LOGIN_REFUSED else unlisted
+    fallback_result = passes_despite(f"{error}; next login in 5 minutes")
+    state.refusal = LOGIN_REFUSED_RESULT if code in _LOGIN_REFUSED_CODES else fallback_result
     return state.refusal
 
 
-def _packet(number: int, payload: bytes) -> bytes:
-    return len(payload).to_bytes(3, "little") + bytes([number % 256]) + payload
+def _packet(sequence_id: int, payload: bytes) -> bytes:
+    return len(payload).to_bytes(3, "little") + bytes([sequence_id % 256]) + payload
 
 
 async def _read_packet(connection: Connection) -> tuple[int, bytes]:

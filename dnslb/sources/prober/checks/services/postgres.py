@@ -6,7 +6,7 @@ import re
 import struct
 
 from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
-from dnslb.sources.prober.checks.service_base import Reply, passes_despite, quoted
+from dnslb.sources.prober.checks.service_base import Reply, passes_despite, quote_error
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed
 
 _HEADER = struct.Struct("!cI")
@@ -18,7 +18,7 @@ _AUTHENTICATION_OK = bytes(4)
 _MESSAGE_BYTES_MAX = 30_000
 # These patterns match an error as "SQLSTATE message". PgBouncer gives all of its own errors the
 # SQLSTATE 08P01, so only their text tells them apart.
-_CANNOT_SERVE = re.compile(
+_UNAVAILABLE_ERRORS = re.compile(
     # Insufficient resources, shutdown or startup, system errors, and failed connections.
     rb"53|57P0[123]|58|0800[136]"
     rb"|08P01 .*(server login has been failing|cannot connect to server|server conn crashed"
@@ -39,15 +39,15 @@ async def exchange(connection: Connection) -> Reply:
     if kind == b"E":
         return Reply(_result_of_error(body))
     # The server logs nothing if a client closes when asked for a password.
-    return Reply(goodbye=_TERMINATE if body == _AUTHENTICATION_OK else b"")
+    return Reply(quit_message=_TERMINATE if body == _AUTHENTICATION_OK else b"")
 
 
 def _result_of_error(body: bytes) -> CheckResult:
     fields = {field[:1]: field[1:] for field in body.split(b"\0")}
     error = b"%b %b" % (fields.get(b"C", b""), fields.get(b"M", b""))
-    if _CANNOT_SERVE.match(error) and not _NO_ACCESS_TO_DATABASE.match(error):
-        return failed(f"PostgreSQL responded with the error {quoted(error)}")
-    return SUCCESS if _LOGIN_REFUSED.match(error) else passes_despite(quoted(error))
+    if _UNAVAILABLE_ERRORS.match(error) and not _NO_ACCESS_TO_DATABASE.match(error):
+        return failed(f"PostgreSQL responded with the error {quote_error(error)}")
+    return SUCCESS if _LOGIN_REFUSED.match(error) else passes_despite(quote_error(error))
 
 
 async def is_pooler(connection: Connection) -> bool:
@@ -60,7 +60,7 @@ async def is_pooler(connection: Connection) -> bool:
     return kind == b"E" and not any(field.startswith(b"R") for field in body.split(b"\0"))
 
 
-async def asks_for_password(connection: Connection) -> bool | None:
+async def requires_password(connection: Connection) -> bool | None:
     """Return whether the server asks for a password when a session starts; None if it cannot serve.
 
     A server that does not ask may log every check.

@@ -6,11 +6,11 @@ import re
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.checks.buffered_connection import unexpected
-from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quoted
+from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quote_error
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
-_CANNOT_SERVE = re.compile(
+_UNAVAILABLE_ERRORS = re.compile(
     rb"-(LOADING|MASTERDOWN|CLUSTERDOWN|BUSY|MISCONF|DENIED|ERR max number of clients)\b"
 )
 # A server that demands a login has processed the command, so it is not hung.
@@ -31,9 +31,9 @@ async def exchange(session: Session) -> Reply:
 async def _ping(session: Session) -> CheckResult:
     monitor = session.monitor
     if monitor.password is not None:
-        login = filter(None, (monitor.user, monitor.password.value))
+        credentials = filter(None, (monitor.user, monitor.password.value))
         # Never quote this reply, which may echo the password. PING shows whether the login worked.
-        line = await _request(session, b"AUTH", *(word.encode() for word in login))
+        line = await _request(session, b"AUTH", *(argument.encode() for argument in credentials))
         if failure := _failure_to_serve(line):
             return failure
     line = await _request(session, b"PING")
@@ -48,7 +48,7 @@ async def _ping(session: Session) -> CheckResult:
 
 async def _verify_role(session: Session) -> CheckResult:
     if not (line := await _request(session, b"ROLE")).startswith(b"*"):
-        return _without_role("ROLE", line)
+        return _unknown_role_result("ROLE", line)
     if (role := _ROLES.get(await _read_string(session))) is None:
         raise unexpected("Redis")
     if role != session.monitor.role:
@@ -66,18 +66,18 @@ async def _verify_synchronized(session: Session) -> CheckResult:
         return SUCCESS
     line = await _request(session, b"INFO", b"replication")
     if (length := _LENGTH.fullmatch(line)) is None:
-        return _without_role("INFO", line)
+        return _unknown_role_result("INFO", line)
     if _NEVER_SYNCHRONIZED.search(await session.read(int(length[1]))):
         return failed("the Redis replica has not synchronized with a primary since it started")
     return SUCCESS
 
 
 def _failure_to_serve(line: bytes) -> CheckResult | None:
-    error = _CANNOT_SERVE.match(line)
+    error = _UNAVAILABLE_ERRORS.match(line)
     return failed(f"Redis responded with the error {error[1].decode()}") if error else None
 
 
-def _without_role(command: str, line: bytes) -> CheckResult:
+def _unknown_role_result(command: str, line: bytes) -> CheckResult:
     """Return the result for an error in reply to ``command``: the role is unknown, not wrong."""
     advice = "; check the user and password settings" if line.startswith(_LOGIN_ERRORS) else ""
     return _failure_to_serve(line) or not_checked(
@@ -88,7 +88,7 @@ def _without_role(command: str, line: bytes) -> CheckResult:
 def _quoted_error(line: bytes) -> str:
     if not _ERROR.match(line):
         raise unexpected("Redis")
-    return quoted(line[1:])
+    return quote_error(line[1:])
 
 
 async def _read_string(session: Session) -> bytes:
@@ -96,11 +96,11 @@ async def _read_string(session: Session) -> bytes:
     return await session.read_line()
 
 
-async def _request(session: Session, *words: bytes) -> bytes:
+async def _request(session: Session, *args: bytes) -> bytes:
     """Send a command, and return the first line of the reply."""
-    await session.send(_command(*words))
+    await session.send(_command(*args))
     return await session.read_line()
 
 
-def _command(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(one), one) for one in words)
+def _command(*args: bytes) -> bytes:
+    return b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)

@@ -5,25 +5,25 @@ from __future__ import annotations
 import re
 
 from dnslb.sources.prober.checks.buffered_connection import unexpected
-from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quoted
+from dnslb.sources.prober.checks.service_base import Reply, Session, passes_despite, quote_error
 from dnslb.sources.prober.result import failed
 
 _REPLY = re.compile(rb"([2-5][0-9]{2})([- ]|$)")
-_CANNOT_SERVE = (b"421", b"450", b"451", b"452", b"521", b"550", b"554")
+_UNAVAILABLE_CODES = (b"421", b"450", b"451", b"452", b"521", b"550", b"554")
 _POLICY = re.compile(rb"....[45]\.7\.")
 """An enhanced status code (RFC 3463, 3.8) that rejects this client, and maybe no other."""
 
 
 async def exchange(session: Session) -> Reply:
     while reply := _REPLY.match(line := await session.read_line()):
-        if reply[1] in _CANNOT_SERVE and not _POLICY.match(line):
+        if reply[1] in _UNAVAILABLE_CODES and not _POLICY.match(line):
             code = reply[1].decode()
             return Reply(failed(f"the SMTP server sent greeting code {code} instead of 220"))
         if reply[1] != b"220":
-            return Reply(passes_despite(quoted(line)))
+            return Reply(passes_despite(quote_error(line)))
         if reply[2] != b"-":
-            return Reply(goodbye=b"QUIT\r\n")
+            return Reply(quit_message=b"QUIT\r\n")
         # Postfix's postscreen delays the last line on purpose, and takes a client that sends before
         # it for a spam bot. So wait as long as possible, and then leave without QUIT.
-        session.settle_for(Reply())
+        session.set_fallback(Reply())
     raise unexpected("SMTP")

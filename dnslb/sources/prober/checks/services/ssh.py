@@ -8,14 +8,14 @@ from dnslb.sources.prober.checks.service_base import Reply
 _LINES_MAX = 50
 # OpenSSH sends these lines when it throttles a client, such as a check that never logs in
 # (PerSourcePenalties, since 9.8). sshd is then running, and may well serve other clients.
-_THROTTLED = (b"Not allowed at this time", b"Exceeded MaxStartups")
+_THROTTLE_MESSAGES = (b"Not allowed at this time", b"Exceeded MaxStartups")
 
 
 async def exchange(connection: Connection) -> Reply:
     for _ in range(_LINES_MAX):  # other lines may precede the server's version string
         line = await connection.read_line()
         if line.startswith((b"SSH-2.0-", b"SSH-1.99-")):
-            return Reply(goodbye=b"SSH-2.0-dnslb\r\n")
-        if line in _THROTTLED:
+            return Reply(quit_message=b"SSH-2.0-dnslb\r\n")
+        if line in _THROTTLE_MESSAGES:
             return Reply()
     raise unexpected("SSH")

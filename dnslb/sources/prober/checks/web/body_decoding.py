@@ -17,7 +17,7 @@ _WEB_CHARSETS = re.compile(
     r"iso-8859-[0-9]{1,2}|windows-125[0-8]|koi8-[ru]|shift[_-]jis|euc-(jp|kr)|iso-2022-jp"
     r"|gbk|gb18030|big5|utf-16[lb]e"
 )
-_ALIASES = {
+_CHARSET_ALIASES = {
     "iso-8859-1": "windows-1252",
     "latin1": "windows-1252",
     "us-ascii": "windows-1252",
@@ -50,10 +50,10 @@ def to_utf8(body: bytes, content_type: str) -> bytes:
         return body.decode("utf-16", "replace").encode()
     if _is_utf8(body):
         return body
-    metas = _META.findall(body[:_META_BYTES_MAX].decode("latin-1"))
-    found = _CHARSET.search(" ".join((content_type, *metas)))
-    label = found[1].lower() if found else ""
-    charset = _ALIASES.get(label, label)
+    meta_tags = _META.findall(body[:_META_BYTES_MAX].decode("latin-1"))
+    match = _CHARSET.search(" ".join((content_type, *meta_tags)))
+    label = match[1].lower() if match else ""
+    charset = _CHARSET_ALIASES.get(label, label)
     if not _WEB_CHARSETS.fullmatch(charset):
         return body
     try:

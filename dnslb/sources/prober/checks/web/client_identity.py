@@ -21,10 +21,10 @@ _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END")
 # The DER form of a certificate's validity (RFC 5280, 4.1.2.5): a sequence of two times. The
 # standard library reveals it only for a peer's certificate.
 _VALIDITY = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z" * 2)
-_REJECTS = "the server rejects the check's client certificate, which "
-_EXPIRED = not_checked(f"{_REJECTS}has expired; renew client-crt")
-_NOT_YET_VALID = not_checked(f"{_REJECTS}is not valid yet; check the clocks")
-_UNPROVEN = not_checked(
+_REJECTION_PREFIX = "the server rejects the check's client certificate, which "
+_EXPIRED_RESULT = not_checked(f"{_REJECTION_PREFIX}has expired; renew client-crt")
+_NOT_YET_VALID = not_checked(f"{_REJECTION_PREFIX}is not valid yet; check the clocks")
+_POSSIBLY_REJECTED_RESULT = not_checked(
     "the server closes the connection, and may be rejecting the check's client certificate, which "
     "no server has accepted yet"
 )
@@ -49,10 +49,10 @@ class ClientIdentity:
     def read(cls, path: Path) -> ClientIdentity:
         """Read the validity of the certificates in a PEM file. Blocks; raises `TlsError`."""
         try:
-            chain = (base64.b64decode(one) for one in _PEM.findall(path.read_bytes()))
+            chain = (base64.b64decode(block) for block in _PEM.findall(path.read_bytes()))
             periods = list(filter(None, map(_VALIDITY.search, chain)))
-            begins = max((_to_wall(one[1]) for one in periods), default=-math.inf)
-            return cls(path, begins, min((_to_wall(one[2]) for one in periods), default=math.inf))
+            start = max((_to_wall(period[1]) for period in periods), default=-math.inf)
+            return cls(path, start, min((_to_wall(span[2]) for span in periods), default=math.inf))
         except OSError as error:
             raise TlsError(f"{path} cannot be read: {error.strerror}") from error
         except ValueError as error:
@@ -63,12 +63,12 @@ class ClientIdentity:
         """The inconclusive result for a rejection, if the certificate is not valid now."""
         now = wall_s()
         if now > self.expires_wall:
-            return _EXPIRED
+            return _EXPIRED_RESULT
         return _NOT_YET_VALID if now < self.valid_from_wall else None
 
-    def judge_hang_up(self, result: CheckResult) -> CheckResult:
+    def classify_hang_up(self, result: CheckResult) -> CheckResult:
         """Return ``result`` if the certificate is known to be good, or an inconclusive one."""
-        return self.fault or (result if self.is_accepted else _UNPROVEN)
+        return self.fault or (result if self.is_accepted else _POSSIBLY_REJECTED_RESULT)
 
 
 def _to_wall(digits: bytes) -> float:

@@ -16,7 +16,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, Method
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import (
-    SIGN_HEADERS,
+    ORIGIN_HEADERS,
     STOCK_PAGE_BYTES_MAX,
     OriginSign,
     is_stale,
@@ -35,8 +35,8 @@ SWITCHING_PROTOCOLS = 101
 HUNG_UP = failed("connection closed without a response")
 NOT_HTTP = CheckResult(False, Reason("not-http"))
 
-_REDIRECTS = frozenset({301, 302, 303, 307, 308})
-_WITHOUT_BODY = frozenset({204, 304})
+_REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
+_BODYLESS_STATUSES = frozenset({204, 304})
 # Matches the headers that we use, including obsolete line folding (RFC 9112 5.2).
 _HEADER = re.compile(
     rb"\n(location|connection|content-(?:length|type|encoding)|transfer-encoding)"
@@ -44,7 +44,7 @@ _HEADER = re.compile(
     re.IGNORECASE,
 )
 _ANY_HEADER = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
-_ORIGIN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % SIGN_HEADERS.encode(), re.IGNORECASE)
+_ORIGIN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % ORIGIN_HEADERS.encode(), re.IGNORECASE)
 _LINE_END = re.compile(rb"\r?\n")
 _BLANK_LINE = re.compile(rb"\n\r?\n")
 # As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
@@ -68,7 +68,7 @@ class CheckResponse(NamedTuple):
     is_http_1_0: bool = False
     body: bytes = b""
     """The start of the body, decompressed and in UTF-8, if the monitor checks the body."""
-    arrived: bytes = b""
+    raw_data: bytes = b""
     """The raw data after the status line, as far as it had arrived.
 
     The headers are complete for a redirect to follow and if the monitor checks the body. Otherwise
@@ -78,9 +78,9 @@ class CheckResponse(NamedTuple):
     @property
     def header_lines(self) -> list[tuple[str, str]]:
         """The headers that have arrived, with lower-case names and decoded as Latin-1."""
-        blank = _blank_line(self.arrived)
+        blank_line = _blank_line(self.raw_data)
         return _parse_headers(
-            self.arrived[: blank.end() if blank else self.arrived.rfind(b"\n") + 1]
+            self.raw_data[: blank_line.end() if blank_line else self.raw_data.rfind(b"\n") + 1]
         )
 
     @property
@@ -91,19 +91,19 @@ class CheckResponse(NamedTuple):
     @property
     def body_start(self) -> bytes:
         """`body` if it was read, otherwise the raw data that arrived together with the headers."""
-        blank = _blank_line(self.arrived)
-        return self.body or (self.arrived[blank.end() :] if blank else b"")
+        blank_line = _blank_line(self.raw_data)
+        return self.body or (self.raw_data[blank_line.end() :] if blank_line else b"")
 
     @property
     def origin_sign(self) -> OriginSign | None:
         """A hint at what produced the response, such as the application or a cache; None if its
         headers have not all arrived.
         """
-        arrived = self.arrived
-        if (blank := _blank_line(arrived)) is None:
+        raw_data = self.raw_data
+        if (blank_line := _blank_line(raw_data)) is None:
             return None
-        body = self.body or arrived[blank.end() :]
-        lines = b"".join(_ORIGIN_HEADER.findall(b"\n" + arrived[: blank.start()]))
+        body = self.body or raw_data[blank_line.end() :]
+        lines = b"".join(_ORIGIN_HEADER.findall(b"\n" + raw_data[: blank_line.start()]))
         page = body if len(body) <= STOCK_PAGE_BYTES_MAX else b""
         return _origin_sign(self.status, lines[:_ORIGIN_HEADER_BYTES_MAX], page)
 
@@ -113,8 +113,8 @@ def _blank_line(data: bytes) -> re.Match[bytes] | None:
 
 
 def _parse_headers(head: bytes) -> list[tuple[str, str]]:
-    found = _ANY_HEADER.findall(head.decode("latin-1"))
-    return [(name.lower(), value.strip(" \t\r")) for name, value in found]
+    pairs = _ANY_HEADER.findall(head.decode("latin-1"))
+    return [(name.lower(), value.strip(" \t\r")) for name, value in pairs]
 
 
 def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
@@ -135,12 +135,12 @@ def _origin_sign(status: int, lines: bytes, page: bytes) -> OriginSign:
 _DEFAULT_OPTIONS = HttpOptions()
 
 
-def _header_lines(options: HttpOptions, keeps: bool, cookies: str = "") -> str:
+def _header_lines(options: HttpOptions, keep_alive: bool, cookies: str = "") -> str:
     """Return all request header lines except Host."""
     headers = {
         "User-Agent": f"dnslb/{__version__}",
         "Accept": "*/*",
-        "Connection": "keep-alive" if keeps else "close",
+        "Connection": "keep-alive" if keep_alive else "close",
     }
     if options.method == "POST":
         headers["Content-Length"] = "0"
@@ -160,12 +160,14 @@ _DEFAULT_HEADER_LINES = (
 )
 
 
-def _request(target: str, authority: str, options: HttpOptions, keeps: bool, cookies: str) -> bytes:
+def _request(
+    target: str, authority: str, options: HttpOptions, keep_alive: bool, cookies: str
+) -> bytes:
     if options is _DEFAULT_OPTIONS and not cookies:
-        lines = _DEFAULT_HEADER_LINES[keeps]
+        lines = _DEFAULT_HEADER_LINES[keep_alive]
     else:
-        raw = cookies.encode("latin-1").decode(errors="surrogateescape")
-        lines = _header_lines(options, keeps, raw)
+        raw_cookies = cookies.encode("latin-1").decode(errors="surrogateescape")
+        lines = _header_lines(options, keep_alive, raw_cookies)
     request = f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n"
     return request.encode(errors="surrogateescape")
 
@@ -181,22 +183,22 @@ class CheckExchange:
 
     Send `request`, then feed incoming data to `receive` until it returns the response.
 
-    ``keeps`` requests a keep-alive connection. ``is_open`` means that an https check was redirected
-    to plain http, so the monitor's custom headers, which may be secret, are omitted. ``method``
-    overrides the monitor's method. ``cookies`` is added to the Cookie header.
+    ``keep_alive`` requests a keep-alive connection. ``is_open`` means that an https check was
+    redirected to plain http, so the monitor's custom headers, which may be secret, are omitted.
+    ``method`` overrides the monitor's method. ``cookies`` is added to the Cookie header.
     """
 
     __slots__ = (
         "_buffer",
         "_bytes_left",
-        "_closes",
-        "_expect",
+        "_expected_statuses",
         "_has_body_match",
         "_has_ended",
         "_headers",
         "_is_head",
         "_is_truncated",
-        "_reading",
+        "_parser",
+        "_server_closes",
         "request",
     )
 
@@ -205,7 +207,7 @@ class CheckExchange:
         target: str,
         authority: str,
         monitor: Monitor,
-        keeps: bool,
+        keep_alive: bool,
         *,
         is_open: bool = False,
         method: Method | None = None,
@@ -218,15 +220,15 @@ class CheckExchange:
         self._is_head = options.method == "HEAD"
         if is_open and options.headers:
             options = replace(options, headers=())
-        self.request = _request(target, authority, options, keeps, cookies)
-        self._expect = monitor.expect
+        self.request = _request(target, authority, options, keep_alive, cookies)
+        self._expected_statuses = monitor.expect
         self._headers: dict[bytes, bytes] | None = None
-        self._closes: bool | None = None
+        self._server_closes: bool | None = None
         self._buffer = bytearray()
         self._bytes_left = HEAD_BYTES_MAX
         self._has_ended = False
         self._is_truncated = False
-        self._reading = self._read_response()
+        self._parser = self._read_response()
 
     @property
     def has_begun(self) -> bool:
@@ -244,19 +246,19 @@ class CheckExchange:
         self._has_ended = not data
         self._buffer += data
         try:
-            next(self._reading)
-        except StopIteration as end:
-            response: CheckResponse = end.value
+            next(self._parser)
+        except StopIteration as stop:
+            response: CheckResponse = stop.value
             return response
         return None
 
     def server_closes(self, response: CheckResponse) -> bool:
         """Return whether the headers received so far say that the server closes the connection."""
-        if self._closes is None:
-            self._closes = self._says_close(response)
-        return self._closes
+        if self._server_closes is None:
+            self._server_closes = self._signals_close(response)
+        return self._server_closes
 
-    def _says_close(self, response: CheckResponse) -> bool:
+    def _signals_close(self, response: CheckResponse) -> bool:
         connection_header = self._arrived_headers().get(b"connection", b"")
         options = {*map(bytes.strip, connection_header.lower().split(b","))}
         return b"close" in options or (response.is_http_1_0 and b"keep-alive" not in options)
@@ -282,7 +284,7 @@ class CheckExchange:
         return (
             (self._is_truncated and not length)
             or b"transfer-encoding" in headers
-            or response.status in _WITHOUT_BODY
+            or response.status in _BODYLESS_STATUSES
             or self._is_head
             or (length.isdigit() and len(length) < 10 and int(length) <= BODY_BYTES_MAX)
         )
@@ -300,8 +302,8 @@ class CheckExchange:
             status = int(match[1])
             headers: dict[bytes, bytes] = {}
             if status >= 200 or status == SWITCHING_PROTOCOLS:
-                is_expected = self._expects(status)
-                if is_expected or status not in _REDIRECTS:
+                is_expected = self._is_expected_status(status)
+                if is_expected or status not in _REDIRECT_STATUSES:
                     if is_expected and self._has_body_match:
                         arrived = yield from self._read_headers(headers)
                         self._headers = headers
@@ -312,19 +314,19 @@ class CheckExchange:
                         status, is_expected, b"", line[5:8] == b"1.0", body, arrived
                     )
                 arrived = yield from self._read_headers(headers)
-                return CheckResponse(status, False, headers.get(b"location", b""), arrived=arrived)
+                return CheckResponse(status, False, headers.get(b"location", b""), raw_data=arrived)
             yield from self._read_headers(headers)
         raise CheckFailed(HUNG_UP)
 
-    def _expects(self, status: int) -> bool:
-        expect = self._expect
+    def _is_expected_status(self, status: int) -> bool:
+        expect = self._expected_statuses
         return expect[0] <= status <= expect[1] or any(
             expect[i] <= status <= expect[i + 1] for i in range(2, len(expect), 2)
         )
 
     def _read_body(self, status: int, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
         """Read up to `SEARCHED_BYTES_MAX` bytes of the response body (RFC 9112 6.3)."""
-        if status in _WITHOUT_BODY:
+        if status in _BODYLESS_STATUSES:
             return b""
         if b"transfer-encoding" not in headers:
             length = headers.get(b"content-length", b"")
@@ -353,15 +355,15 @@ class CheckExchange:
         The first of several with the same name wins. Truncated headers are tolerated. Returns the
         raw data of all headers.
         """
-        buffer, searched = self._buffer, 0
+        buffer, search_start = self._buffer, 0
         while (
-            blank := _LINE_END.match(buffer) or _BLANK_LINE.search(buffer, searched)
+            blank_line := _LINE_END.match(buffer) or _BLANK_LINE.search(buffer, search_start)
         ) is None and not self._has_ended:
-            searched = max(0, len(buffer) - len(b"\n\r"))
+            search_start = max(0, len(buffer) - len(b"\n\r"))
             yield
-        if blank is None:
+        if blank_line is None:
             self._is_truncated = True
-        end, after = blank.span() if blank else (buffer.rfind(b"\n") + 1, len(buffer))
+        end, after = blank_line.span() if blank_line else (buffer.rfind(b"\n") + 1, len(buffer))
         for name, value in _HEADER.findall(b"\n" + buffer[:end]):
             if not headers.get(key := name.lower()):
                 is_folded = _LINE_FEED in value
@@ -376,15 +378,15 @@ class CheckExchange:
 
         Raises `CheckFailed` as soon as an incomplete line is seen not to start with ``prefix``.
         """
-        buffer, searched = self._buffer, 0
-        while (end := buffer.find(b"\n", searched)) < 0:
+        buffer, search_start = self._buffer, 0
+        while (end := buffer.find(b"\n", search_start)) < 0:
             if buffer[: len(prefix)].upper() != prefix[: len(buffer)]:
                 raise CheckFailed(NOT_HTTP)
             if self._has_ended:
                 buffer.clear()
                 self._is_truncated = True
                 return None
-            searched = len(buffer)
+            search_start = len(buffer)
             yield
         line = bytes(buffer[:end]).removesuffix(b"\r")
         del buffer[: end + 1]

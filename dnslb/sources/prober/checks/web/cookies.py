@@ -20,7 +20,7 @@ COOKIE_BYTES_MAX = 4096
 Additional or larger cookies are ignored.
 """
 
-_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+_CONTROL_CHARS = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _NOT_POSITIVE = re.compile(r"-[0-9]+|0+")
 
 
@@ -41,11 +41,11 @@ def store_cookies(
     """Return ``jar`` updated with the Set-Cookie values of the response from ``host``."""
     cookies = {cookie[:3]: cookie for cookie in jar}
     for line in lines:
-        pair, *rest = line.split(";")
+        pair, *attribute_texts = line.split(";")
         name, equals, value = (part.strip(" \t") for part in pair.partition("="))
-        if not name or not equals or len(pair) > COOKIE_BYTES_MAX or _CONTROL.search(pair):
+        if not name or not equals or len(pair) > COOKIE_BYTES_MAX or _CONTROL_CHARS.search(pair):
             continue
-        parts = (one.partition("=") for one in rest)
+        parts = (attribute.partition("=") for attribute in attribute_texts)
         attributes = {key.strip().lower(): text.strip() for key, _, text in parts}
         domain = attributes.get("domain", "").removeprefix(".").lower()
         if domain and not _is_within(host, domain):
@@ -61,7 +61,7 @@ def store_cookies(
     return tuple(cookies.values())
 
 
-def cookie_header(jar: Iterable[Cookie], host: str, target: str, *, secure: bool) -> str:
+def cookie_header(jar: Iterable[Cookie], host: str, target: str, *, is_https: bool) -> str:
     """Return the Cookie header value for a request; "" if no cookie applies."""
     path = target.partition("?")[0]
     return "; ".join(
@@ -71,7 +71,7 @@ def cookie_header(jar: Iterable[Cookie], host: str, target: str, *, secure: bool
             _is_within(host, cookie.domain) if cookie.includes_subdomains else host == cookie.domain
         )
         and (path == cookie.path or path.startswith(cookie.path.removesuffix("/") + "/"))
-        and (secure or not cookie.is_secure)
+        and (is_https or not cookie.is_secure)
     )
 
 
@@ -82,5 +82,5 @@ def _is_within(host: str, domain: str) -> bool:
 def _has_expired(attributes: dict[str, str]) -> bool:
     if "max-age" in attributes:
         return _NOT_POSITIVE.fullmatch(attributes["max-age"]) is not None
-    expires = parse_http_date(attributes.get("expires", ""))
-    return expires is not None and expires <= wall_s()
+    expiry = parse_http_date(attributes.get("expires", ""))
+    return expiry is not None and expiry <= wall_s()

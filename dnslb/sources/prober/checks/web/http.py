@@ -57,17 +57,17 @@ from dnslb.sources.prober.result import (
     SUCCESS,
     CheckFailed,
     CheckResult,
+    delayed_error_result,
     failed,
-    failed_later,
     not_checked,
 )
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HAS_SITE = re.compile(HAS_SITE)
-_SHOWN_MAX = 100
+_SHOWN_LENGTH_MAX = 100
 # The characters allowed in a request target besides letters and digits (RFC 3986 2.2), plus "%" so
 # that existing escapes are preserved.
-_TARGET_SAFE = "!$%&'()*+,/:;=?@[]~"
+_TARGET_SAFE_CHARS = "!$%&'()*+,/:;=?@[]~"
 
 
 class RedirectRefused(Exception):
@@ -81,7 +81,7 @@ class RedirectRefused(Exception):
 class RequestTarget(NamedTuple):
     """The destination of one HTTP request: the monitor's own URL or a redirect target."""
 
-    secure: bool
+    is_https: bool
     host: str
     """The host name that the certificate must match."""
     port: int
@@ -89,7 +89,7 @@ class RequestTarget(NamedTuple):
     authority: str
     """The value of the Host header."""
     target: str
-    redirected: bool = False
+    is_redirect: bool = False
     method: Method | None = None
     """The request method; None uses the monitor's."""
     cookies: tuple[Cookie, ...] = ()
@@ -97,8 +97,8 @@ class RequestTarget(NamedTuple):
 
     def __str__(self) -> str:
         """Return the URL for display, without the query, which may differ on each request."""
-        url = f"{_scheme(self.secure)}://{self.authority}{re.split('[?;]', self.target)[0]}"
-        return url if len(url) <= _SHOWN_MAX else url[: _SHOWN_MAX - 1] + "…"
+        url = f"{_scheme(self.is_https)}://{self.authority}{re.split('[?;]', self.target)[0]}"
+        return url if len(url) <= _SHOWN_LENGTH_MAX else url[: _SHOWN_LENGTH_MAX - 1] + "…"
 
 
 def request_target(path: str) -> str:
@@ -108,9 +108,9 @@ def request_target(path: str) -> str:
 
 def first_target(monitor: Monitor) -> RequestTarget:
     """Return the target of a check's first request, as configured in the monitor."""
-    secure, target = monitor.protocol == "https", request_target(monitor.path or DEFAULT_PATH)
+    is_https, target = monitor.protocol == "https", request_target(monitor.path or DEFAULT_PATH)
     authority = monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port)
-    return RequestTarget(secure, server_name(monitor), monitor.port, authority, target)
+    return RequestTarget(is_https, server_name(monitor), monitor.port, authority, target)
 
 
 def server_name(monitor: Monitor) -> str:
@@ -122,7 +122,7 @@ def server_name(monitor: Monitor) -> str:
         return monitor.http.server_name.removesuffix(".")
     if monitor.host_header is None:
         return monitor.host
-    return _split(monitor.host_header)[0].removesuffix(".")
+    return _split_authority(monitor.host_header)[0].removesuffix(".")
 
 
 def redirect_target(
@@ -137,23 +137,23 @@ def redirect_target(
     try:
         parts = urlsplit(text)
         if not parts.scheme and not parts.netloc:
-            return hop._replace(target=_target(urljoin(hop.target, text)), redirected=True)
-        scheme = parts.scheme or _scheme(hop.secure)
+            return hop._replace(target=_target(urljoin(hop.target, text)), is_redirect=True)
+        scheme = parts.scheme or _scheme(hop.is_https)
         host, port = _host(parts), parts.port
     except ValueError as error:
         raise RedirectRefused(Reason("status", ": invalid Location header")) from error
     port = port or _DEFAULT_PORTS.get(scheme, 0)
     authority = _authority(scheme, host, port)
-    if scheme not in _DEFAULT_PORTS or not _is_own(host, monitor, names):
+    if scheme not in _DEFAULT_PORTS or not _is_own_host(host, monitor, names):
         advice = (
             ", which is not this endpoint; to accept redirects as healthy, set expect = [200, 399]"
         )
-        leads_to = bounded_message(f"{scheme}://{authority}")
-        raise RedirectRefused(Reason("external-redirect", advice, leads_to=leads_to))
+        destination = bounded_message(f"{scheme}://{authority}")
+        raise RedirectRefused(Reason("external-redirect", advice, leads_to=destination))
     if (scheme, host, port) == _origin(monitor):
         port = monitor.port
     target = _target(f"{parts.path}?{parts.query}" if parts.query else parts.path)
-    return RequestTarget(scheme == "https", host, port, authority, target, redirected=True)
+    return RequestTarget(scheme == "https", host, port, authority, target, is_redirect=True)
 
 
 def _authority(scheme: str, host: str, port: int) -> str:
@@ -165,8 +165,8 @@ def _authority(scheme: str, host: str, port: int) -> str:
     return host if port == _DEFAULT_PORTS.get(scheme, 0) else f"{host}:{port}"
 
 
-def _scheme(secure: bool) -> str:
-    return "https" if secure else "http"
+def _scheme(is_https: bool) -> str:
+    return "https" if is_https else "http"
 
 
 def _origin(monitor: Monitor) -> tuple[str, str, int]:
@@ -177,15 +177,15 @@ def _origin(monitor: Monitor) -> tuple[str, str, int]:
     """
     if monitor.host_header is None:
         return monitor.protocol, monitor.host, monitor.port
-    host, port = _split(monitor.host_header)
-    return monitor.protocol, _canonical(host), port or _DEFAULT_PORTS[monitor.protocol]
+    host, port = _split_authority(monitor.host_header)
+    return monitor.protocol, _canonical_host(host), port or _DEFAULT_PORTS[monitor.protocol]
 
 
-def _split(authority: str) -> tuple[str, int | None]:
+def _split_authority(authority: str) -> tuple[str, int | None]:
     """Split a Host header into the host and the port, if any."""
     if authority.startswith("["):
-        host, _, rest = authority[1:].partition("]")
-        port = rest.removeprefix(":")
+        host, _, port_suffix = authority[1:].partition("]")
+        port = port_suffix.removeprefix(":")
     else:
         host, _, port = authority.rpartition(":")
         if not host or ":" in host or not port.isdecimal():
@@ -197,10 +197,10 @@ def _host(parts: SplitResult) -> str:
     """Return the canonical host of a URL; raise ValueError if it has none."""
     if not parts.hostname:
         raise ValueError("a URL without a host")
-    return _canonical(parts.hostname)
+    return _canonical_host(parts.hostname)
 
 
-def _canonical(host: str) -> str:
+def _canonical_host(host: str) -> str:
     try:
         return to_address(host)
     except InvalidValue:
@@ -211,8 +211,8 @@ def _canonical(host: str) -> str:
         return host.lower()
 
 
-def _is_own(host: str, monitor: Monitor, names: Iterable[str]) -> bool:
-    if host in (monitor.host, _canonical(server_name(monitor))):
+def _is_own_host(host: str, monitor: Monitor, names: Iterable[str]) -> bool:
+    if host in (monitor.host, _canonical_host(server_name(monitor))):
         return True
     # A wildcard name matches all of its subdomains.
     return any(host == name or (name[:2] == "*." and host.endswith(name[1:])) for name in names)
@@ -222,7 +222,7 @@ def _target(text: str) -> str:
     """Return ``text`` as a request target: an absolute, percent-encoded path without a fragment."""
     target = text.partition("#")[0]
     target = target if target.startswith("/") else f"/{target}"
-    return quote(target, safe=_TARGET_SAFE, errors="surrogateescape")
+    return quote(target, safe=_TARGET_SAFE_CHARS, errors="surrogateescape")
 
 
 DAY_S = 86_400.0
@@ -247,7 +247,7 @@ class TrustStore:
     If the machine has no CA certificates, https checks are inconclusive rather than failed.
 
     ``files`` optionally replaces the system CAs and supplies a client certificate for all checks.
-    ``agent_certificate`` is presented by the checks that ask for `AGENT_CERTIFICATE`. ``expiring``
+    ``agent_certificate`` is presented by the checks that ask for `AGENT_CERTIFICATE`. ``expiries``
     maps monitors to the Unix time at which their server's certificate expires, if that is soon.
     ``expiring_clients`` has the client certificates that expire soon or have expired.
     """
@@ -260,7 +260,7 @@ class TrustStore:
         self._files = files or TlsFiles()
         self._context: ssl.SSLContext | CheckResult | None = None
         self._contexts_by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
-        self.expiring: dict[Monitor, float] = {}
+        self.expiries: dict[Monitor, float] = {}
         self.expiring_clients: dict[Monitor, ClientIdentity] = {}
         self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
         self._loading = trio.Lock()
@@ -309,14 +309,14 @@ class TrustStore:
             return context
         if certificate == AGENT_CERTIFICATE and (certificate := self._agent_certificate) is None:
             raise CheckFailed(_NO_AGENT_CERTIFICATE)
-        if (mutual := self._mtls_contexts.get((ca, certificate))) is None:
+        if (mtls_context := self._mtls_contexts.get((ca, certificate))) is None:
             files = TlsFiles(self._files.ca, *map(Path, certificate))
             try:
-                mutual = ReloadingContext(files, partial(self._build_mutual, ca))
+                mtls_context = ReloadingContext(files, partial(self._build_mutual, ca))
             except ConfigError as error:
                 raise CheckFailed(not_checked(str(error))) from error
-            self._mtls_contexts[ca, certificate] = mutual
-        identity = self._identities[context := mutual.context()]
+            self._mtls_contexts[ca, certificate] = mtls_context
+        identity = self._identities[context := mtls_context.context()]
         if _expires_soon(identity.valid_from_wall, identity.expires_wall):
             self.expiring_clients[monitor] = identity
         else:
@@ -337,9 +337,9 @@ class TrustStore:
 
     def retain(self, monitors: Container[Monitor]) -> None:
         """Forget the certificate expiry times of all monitors except the given ones."""
-        self.expiring = {one: expiry for one, expiry in self.expiring.items() if one in monitors}
+        self.expiries = {m: expiry for m, expiry in self.expiries.items() if m in monitors}
         self.expiring_clients = {
-            m: one for m, one in self.expiring_clients.items() if m in monitors
+            m: identity for m, identity in self.expiring_clients.items() if m in monitors
         }
 
     def note_certificate(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
@@ -348,9 +348,9 @@ class TrustStore:
             ssl.cert_time_to_seconds(certificate[key]) for key in ("notBefore", "notAfter")
         )
         if _expires_soon(valid_from, expiry):
-            self.expiring[monitor] = expiry
+            self.expiries[monitor] = expiry
         else:
-            self.expiring.pop(monitor, None)
+            self.expiries.pop(monitor, None)
 
     def _build_mutual(self, ca_pem: str | None, files: TlsFiles) -> ssl.SSLContext:
         assert files.cert is not None
@@ -370,7 +370,7 @@ class TrustStore:
 
 REQUESTS_MAX = 10
 """The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
-CHUNK = 4096
+CHUNK_BYTES = 4096
 _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
 TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
 _BAD_REQUEST = 400
@@ -449,7 +449,7 @@ class CheckServices(Protocol):
 
 async def check(
     monitor: Monitor,
-    trust: TrustStore | None = None,
+    trust_store: TrustStore | None = None,
     names: Collection[str] = (),
     services: CheckServices | None = None,
     *,
@@ -460,11 +460,11 @@ async def check(
     ``names`` are the endpoint's published names and addresses, to which redirects may lead.
     ``redirected_to`` continues a check whose first request was made elsewhere and got a redirect.
     """
-    trust = trust or TrustStore()
+    trust_store = trust_store or TrustStore()
     hop = redirected_to or first_target(monitor)
     try:
         for _ in range(0 if redirected_to is None else 1, REQUESTS_MAX):
-            response = await send_request(monitor, hop, trust, services)
+            response = await send_request(monitor, hop, trust_store, services)
             result = evaluate_response(monitor, hop, response, names)
             if not isinstance(result, CheckResult):
                 hop = result
@@ -518,7 +518,7 @@ def evaluate_response(
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in response.body:
             return _success(response)
-        return _with_redirect(hop, _lacks(text))
+        return _with_redirect(hop, _missing_text_result(text))
     if response.status == SWITCHING_PROTOCOLS:
         # Checks never request a protocol upgrade, so status 101 is not a valid response.
         return NOT_HTTP
@@ -540,30 +540,30 @@ def evaluate_response(
             method=_method_after(monitor, hop, response.status),
             cookies=store_cookies(hop.cookies, lines, _cookie_host(hop), hop.target),
         )
-    except RedirectRefused as elsewhere:
+    except RedirectRefused as refusal:
         return _with_redirect(
-            hop, CheckResult(False, elsewhere.reason._replace(status=response.status))
+            hop, CheckResult(False, refusal.reason._replace(status=response.status))
         )
 
 
-def _lacks(text: str) -> CheckResult:
+def _missing_text_result(text: str) -> CheckResult:
     return failed(f"the response body does not contain {text!r}")
 
 
-def is_body_mismatch(monitor: Monitor, why: Reason) -> bool:
+def is_body_mismatch(monitor: Monitor, reason: Reason) -> bool:
     """Return whether a check failed because the response does not match its ``body``."""
-    lacks_text = _lacks("" if monitor.http is None else monitor.http.text).reason
-    return why.kind == "no-match" or why._replace(redirected_to="") == lacks_text
+    lacks_text = _missing_text_result("" if monitor.http is None else monitor.http.text).reason
+    return reason.kind == "no-match" or reason._replace(redirected_to="") == lacks_text
 
 
 def _cookie_host(hop: RequestTarget) -> str:
-    return _canonical(_split(hop.authority)[0])
+    return _canonical_host(_split_authority(hop.authority)[0])
 
 
 def _cookies_for(hop: RequestTarget) -> str:
     if not hop.cookies:
         return ""
-    return cookie_header(hop.cookies, _cookie_host(hop), hop.target, secure=hop.secure)
+    return cookie_header(hop.cookies, _cookie_host(hop), hop.target, is_https=hop.is_https)
 
 
 def _method_after(monitor: Monitor, hop: RequestTarget, status: int) -> Method | None:
@@ -581,37 +581,37 @@ def expression_of(monitor: Monitor) -> str | None:
     return None if monitor.http is None else monitor.http.expression
 
 
-def _regex_search_result(success: CheckResult, found: bool | None) -> CheckResult:
-    if found is None:
+def _regex_search_result(success: CheckResult, has_match: bool | None) -> CheckResult:
+    if has_match is None:
         return not_checked("the regular expression takes too long to evaluate; simplify it")
-    return success if found else CheckResult(False, Reason("no-match"))
+    return success if has_match else CheckResult(False, Reason("no-match"))
 
 
 def _with_redirect(hop: RequestTarget, result: CheckResult) -> CheckResult:
     """Add the redirect target to the result's reason, if the request followed a redirect."""
-    if result.healthy is None or not hop.redirected:
+    if result.healthy is None or not hop.is_redirect:
         return result
     return result._replace(reason=result.reason._replace(redirected_to=str(hop)))
 
 
 async def send_request(
-    monitor: Monitor, hop: RequestTarget, trust: TrustStore, services: CheckServices | None
+    monitor: Monitor, hop: RequestTarget, trust_store: TrustStore, services: CheckServices | None
 ) -> CheckResponse:
     """Send one HTTP request and return its response. Raises `CheckFailed`."""
-    if hop.secure and not trust.is_prepared:
-        await trust.ensure_loaded()
+    if hop.is_https and not trust_store.is_prepared:
+        await trust_store.ensure_loaded()
     # Get the TLS context first: without CA certificates the check is inconclusive anyway.
-    context = trust.context_for(monitor) if hop.secure else None
+    context = trust_store.context_for(monitor) if hop.is_https else None
     if services is not None:
         await services.pace()
-    if context is None or (identity := trust.identity_of(context)) is None:
-        return await _send_request(monitor, hop, trust, services, context)
+    if context is None or (identity := trust_store.identity_of(context)) is None:
+        return await _send_request(monitor, hop, trust_store, services, context)
     try:
-        response = await _send_request(monitor, hop, trust, services, context)
+        response = await _send_request(monitor, hop, trust_store, services, context)
     except CheckFailed as failure:
         if failure.result not in HANG_UPS or isinstance(failure, FailedBeforeCertificate):
             raise
-        raise CheckFailed(identity.judge_hang_up(failure.result)) from failure
+        raise CheckFailed(identity.classify_hang_up(failure.result)) from failure
     if response.is_expected or response.status not in _REJECTION_STATUSES:
         identity.is_accepted = True
     elif (fault := identity.fault) is not None:
@@ -622,39 +622,39 @@ async def send_request(
 async def _send_request(
     monitor: Monitor,
     hop: RequestTarget,
-    trust: TrustStore,
+    trust_store: TrustStore,
     services: CheckServices | None,
     context: ssl.SSLContext | None,
 ) -> CheckResponse:
-    is_wanted = services is not None and services.begin(hop.port)
+    keep_alive = services is not None and services.begin(hop.port)
     sock = await proxy_header.connect(monitor, hop.port)
     if services is not None:
         services.connected()
     is_handed_over = False
     try:
-        plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-        stream: _Stream = plain
+        tcp_stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+        stream: _Stream = tcp_stream
         if context is not None:
-            encrypted = stream = await handshake(hop, plain, context, services, monitor)
-            trust.note_certificate(monitor, encrypted.getpeercert())
+            tls_stream = stream = await handshake(hop, tcp_stream, context, services, monitor)
+            trust_store.note_certificate(monitor, tls_stream.getpeercert())
         exchange = CheckExchange(
             hop.target,
             hop.authority,
             monitor,
-            is_wanted,
-            is_open=monitor.protocol == "https" and not hop.secure,
+            keep_alive,
+            is_open=monitor.protocol == "https" and not hop.is_https,
             method=hop.method,
             cookies=_cookies_for(hop),
         )
         await stream.send_all(exchange.request)
         while (response := exchange.receive(await _receive(stream, exchange))) is None:
             pass
-        if services and is_wanted and response.is_expected and exchange.stays_open(response):
+        if services and keep_alive and response.is_expected and exchange.stays_open(response):
             # The TLS state can be discarded, because an idle connection sends nothing and ignores
             # what it receives.
             services.keep(sock)
             is_handed_over = True
-        elif services and (not is_wanted or exchange.server_closes(response)):
+        elif services and (not keep_alive or exchange.server_closes(response)):
             services.dismiss(sock)
             is_handed_over = True
         return response
@@ -669,7 +669,7 @@ async def _send_request(
 
 async def _receive(stream: _Stream, exchange: CheckExchange) -> bytes | bytearray:
     try:
-        return await stream.receive_some(CHUNK)
+        return await stream.receive_some(CHUNK_BYTES)
     except trio.BrokenResourceError:
         if not exchange.has_begun:
             raise
@@ -687,8 +687,8 @@ class _TlsTransport(trio.abc.HalfCloseableStream):
     iteration would block everything else until all checks had timed out.
     """
 
-    def __init__(self, plain: trio.SocketStream, services: CheckServices | None) -> None:
-        self._plain = plain
+    def __init__(self, tcp_stream: trio.SocketStream, services: CheckServices | None) -> None:
+        self._tcp_stream = tcp_stream
         self._services = services
 
     def stop_throttling(self) -> None:
@@ -696,7 +696,7 @@ class _TlsTransport(trio.abc.HalfCloseableStream):
         self._services = None
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
-        data = await self._plain.receive_some(max_bytes)
+        data = await self._tcp_stream.receive_some(max_bytes)
         if self._services is not None:
             await self._services.wait_turn()
         return data
@@ -705,53 +705,53 @@ class _TlsTransport(trio.abc.HalfCloseableStream):
         # The server may have sent an alert before it reset the connection. The next read returns
         # that alert, or reports the close.
         with contextlib.suppress(trio.BrokenResourceError):
-            await self._plain.send_all(data)
+            await self._tcp_stream.send_all(data)
 
     async def wait_send_all_might_not_block(self) -> None:
-        await self._plain.wait_send_all_might_not_block()
+        await self._tcp_stream.wait_send_all_might_not_block()
 
     async def send_eof(self) -> None:
-        await self._plain.send_eof()
+        await self._tcp_stream.send_eof()
 
     async def aclose(self) -> None:
-        await self._plain.aclose()
+        await self._tcp_stream.aclose()
 
 
 async def handshake(
     hop: RequestTarget,
-    plain: trio.SocketStream,
+    tcp_stream: trio.SocketStream,
     context: ssl.SSLContext,
     services: CheckServices | None,
     monitor: Monitor,
 ) -> trio.SSLStream[Any]:
     if services is not None:
         await services.wait_for_server(hop.port)
-    stream = _TlsTransport(plain, services)
+    stream = _TlsTransport(tcp_stream, services)
     try:
-        encrypted = trio.SSLStream(stream, context, server_hostname=hop.host, https_compatible=True)
+        tls = trio.SSLStream(stream, context, server_hostname=hop.host, https_compatible=True)
     except (ValueError, UnicodeError) as error:
         text = f"{hop.host!r} is not a valid TLS server name"
         raise CheckFailed(not_checked(text)) from error
     try:
-        await encrypted.do_handshake()
+        await tls.do_handshake()
     except trio.BrokenResourceError as error:
         has_no_issuer = getattr(error.__cause__, "verify_code", None) == _NO_LOCAL_ISSUER
         has_ca = monitor.http is not None and monitor.http.ca is not None
-        chain = _unverified_chain(encrypted)
+        chain = _unverified_chain(tls)
         if has_no_issuer and _lacks_intermediate(chain, has_ca=has_ca):
             raise CheckFailed(_NO_INTERMEDIATE) from error
         if not chain:  # A server sends its own certificate before it asks for the client's.
             raise FailedBeforeCertificate(result_of_broken_stream(error, monitor)) from error
         raise
     stream.stop_throttling()
-    return encrypted
+    return tls
 
 
 def _unverified_chain(stream: trio.SSLStream[Any]) -> list[Any]:
     try:
         # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
-        private: Any = stream
-        return private._ssl_object._sslobj.get_unverified_chain() or []
+        untyped_stream: Any = stream
+        return untyped_stream._ssl_object._sslobj.get_unverified_chain() or []
     except AttributeError:
         return []
 
@@ -778,8 +778,8 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
                 return not_checked(
                     "this machine's clock is years behind, so certificates cannot be verified"
                 )
-            known = _CERTIFICATE_REASONS.get(cause.verify_code)
-            return CheckResult(False, known or Reason("certificate", describe_verify_error(cause)))
+            reason = _CERTIFICATE_REASONS.get(cause.verify_code)
+            return CheckResult(False, reason or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):
             if monitor.client_certificate is not None and is_certificate_rejection(cause):
                 return _CERTIFICATE_REJECTED
@@ -794,4 +794,4 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
 def result_of_connection_error(error: OSError) -> CheckResult:
     """Return the check result for an error on an established connection."""
     # Treat a reset like EOF: which one we get depends only on whether the server had unread data.
-    return HUNG_UP if error.errno in _HUNG_UP_CODES else failed_later(error.errno or 0)
+    return HUNG_UP if error.errno in _HUNG_UP_CODES else delayed_error_result(error.errno or 0)

@@ -45,19 +45,19 @@ class RegexSearcher:
                 process = self._process = await self._nursery.start(self._run_worker_process)
             assert process.stdin is not None
             assert process.stdout is not None
-            found = b""
+            reply = b""
             try:
                 await process.stdin.send_all(SIZES.pack(len(message), len(text)) + message + text)
-                found = bytes(await process.stdout.receive_some(1))
+                reply = bytes(await process.stdout.receive_some(1))
             except _CLOSED_ERRORS:
                 pass  # the worker was killed during the search
             finally:
                 # Kill the worker if it has not replied, even if this task was only cancelled. Its
                 # late reply would otherwise be taken for the result of the next search.
-                if not found:
+                if not reply:
                     process.kill()
                     self._process = None
-            return found == b"\x01" if found else None
+            return reply == b"\x01" if reply else None
 
     async def _run_worker_process(self, task_status: trio.TaskStatus[trio.Process]) -> None:
         try:

@@ -26,9 +26,9 @@ def serve() -> None:
             source.read(size).decode(errors="replace") for size in SIZES.unpack(sizes)
         )
         signal.setitimer(signal.ITIMER_PROF, CPU_S_MAX)
-        found = re.search(expression, text) is not None
+        has_match = re.search(expression, text) is not None
         signal.setitimer(signal.ITIMER_PROF, 0)
-        sink.write(bytes([found]))
+        sink.write(bytes([has_match]))
         sink.flush()
 
 

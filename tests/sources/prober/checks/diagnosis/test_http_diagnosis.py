@@ -23,23 +23,23 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import NOT_HTTP
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import Prober
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.diagnosis.sample_data import SETTINGS
 
 NAMES = ("*.example.org", "www.example.org", "192.0.2.1")
 TLS = b"\x16"
-GOOD = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok"
 
 
-def answer(status: str, body: str = "") -> bytes:
+def http_response(status: str, body: str = "") -> bytes:
     length = len(body.encode())
     head = f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
     return f"{head}{body}".encode()
 
 
-def serving(answers: Callable[[str, str], bytes]) -> endpoints.Serve:
-    """Run a server that calls ``answers`` with the path and the Host of each request."""
+def make_handler(respond: Callable[[str, str], bytes]) -> endpoints.Serve:
+    """Run a server that calls ``respond`` with the path and the Host of each request."""
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = b""
@@ -49,40 +49,42 @@ def serving(answers: Callable[[str, str], bytes]) -> endpoints.Serve:
             request += bytes(data)
         lines = request.decode().split("\r\n")
         host = next(line.partition(": ")[2] for line in lines if line.startswith("Host: "))
-        await stream.send_all(answers(lines[0].split()[1], host.partition(":")[0]))
+        await stream.send_all(respond(lines[0].split()[1], host.partition(":")[0]))
 
     return serve
 
 
-async def explained(monitor: Monitor, trust: TrustStore | None = None, **options: bool) -> str:
-    lived = {"has_passed": False, **options}
-    with trio.fail_after(PATIENCE_S):
-        why = (await http.check(monitor, trust, NAMES)).reason
-        return str(why) + await http_diagnosis.explain(
-            monitor, NAMES, trust or TrustStore(), why, **lived
+async def diagnosis_of(monitor: Monitor, trust: TrustStore | None = None, **options: bool) -> str:
+    diagnose_options = {"has_passed": False, **options}
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        reason = (await http.check(monitor, trust, NAMES)).reason
+        return str(reason) + await http_diagnosis.explain(
+            monitor, NAMES, trust or TrustStore(), reason, **diagnose_options
         )
 
 
 @pytest.mark.parametrize(
-    ("is_good", "help_"),
+    ("is_good", "advice"),
     [
         (lambda path, _: path == "/", "http://127.0.0.1:{port}/"),
         (lambda _, host: host == "www.example.org", 'host-header = "www.example.org"'),
         (
-            lambda *asked: asked == ("/", "www.example.org"),
+            lambda *request: request == ("/", "www.example.org"),
             'http://127.0.0.1:{port}/ and host-header = "www.example.org"',
         ),
     ],
 )
 async def test_advice_names_setting_that_makes_check_pass(
-    is_good: Callable[[str, str], bool], help_: str
+    is_good: Callable[[str, str], bool], advice: str
 ) -> None:
-    serve = serving(lambda *asked: GOOD if is_good(*asked) else answer("404 Not Found"))
+    serve = make_handler(
+        lambda *request: OK_RESPONSE if is_good(*request) else http_response("404 Not Found")
+    )
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
-        assert await explained(monitor) == (
+        assert await diagnosis_of(monitor) == (
             "HTTP 404 for the default path /healthz; "
-            f"the check passes with {help_.format(port=port)}"
+            f"the check passes with {advice.format(port=port)}"
         )
 
 
@@ -92,21 +94,21 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
 ) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    context = endpoints.shown(authority.issue_cert("www.example.org"))
+    context = endpoints.tls_context(authority.issue_cert("www.example.org"))
     trust = TrustStore(TlsFiles(ca=tmp_path / "ca.pem"))
-    async with endpoints.serving(serving(lambda *_: GOOD), context) as port:
-        said = await explained(Monitor(protocol, "127.0.0.1", port, "/"), trust)
-    place = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
-    assert said.endswith(f'; the check passes with {place}host-header = "www.example.org"')
+    async with endpoints.serving(make_handler(lambda *_: OK_RESPONSE), context) as port:
+        diagnosis = await diagnosis_of(Monitor(protocol, "127.0.0.1", port, "/"), trust)
+    url_hint = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
+    assert diagnosis.endswith(f'; the check passes with {url_hint}host-header = "www.example.org"')
 
 
 async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
     """Plain HTTP is not tried if there are headers, because they would be sent unencrypted."""
     options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
-    async with endpoints.serving(serving(lambda *_: GOOD)) as port:
+    async with endpoints.serving(make_handler(lambda *_: OK_RESPONSE)) as port:
         monitor = Monitor("https", "127.0.0.1", port)
-        assert (await explained(monitor)).endswith(f"with http://127.0.0.1:{port}")
-        assert "check passes" not in await explained(replace(monitor, http=options))
+        assert (await diagnosis_of(monitor)).endswith(f"with http://127.0.0.1:{port}")
+        assert "check passes" not in await diagnosis_of(replace(monitor, http=options))
 
 
 async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
@@ -115,13 +117,13 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
         await stream.receive_some(4096)
 
     async with endpoints.serving(serve) as port:
-        said = await explained(Monitor("http", "127.0.0.1", port))
-    assert said.startswith(NOT_HTTP.message)
-    assert said.endswith(f"; to check only the port, use tcp://127.0.0.1:{port}")
+        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
+    assert diagnosis.startswith(NOT_HTTP.message)
+    assert diagnosis.endswith(f"; to check only the port, use tcp://127.0.0.1:{port}")
 
 
 @pytest.mark.parametrize(
-    ("body", "words"),
+    ("body", "excerpt"),
     [
         ("400 Request Header Or Cookie Too Large", "400 Request Header Or Cookie Too Large"),
         ("<head><title>x</title></head>\n<h1>Bad  Request</h1><!-- a --> (4)", "Bad Request (4)"),
@@ -131,46 +133,52 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
         ("", ""),
     ],
 )
-async def test_failure_message_quotes_start_of_response_body(body: str, words: str) -> None:
-    async with endpoints.serving(serving(lambda *_: answer("400 Bad Request", body))) as port:
-        said = await explained(Monitor("http", "127.0.0.1", port))
+async def test_failure_message_quotes_start_of_response_body(body: str, excerpt: str) -> None:
+    async with endpoints.serving(
+        make_handler(lambda *_: http_response("400 Bad Request", body))
+    ) as port:
+        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
         expected = "HTTP 400 for the default path /healthz"
-        assert said == expected + (f', body "{words}"' if words else "")
+        assert diagnosis == expected + (f', body "{excerpt}"' if excerpt else "")
 
 
 async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
-    async with endpoints.serving(serving(lambda *_: answer("500 Oops", "no database"))) as port:
-        said = await explained(Monitor("http", "127.0.0.1", port, path="/ready"))
-    assert said == 'HTTP 500, body "no database"'
+    async with endpoints.serving(
+        make_handler(lambda *_: http_response("500 Oops", "no database"))
+    ) as port:
+        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port, path="/ready"))
+    assert diagnosis == 'HTTP 500, body "no database"'
 
 
 async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
-    serve = serving(lambda *_: answer("401 Unauthorized"))
+    serve = make_handler(lambda *_: http_response("401 Unauthorized"))
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
-        said = await explained(monitor)
-        assert said.endswith("; set user and password, or add 401 to expect")
+        diagnosis = await diagnosis_of(monitor)
+        assert diagnosis.endswith("; set user and password, or add 401 to expect")
         assert (await http.check(replace(monitor, expect=(200, 299, 401, 401)))).healthy
         options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
-        said = await explained(replace(monitor, http=options))
-        assert said.endswith("; the server rejects the configured user and password")
+        diagnosis = await diagnosis_of(replace(monitor, http=options))
+        assert diagnosis.endswith("; the server rejects the configured user and password")
 
 
 async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> None:
-    asked: list[tuple[str, str]] = []
+    requests: list[tuple[str, str]] = []
 
-    def answers(*what: str) -> bytes:
-        asked.append((what[0], what[1]))
-        return answer("503 Service Unavailable", "the database is away")
+    def respond(*request: str) -> bytes:
+        requests.append((request[0], request[1]))
+        return http_response("503 Service Unavailable", "the database is away")
 
-    async with endpoints.serving(serving(answers)) as port:
-        said = await explained(Monitor("http", "127.0.0.1", port), has_passed=True)
-    assert said.endswith('/healthz, body "the database is away"')
-    assert len(asked) == 2
+    async with endpoints.serving(make_handler(respond)) as port:
+        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port), has_passed=True)
+    assert diagnosis.endswith('/healthz, body "the database is away"')
+    assert len(requests) == 2
 
 
 async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
-    serve = serving(lambda path, _: GOOD if path == "/" else answer("404 Not Found"))
+    serve = make_handler(
+        lambda path, _: OK_RESPONSE if path == "/" else http_response("404 Not Found")
+    )
     messages: list[str] = []
     is_repeated = trio.Event()
 
@@ -185,11 +193,11 @@ async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
         monitors = MonitorList((Monitor("http", "127.0.0.1", port, interval_s=0.1),))
         prober = Prober("fra-1", keep_alive_s=0.1)
         nursery.start_soon(prober.run, deliver, Watchable(monitors))
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             await is_repeated.wait()
         nursery.cancel_scope.cancel()
-    first = next(i for i, message in enumerate(messages) if "check passes" in message)
-    assert len(set(messages[first:])) == 1
+    advice_index = next(i for i, message in enumerate(messages) if "check passes" in message)
+    assert len(set(messages[advice_index:])) == 1
 
 
 @pytest.mark.parametrize(
@@ -205,10 +213,10 @@ def test_excerpt_has_only_the_visible_text(page: bytes, excerpt: str) -> None:
     assert excerpt_of(page) == excerpt
 
 
-@pytest.mark.parametrize("unclosed", [b"<!--", b"<script ", b"<style>", b"<head>", b"<"])
-def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed: bytes) -> None:
+@pytest.mark.parametrize("unclosed_markup", [b"<!--", b"<script ", b"<style>", b"<head>", b"<"])
+def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed_markup: bytes) -> None:
     """With quadratic work, a page of this size would run into the test's timeout."""
-    assert excerpt_of(b"down " + unclosed * 1_000_000).startswith("down")
+    assert excerpt_of(b"down " + unclosed_markup * 1_000_000).startswith("down")
 
 
 @pytest.mark.parametrize("expect", [(200, 299), PAGE], ids=["explicit", "auto-detected"])
@@ -216,24 +224,26 @@ def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed: bytes) -> None:
 async def test_body_mismatch_shows_the_response_after_a_redirect(
     expect: tuple[int, ...], body: str
 ) -> None:
-    moved = b"HTTP/1.1 302 Found\r\nLocation: /new\r\n\r\n"
-    serve = serving(
-        lambda path, _: answer("200 OK", "<b>starting</b>") if path == "/new" else moved
+    redirect = b"HTTP/1.1 302 Found\r\nLocation: /new\r\n\r\n"
+    serve = make_handler(
+        lambda path, _: http_response("200 OK", "<b>starting</b>") if path == "/new" else redirect
     )
     async with endpoints.serving(serve) as port:
         options = HttpOptions(body=body)
         monitor = Monitor("http", "127.0.0.1", port, "/", timeout_s=30, expect=expect, http=options)
-        why = (await http_check_paths.check_without_task(monitor)).reason
-        assert http_diagnosis.is_worth_diagnosing(monitor, why, has_passed=True)
-        said = await http_diagnosis.diagnose(monitor, NAMES, TrustStore(), why, has_passed=True)
-    assert said == '; received "starting"'
+        reason = (await http_check_paths.check_without_task(monitor)).reason
+        assert http_diagnosis.is_worth_diagnosing(monitor, reason, has_passed=True)
+        diagnosis = await http_diagnosis.diagnose(
+            monitor, NAMES, TrustStore(), reason, has_passed=True
+        )
+    assert diagnosis == '; received "starting"'
 
 
 async def test_http2_server_is_named_as_the_cause() -> None:
-    async with endpoints.serving(endpoints.answering(SETTINGS)) as port:
+    async with endpoints.serving(endpoints.responder(SETTINGS)) as port:
         monitor = Monitor("http", "127.0.0.1", port, timeout_s=30)
-        said = await http_diagnosis.diagnose(
+        diagnosis = await http_diagnosis.diagnose(
             monitor, NAMES, TrustStore(), NOT_HTTP.reason, has_passed=False
         )
-    assert "speaks only HTTP/2" in str(said)
-    assert str(said).endswith("or an exec check")
+    assert "speaks only HTTP/2" in str(diagnosis)
+    assert str(diagnosis).endswith("or an exec check")

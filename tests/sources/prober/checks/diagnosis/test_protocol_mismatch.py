@@ -42,7 +42,7 @@ async def test_clear_text_http2_is_recognized(response: bytes, expected: Reason 
 )
 async def test_http2_over_tls_is_recognized(protocols: list[str], cause: str | None) -> None:
     ca = trustme.CA()
-    context = endpoints.shown(ca.issue_cert(HOST))
+    context = endpoints.tls_context(ca.issue_cert(HOST))
     if protocols:
         context.set_alpn_protocols(protocols)
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
@@ -51,6 +51,6 @@ async def test_http2_over_tls_is_recognized(protocols: list[str], cause: str | N
         await stream.send_all(b"")
 
     async with endpoints.serving(hang_up_after_handshake, context) as port:
-        why = await mismatch(Monitor("https", HOST, port, timeout_s=30, http=options))
-    assert (why and why.cause) == cause
-    assert why is None or decode_reason(encode_reason(why)) == why
+        reason = await mismatch(Monitor("https", HOST, port, timeout_s=30, http=options))
+    assert (reason and reason.cause) == cause
+    assert reason is None or decode_reason(encode_reason(reason)) == reason

@@ -5,11 +5,11 @@ from __future__ import annotations
 import trio
 
 from dnslb.model.checks.service_protocols import Service
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
 
 HOST = "127.0.0.1"
-TIMEOUT_S = min(PATIENCE_S, 60)
+TIMEOUT_S = min(WAIT_TIMEOUT_S, 60)
 MYSQL_GREETING = (
     b"d\0\0\0\n5.5.5-10.11.19-MariaDB-0+deb12u1\0\x05\0\0\0(\\tV24Pr\0\xfe\xf7\x08\x02\0\xff\x81"
     b"\x15\0\0\0\0\0\0\x1d\0\0\0q_hlgAM@:>iu\0mysql_native_password\0"
@@ -20,7 +20,7 @@ MYSQL_LOGIN = (
 MYSQL_DENIED = (
     b"H\0\0\x02\xff\x15\x04#28000Access denied for user 'dnslb'@'localhost' (using password: NO)"
 )
-RECORDED: dict[Service, tuple[bytes, ...]] = {
+RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
     "imap": (b"", b"* OK [CAPABILITY IMAP4rev1] Dovecot (Debian) ready.\r\n", b"a LOGOUT\r\n"),
     "ldap": (
         b"0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\0\x80\0",
@@ -47,18 +47,18 @@ class Script:
     def __init__(self, *messages: bytes) -> None:
         self.messages = messages
         self.connections = 0
-        self.received = b""
+        self.received_bytes = b""
         self.saw_fin = trio.Event()
 
     async def __call__(self, stream: trio.abc.Stream) -> None:
         self.connections += 1
         for request, response in zip(self.messages[::2], self.messages[1::2], strict=False):
             for _ in request:
-                self.received += await stream.receive_some(1)
+                self.received_bytes += await stream.receive_some(1)
             for byte in response:
                 await stream.send_all(bytes([byte]))
         async for data in stream:
-            self.received += data
+            self.received_bytes += data
         self.saw_fin.set()
 
 
@@ -69,8 +69,8 @@ def postgres_server(*, is_pooler: bool) -> endpoints.Serve:
 
     async def serve(stream: trio.abc.Stream) -> None:
         request = await stream.receive_some()
-        if request == RECORDED["postgres"][0]:
-            await stream.send_all(RECORDED["postgres"][1])
+        if request == RECORDED_EXCHANGES["postgres"][0]:
+            await stream.send_all(RECORDED_EXCHANGES["postgres"][1])
         elif request[4:8] == b"\0\x03\0\0":
             await stream.send_all(b"E" + (len(error) + 4).to_bytes(4) + error)
 

@@ -27,14 +27,14 @@ from dnslb.sources.prober.checks.service_base import ServerStates, key_of
 from dnslb.sources.prober.checks.services import mysql
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.services.scripted_servers import (
     HOST,
     MYSQL_DENIED,
     MYSQL_GREETING,
     MYSQL_LOGIN,
-    RECORDED,
+    RECORDED_EXCHANGES,
     TIMEOUT_S,
     Script,
 )
@@ -54,18 +54,18 @@ async def check(
 
 
 def set_completed(states: ServerStates, service: Service, port: int) -> None:
-    states.spoken.add(key_of(Monitor("tcp", HOST, port, service=service)))
+    states.seen_protocols.add(key_of(Monitor("tcp", HOST, port, service=service)))
 
 
 @pytest.mark.parametrize("service", SERVICES)
 async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service: Service) -> None:
-    script = Script(*RECORDED[service])
+    script = Script(*RECORDED_EXCHANGES[service])
     async with endpoints.serving(script) as port:
         monitor = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
         assert await http_check_paths.check_without_task(monitor) == SUCCESS
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             await script.saw_fin.wait()
-    assert script.received == b"".join(RECORDED[service][::2])
+    assert script.received_bytes == b"".join(RECORDED_EXCHANGES[service][::2])
 
 
 def postgres_error(code: str, message: str) -> bytes:
@@ -73,13 +73,13 @@ def postgres_error(code: str, message: str) -> bytes:
     return b"E" + (len(body) + 4).to_bytes(4) + body
 
 
-CACHED = "server login has been failing, cached error:"
+CACHED_ERROR_PREFIX = "server login has been failing, cached error:"
 """How recent versions of PgBouncer repeat the error of their own last login."""
 
 
-def mysql_error(code: int, message: str, number: int = 0) -> bytes:
+def mysql_error(code: int, message: str, sequence_id: int = 0) -> bytes:
     body = b"\xff" + code.to_bytes(2, "little") + message.encode()
-    return len(body).to_bytes(3, "little") + bytes([number]) + body
+    return len(body).to_bytes(3, "little") + bytes([sequence_id]) + body
 
 
 @pytest.mark.parametrize(
@@ -95,9 +95,21 @@ def mysql_error(code: int, message: str, number: int = 0) -> bytes:
         ("postgres", postgres_error("53300", "sorry, too many clients already"), "too many"),
         ("postgres", postgres_error("08P01", "no such user"), "success"),
         ("postgres", postgres_error("08P01", "server login has been failing, try"), "failing"),
-        ("postgres", postgres_error("08P01", f"{CACHED} connect failed"), "connect failed"),
-        ("postgres", postgres_error("08P01", f"{CACHED} no pg_hba.conf entry"), "despite the"),
-        ("postgres", postgres_error("08P01", f'{CACHED} database "postgres" does'), "despite the"),
+        (
+            "postgres",
+            postgres_error("08P01", f"{CACHED_ERROR_PREFIX} connect failed"),
+            "connect failed",
+        ),
+        (
+            "postgres",
+            postgres_error("08P01", f"{CACHED_ERROR_PREFIX} no pg_hba.conf entry"),
+            "despite the",
+        ),
+        (
+            "postgres",
+            postgres_error("08P01", f'{CACHED_ERROR_PREFIX} database "postgres" does'),
+            "despite the",
+        ),
         ("postgres", postgres_error("08P01", "odd"), 'despite the error "08P01 odd"'),
         ("mysql", mysql_error(1130, "Host is not allowed"), "success"),
         ("mysql", mysql_error(1040, "Too many"), "1040, too many connections"),
@@ -121,14 +133,14 @@ def mysql_error(code: int, message: str, number: int = 0) -> bytes:
 async def test_first_reply_decides_the_result_and_proves_the_protocol(
     states: ServerStates, service: Service, response: bytes, message: str
 ) -> None:
-    script = Script(RECORDED[service][0], response)
+    script = Script(RECORDED_EXCHANGES[service][0], response)
     async with endpoints.serving(script) as port:
         result = await check(service, port, states)
-        script.messages = RECORDED[service][0], b"hi\r\n" * 50
-        foreign = await check(service, port, states)
+        script.messages = RECORDED_EXCHANGES[service][0], b"hi\r\n" * 50
+        foreign_result = await check(service, port, states)
     assert message in result.message
     assert result.healthy == message.startswith(("success", "despite"))
-    assert (foreign.healthy, foreign.message[:19]) == (False, "the response is not")
+    assert (foreign_result.healthy, foreign_result.message[:19]) == (False, "the response is not")
 
 
 @pytest.mark.parametrize(
@@ -154,18 +166,18 @@ async def test_unfinished_smtp_greeting_passes_without_a_command(states: ServerS
     script = Script(b"", b"220-mx.example.org\r\n")
     async with endpoints.serving(script) as port:
         set_completed(states, "smtp", port)
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
             while await check("smtp", port, states, 0.3) != SUCCESS:
                 pass
             await script.saw_fin.wait()
-    assert script.received == b""
+    assert script.received_bytes == b""
 
 
 async def test_late_greeting_passes_within_the_greeting_time(states: ServerStates) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await trio.sleep(0.1)
-        await stream.send_all(RECORDED["smtp"][1])
+        await stream.send_all(RECORDED_EXCHANGES["smtp"][1])
 
     async with endpoints.serving(serve) as port:
         monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=TIMEOUT_S)
@@ -180,7 +192,7 @@ async def test_server_that_never_completed_the_exchange_stays_up_until_it_refuse
         result = await check(service, port, states)
     assert (result.healthy, result.reason.kind) == (True, "connect-only")
     assert decode_reason(encode_reason(result.reason)) == result.reason
-    with endpoints.refusing() as port:
+    with endpoints.refusing_port() as port:
         assert await check(service, port, states) == CheckResult(False, REFUSED)
 
 
@@ -188,41 +200,48 @@ async def test_silence_fails_only_after_a_completed_exchange(states: ServerState
     script = Script()
     async with endpoints.serving(script) as port:
         assert (await check("redis", port, states, 1.0)).reason.kind == "connect-only"
-        script.messages = RECORDED["redis"]
+        script.messages = RECORDED_EXCHANGES["redis"]
         assert await check("redis", port, states) == SUCCESS
         script.messages = ()
         assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
 
 
 AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
-PING, ROLE = RECORDED["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
+PING, ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
 INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
-LOGGED_IN = (AUTH, b"+OK\r\n", PING, b"+PONG\r\n")
-REJECTED = (AUTH, b"-ERR unknown command, args: 'hunter2'\r\n", PING, b"-NOAUTH no\r\n")
-PRIMARY = (ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
+LOGIN_EXCHANGE = (AUTH, b"+OK\r\n", PING, b"+PONG\r\n")
+REJECTED_LOGIN = (AUTH, b"-ERR unknown command, args: 'hunter2'\r\n", PING, b"-NOAUTH no\r\n")
+PRIMARY_EXCHANGE = (ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
 
 
-def replica(link: bytes, down_s: int | None = None) -> tuple[bytes, ...]:
-    role = b"*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$%d\r\n%b\r\n:-1\r\n" % (len(link), link)
+def replica_exchange(link_state: bytes, down_s: int | None = None) -> tuple[bytes, ...]:
+    role = b"*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$%d\r\n%b\r\n:-1\r\n" % (
+        len(link_state),
+        link_state,
+    )
     info = f"role:slave\r\nmaster_link_down_since_seconds:{down_s}\r\n".encode()
-    rest = () if down_s is None else (INFO, b"$%d\r\n%b\r\n" % (len(info), info))
-    return (*LOGGED_IN, ROLE, role, *rest)
+    info_exchange = () if down_s is None else (INFO, b"$%d\r\n%b\r\n" % (len(info), info))
+    return (*LOGIN_EXCHANGE, ROLE, role, *info_exchange)
 
 
 @pytest.mark.parametrize(
     ("role", "messages", "healthy"),
     [
-        pytest.param("primary", (*LOGGED_IN, *PRIMARY), True, id="primary"),
-        pytest.param("primary", replica(b"connected"), False, id="wrong-role"),
-        pytest.param("primary", (*LOGGED_IN[:3], b"-LOADING\r\n"), False, id="loading"),
-        pytest.param("primary", (*REJECTED, ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"),
+        pytest.param("primary", (*LOGIN_EXCHANGE, *PRIMARY_EXCHANGE), True, id="primary"),
+        pytest.param("primary", replica_exchange(b"connected"), False, id="wrong-role"),
+        pytest.param("primary", (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading"),
+        pytest.param(
+            "primary", (*REJECTED_LOGIN, ROLE, b"-NOAUTH no\r\n"), None, id="wrong-password"
+        ),
         pytest.param("primary", (AUTH, b"hi\r\n", PING, b"hi\r\n"), None, id="not-redis"),
-        pytest.param("replica", replica(b"connected"), True, id="replica"),
-        pytest.param("replica", replica(b"connect", 7), True, id="link-lost"),
-        pytest.param("replica", replica(b"sync", -1), False, id="never-synchronized"),
-        pytest.param("replica", replica(b"sync", 1_700_000_000), False, id="old-redis"),
-        pytest.param(None, (*LOGGED_IN[:3], b"-LOADING\r\n"), False, id="loading-without-role"),
-        pytest.param(None, REJECTED, True, id="wrong-password-without-role"),
+        pytest.param("replica", replica_exchange(b"connected"), True, id="replica"),
+        pytest.param("replica", replica_exchange(b"connect", 7), True, id="link-lost"),
+        pytest.param("replica", replica_exchange(b"sync", -1), False, id="never-synchronized"),
+        pytest.param("replica", replica_exchange(b"sync", 1_700_000_000), False, id="old-redis"),
+        pytest.param(
+            None, (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading-without-role"
+        ),
+        pytest.param(None, REJECTED_LOGIN, True, id="wrong-password-without-role"),
     ],
 )
 async def test_redis_login_and_role_add_to_the_check(
@@ -236,23 +255,27 @@ async def test_redis_login_and_role_add_to_the_check(
         result = await http_check_paths.check_without_task(monitor)
     assert result.healthy is healthy
     assert "hunter2" not in result.message
-    assert script.received == b"".join(messages[::2])
+    assert script.received_bytes == b"".join(messages[::2])
 
 
 async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
     script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
     async with endpoints.serving(script) as port:
-        assert [await check("mysql", port, states) for _ in range(5)] == [mysql.REFUSED] * 5
+        assert [await check("mysql", port, states) for _ in range(5)] == [
+            mysql.LOGIN_REFUSED_RESULT
+        ] * 5
         assert script.connections == 1
-        states.of(Monitor("tcp", HOST, port, service="mysql")).refused_at -= mysql.REFUSED_RETRY_S
-        script.messages = RECORDED["mysql"]
+        states.state_for(
+            Monitor("tcp", HOST, port, service="mysql")
+        ).refused_at -= mysql.REFUSED_RETRY_S
+        script.messages = RECORDED_EXCHANGES["mysql"]
         assert await check("mysql", port, states) == SUCCESS
 
 
 async def test_mysql_checks_share_one_connection_while_the_server_hangs(
     states: ServerStates,
 ) -> None:
-    script, resumed = Script(*RECORDED["mysql"]), trio.Event()
+    script, resumed = Script(*RECORDED_EXCHANGES["mysql"]), trio.Event()
 
     async def serve(stream: trio.abc.Stream) -> None:
         await resumed.wait()
@@ -267,29 +290,31 @@ async def test_mysql_checks_share_one_connection_while_the_server_hangs(
     assert script.connections == 1
 
 
-MISMATCH = "the response does not contain 'OK'; received \"VERSION 1.6\""
+MISMATCH_MESSAGE = "the response does not contain 'OK'; received \"VERSION 1.6\""
 
 
 async def test_wrong_response_on_an_open_connection_is_not_called_a_timeout() -> None:
     async with endpoints.serving(Script(b"", b"VERSION 1.6\r\n")) as port:
         monitor = Monitor("tcp", HOST, port, expect_text="OK", timeout_s=0.2)
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             # A loaded machine may miss the short timeout.
-            while (await check_once(monitor, CheckContext(TrustStore()))).message != MISMATCH:
+            while (
+                await check_once(monitor, CheckContext(TrustStore()))
+            ).message != MISMATCH_MESSAGE:
                 pass
 
 
 @pytest.mark.parametrize(
     ("expect_text", "message"),
-    [("VERSION", "success"), ("", "success"), ("OK", MISMATCH)],
+    [("VERSION", "success"), ("", "success"), ("OK", MISMATCH_MESSAGE)],
 )
 async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
-    asked: list[bytes] = []
-    serve = endpoints.answering(b"VER", b"SION 1.6\r\n", asked=asked, closing=True)
+    requests: list[bytes] = []
+    serve = endpoints.responder(b"VER", b"SION 1.6\r\n", requests=requests, closing=True)
     async with endpoints.serving(serve) as port:
         monitor = Monitor("tcp", HOST, port, send="version\r\n\r\n", expect_text=expect_text)
         assert (await http_check_paths.check_without_task(monitor)).message == message
-    assert asked == [b"version\r\n\r\n"]
+    assert requests == [b"version\r\n\r\n"]
 
 
 @pytest.mark.parametrize(
@@ -299,7 +324,7 @@ async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
     ca = trustme.CA()
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()), server_name=name)
     async with endpoints.serving(
-        endpoints.hang, endpoints.shown(ca.issue_cert("a.example"))
+        endpoints.hang, endpoints.tls_context(ca.issue_cert("a.example"))
     ) as port:
         result = await http_check_paths.check_without_task(Monitor("tls", HOST, port, http=options))
     assert (result.healthy, result.reason.kind) == (name == "a.example", kind)
@@ -346,9 +371,9 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
 @pytest.mark.parametrize(
     ("messages", "expect_text"),
     [
-        pytest.param(RECORDED["smtp"], "220", id="smtp"),
-        pytest.param(RECORDED["imap"], "* OK", id="imap"),
-        pytest.param(RECORDED["mqtt"], " \x02", id="mqtt"),
+        pytest.param(RECORDED_EXCHANGES["smtp"], "220", id="smtp"),
+        pytest.param(RECORDED_EXCHANGES["imap"], "* OK", id="imap"),
+        pytest.param(RECORDED_EXCHANGES["mqtt"], " \x02", id="mqtt"),
     ],
 )
 async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
@@ -356,11 +381,11 @@ async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
 ) -> None:
     ca, script = trustme.CA(), Script(*messages)
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
-    certificate = endpoints.shown(ca.issue_cert(HOST))
+    certificate = endpoints.tls_context(ca.issue_cert(HOST))
 
     async def serve(stream: trio.abc.Stream) -> None:
         # Send each response in one piece, as the real servers do.
-        script.received = await stream.receive_some() if messages[0] else b""
+        script.received_bytes = await stream.receive_some() if messages[0] else b""
         await stream.send_all(messages[1])
         script.messages = ()
         await script(stream)
@@ -376,9 +401,9 @@ async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
 
     async with endpoints.serving(serve, certificate) as port:
         assert await run(port) == SUCCESS
-        with trio.fail_after(PATIENCE_S):
+        with trio.fail_after(WAIT_TIMEOUT_S):
             await script.saw_fin.wait()
-    assert script.received == messages[0] + messages[2]
+    assert script.received_bytes == messages[0] + messages[2]
     async with endpoints.serving(without_backend, certificate) as port:
         assert (await run(port)).healthy is False
 
@@ -388,7 +413,7 @@ async def test_half_close_passes_only_if_the_server_reacts() -> None:
     async with endpoints.serving(script) as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=TIMEOUT_S)
         assert await http_check_paths.check_without_task(monitor) == SUCCESS
-    assert (script.received, script.saw_fin.is_set()) == (b"", True)
-    with endpoints.listening() as port:
+    assert (script.received_bytes, script.saw_fin.is_set()) == (b"", True)
+    with endpoints.listening_port() as port:
         monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=0.05)
         assert (await check_once(monitor, CheckContext(TrustStore()))).reason.kind == "timeout"

@@ -12,11 +12,16 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import spoken_protocols
-from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SpokenProtocols
+from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SeenProtocols
 from dnslb.sources.prober.prober import Prober
-from tests.patience import PATIENCE_S
+from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
-from tests.sources.prober.checks.services.scripted_servers import HOST, RECORDED, TIMEOUT_S, Script
+from tests.sources.prober.checks.services.scripted_servers import (
+    HOST,
+    RECORDED_EXCHANGES,
+    TIMEOUT_S,
+    Script,
+)
 
 SERVER = ("192.0.2.1", 6379, "redis")
 
@@ -33,7 +38,7 @@ async def first_vote(port: int, state_dir: Path | None) -> int:
         is_stored = state_dir is None or (state_dir / FILE_NAME).exists()
         return bool(reports) and reports[-1].complete and is_stored
 
-    with trio.fail_after(PATIENCE_S):
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             prober = Prober("a", state_dir=state_dir)
             nursery.start_soon(prober.run, deliver, Watchable(MonitorList((monitor,))))
@@ -44,10 +49,10 @@ async def first_vote(port: int, state_dir: Path | None) -> int:
 
 
 async def test_server_that_spoke_before_a_restart_is_not_connect_only(tmp_path: Path) -> None:
-    script = Script(*RECORDED["redis"])
+    script = Script(*RECORDED_EXCHANGES["redis"])
     async with endpoints.serving(script) as port:
         assert await first_vote(port, tmp_path) == UP
-        script.messages = RECORDED["redis"][0], b"garbage\r\n"
+        script.messages = RECORDED_EXCHANGES["redis"][0], b"garbage\r\n"
         assert await first_vote(port, tmp_path) == DOWN
         assert await first_vote(port, None) == UP
 
@@ -57,7 +62,7 @@ def test_corrupt_file_is_reported_and_ignored(
     tmp_path: Path, content: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / FILE_NAME).write_bytes(content)
-    assert SERVER not in SpokenProtocols(tmp_path)
+    assert SERVER not in SeenProtocols(tmp_path)
     assert "is corrupt" in caplog.text
 
 
@@ -66,12 +71,12 @@ async def test_failed_write_is_logged_once_and_retried(
 ) -> None:
     monkeypatch.setattr(spoken_protocols, "RETRY_S", 0.001)
     directory = tmp_path / "later"
-    spoken = SpokenProtocols(directory)
-    spoken.add(SERVER)
-    with trio.fail_after(PATIENCE_S):
+    protocols = SeenProtocols(directory)
+    protocols.add(SERVER)
+    with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(spoken.run)
-            while SERVER not in SpokenProtocols(directory):
+            nursery.start_soon(protocols.run)
+            while SERVER not in SeenProtocols(directory):
                 await trio.sleep(0.02)
                 if caplog.records:
                     directory.mkdir(exist_ok=True)
@@ -81,7 +86,7 @@ async def test_failed_write_is_logged_once_and_retried(
 
 def test_oldest_server_is_forgotten_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(spoken_protocols, "SERVERS_MAX", 2)
-    spoken, servers = SpokenProtocols(), [("192.0.2.1", port, "redis") for port in (1, 2, 3)]
+    protocols, servers = SeenProtocols(), [("192.0.2.1", port, "redis") for port in (1, 2, 3)]
     for server in servers:
-        spoken.add(server)
-    assert [server in spoken for server in servers] == [False, True, True]
+        protocols.add(server)
+    assert [server in protocols for server in servers] == [False, True, True]

@@ -65,13 +65,13 @@ async def test_redirect_is_followed_to_a_name_with_the_same_address(
 ) -> None:
     apex = Monitor("http", "127.0.0.1", port, "/", host_header="example.org")
     www = Monitor("tcp", "127.0.0.1", port)
-    listed = MonitorList.of(
+    monitors = MonitorList.of(
         [
             LoadBalancer("example.org", (Endpoint(apex, "192.0.2.1"),)),
             LoadBalancer("www.example.org", (Endpoint(www, address),)),
         ]
     )
-    assert (await check(apex, names=listed.names_of(0))).healthy is is_followed
+    assert (await check(apex, names=monitors.names_of(0))).healthy is is_followed
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ async def test_redirect_is_followed_to_a_name_with_the_same_address(
 def test_cookie_is_sent_only_within_its_scope(line: str, url: str, is_sent: bool) -> None:
     scheme, _, host, path = url.split("/", 3)
     jar = store_cookies((), [line], "example.org", "/app/login?next=/a/b")
-    header = cookie_header(jar, host, f"/{path}", secure=scheme == "https:")
+    header = cookie_header(jar, host, f"/{path}", is_https=scheme == "https:")
     assert header == ("a=1" if is_sent else "")
 
 
@@ -135,8 +135,10 @@ def test_truncated_or_mislabelled_compression_is_tolerated(body: bytes, encoding
 
 def test_decompressed_size_is_limited() -> None:
     monitor = Monitor("http", "127.0.0.1", 80, http=HttpOptions(body="ready"))
-    packed = gzip.compress(b"x" * 5_000_000)
-    head = b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n" % len(packed)
-    response = CheckExchange("/", "example.org", monitor, False).receive(head + packed)
+    compressed = gzip.compress(b"x" * 5_000_000)
+    head = b"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n" % len(
+        compressed
+    )
+    response = CheckExchange("/", "example.org", monitor, False).receive(head + compressed)
     assert response is not None
     assert response.body == b"x" * SEARCHED_BYTES_MAX

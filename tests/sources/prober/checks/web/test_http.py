@@ -16,29 +16,29 @@ from dnslb.sources.prober.result import CheckResult
 from tests.reasons import outcome
 from tests.sources.prober import endpoints, http_check_paths
 
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-async def answered(*pieces: bytes, **options: object) -> CheckResult:
-    async with endpoints.serving(endpoints.answering(*pieces)) as port:
+async def check_response(*chunks: bytes, **options: object) -> CheckResult:
+    async with endpoints.serving(endpoints.responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
         return await http_check_paths.check(monitor)
 
 
 @pytest.mark.parametrize("status", [200, 204, 299])
 async def test_an_expected_code_is_healthy(status: int) -> None:
-    assert outcome(await answered(b"HTTP/1.1 %d Fine\r\n\r\n" % status)) == (True, "success")
+    assert outcome(await check_response(b"HTTP/1.1 %d Fine\r\n\r\n" % status)) == (True, "success")
 
 
 @pytest.mark.parametrize("status", [300, 301, 304, 404, 503, 999])
 async def test_unexpected_status_is_reported_in_healthagent_wording(status: int) -> None:
     head = b"HTTP/1.1 %d Bad\r\nContent-Length: 0\r\n\r\n" % status
-    assert outcome(await answered(head)) == (False, f"HTTP {status}")
+    assert outcome(await check_response(head)) == (False, f"HTTP {status}")
 
 
 async def test_expected_status_codes_come_from_monitor() -> None:
-    assert (await answered(b"HTTP/1.1 401 No\r\n\r\n", expect=(401, 403))).healthy
-    assert not (await answered(OK, expect=(401, 403))).healthy
+    assert (await check_response(b"HTTP/1.1 401 No\r\n\r\n", expect=(401, 403))).healthy
+    assert not (await check_response(OK_RESPONSE, expect=(401, 403))).healthy
 
 
 @pytest.mark.parametrize(
@@ -52,12 +52,12 @@ async def test_expected_status_codes_come_from_monitor() -> None:
 async def test_request_line_and_headers_follow_monitor_settings(
     options: dict[str, str], line: bytes, host: bytes | None
 ) -> None:
-    asked: list[bytes] = []
-    async with endpoints.serving(endpoints.answering(OK, asked=asked)) as port:
+    requests: list[bytes] = []
+    async with endpoints.serving(endpoints.responder(OK_RESPONSE, requests=requests)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
         assert (await http_check_paths.check(monitor)).healthy
         host = host or b"127.0.0.1:%d" % port
-    request, *headers = asked[0].rstrip(b"\r\n").split(b"\r\n")
+    request, *headers = requests[0].rstrip(b"\r\n").split(b"\r\n")
     assert request == line
     assert dict(header.split(b": ", 1) for header in headers) | {b"User-Agent": b""} == {
         b"Host": host,
@@ -68,16 +68,18 @@ async def test_request_line_and_headers_follow_monitor_settings(
 
 
 async def test_response_delivered_byte_by_byte_is_parsed() -> None:
-    assert (await answered(*(bytes([byte]) for byte in OK))).healthy
+    assert (await check_response(*(bytes([byte]) for byte in OK_RESPONSE))).healthy
 
 
 async def test_the_body_is_not_waited_for() -> None:
-    assert (await answered(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n")).healthy
+    assert (await check_response(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n")).healthy
 
 
 async def test_interim_responses_are_skipped() -> None:
     for count in (3, 100):
-        assert (await answered(b"HTTP/1.1 103 Early Hints\r\n\r\n" * count, OK)).healthy
+        assert (
+            await check_response(b"HTTP/1.1 103 Early Hints\r\n\r\n" * count, OK_RESPONSE)
+        ).healthy
 
 
 @pytest.mark.parametrize(
@@ -106,20 +108,20 @@ async def test_interim_responses_are_skipped() -> None:
 )
 async def test_status_line_decides_despite_malformed_headers(head: bytes) -> None:
     """curl takes most of these for 200 as well."""
-    assert outcome(await answered(head)) == (True, "success")
-    assert outcome(await answered(head.replace(b"200", b"503"))) == (False, "HTTP 503")
-    interim = b"HTTP/1.1 103 Early Hints\r\nServer : app\r\nno colon\r\n\r\n"
-    assert outcome(await answered(interim, head)) == (True, "success")
+    assert outcome(await check_response(head)) == (True, "success")
+    assert outcome(await check_response(head.replace(b"200", b"503"))) == (False, "HTTP 503")
+    early_hints = b"HTTP/1.1 103 Early Hints\r\nServer : app\r\nno colon\r\n\r\n"
+    assert outcome(await check_response(early_hints, head)) == (True, "success")
 
 
 async def test_response_headers_may_end_at_connection_close() -> None:
-    serve = endpoints.answering(b"HTTP/1.0 200 OK\r\n", closing=True)
+    serve = endpoints.responder(b"HTTP/1.0 200 OK\r\n", closing=True)
     async with endpoints.serving(serve) as port:
         assert (await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "response",
     [
         b"SSH-2.0-OpenSSH_9.2\r\n\r\n",
         b"\x15\x03\x01\x00\x02\x02\x16\r\n\r\n",
@@ -135,12 +137,12 @@ async def test_response_headers_may_end_at_connection_close() -> None:
         b"<html>without a line end",
     ],
 )
-async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
-    assert outcome(await answered(answer)) == (False, "the response is not HTTP")
+async def test_what_is_not_http_is_a_failed_check(response: bytes) -> None:
+    assert outcome(await check_response(response)) == (False, "the response is not HTTP")
 
 
 @pytest.mark.parametrize(
-    "endless",
+    "response",
     [
         b"HTTP/1.1 103 Early Hints\r\n" + b"X-Filler: 0123456789abcdef\r\n" * 20_000,
         b"HTTP/1.1 103 Early Hints\r\n\r\n" * 20_000,
@@ -148,13 +150,13 @@ async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
         b"HTTP/1.1 302 Found\r\n" + b"X-Filler: 0123456789abcdef\r\n" * 20_000,
     ],
 )
-async def test_oversized_response_head_fails_check(endless: bytes) -> None:
-    result = await answered(endless)
+async def test_oversized_response_head_fails_check(response: bytes) -> None:
+    result = await check_response(response)
     assert outcome(result) == (False, "the response headers exceed 307200 bytes")
 
 
 @pytest.mark.parametrize(
-    "begun",
+    "prefix",
     [
         b"",
         b"HTTP/1.1 200 OK",
@@ -162,25 +164,25 @@ async def test_oversized_response_head_fails_check(endless: bytes) -> None:
         b"HTTP/1.1 103 Early Hints\r\nLi",
     ],
 )
-async def test_disconnect_before_complete_status_line_fails_check(begun: bytes) -> None:
-    assert outcome(await broken_off(begun)) == (False, "connection closed without a response")
+async def test_disconnect_before_complete_status_line_fails_check(prefix: bytes) -> None:
+    assert outcome(await check_truncated(prefix)) == (False, "connection closed without a response")
 
 
-async def broken_off(begun: bytes) -> CheckResult:
-    async with endpoints.serving(endpoints.answering(begun, closing=True)) as port:
+async def check_truncated(prefix: bytes) -> CheckResult:
+    async with endpoints.serving(endpoints.responder(prefix, closing=True)) as port:
         return await http_check_paths.check(Monitor("http", "127.0.0.1", port))
 
 
-@pytest.mark.parametrize("rest", [b"", b"Content-", b"Content-Length: 9\r\n", b"\r\nbo"])
-async def test_complete_status_line_decides_the_result(rest: bytes) -> None:
-    assert outcome(await broken_off(b"HTTP/1.1 200 OK\r\n" + rest)) == (True, "success")
-    failed = CheckResult(False, decode_reason("status code is `503`"))
-    assert await broken_off(b"HTTP/1.1 503 No\r\n" + rest) == failed
+@pytest.mark.parametrize("suffix", [b"", b"Content-", b"Content-Length: 9\r\n", b"\r\nbo"])
+async def test_complete_status_line_decides_the_result(suffix: bytes) -> None:
+    assert outcome(await check_truncated(b"HTTP/1.1 200 OK\r\n" + suffix)) == (True, "success")
+    failure = CheckResult(False, decode_reason("status code is `503`"))
+    assert await check_truncated(b"HTTP/1.1 503 No\r\n" + suffix) == failure
 
 
 async def test_truncated_location_header_is_not_followed() -> None:
-    for rest in (b"", b"Loca", b"Location: /hea"):
-        result = await broken_off(b"HTTP/1.1 302 Found\r\n" + rest)
+    for suffix in (b"", b"Loca", b"Location: /hea"):
+        result = await check_truncated(b"HTTP/1.1 302 Found\r\n" + suffix)
         assert outcome(result) == (False, "HTTP 302")
 
 
@@ -196,7 +198,7 @@ async def test_connection_reset_fails_check() -> None:
 
 
 async def test_closed_port_fails_with_connection_refused() -> None:
-    with endpoints.refusing() as port:
+    with endpoints.refusing_port() as port:
         result = await http_check_paths.check(Monitor("http", "127.0.0.1", port))
     assert outcome(result) == (False, "connection refused")
 
@@ -210,13 +212,15 @@ async def test_closed_port_fails_with_connection_refused() -> None:
     ).map(b"".join)
 )
 def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
-    async def ask() -> None:
-        async with endpoints.serving(endpoints.answering(answer, closing=True)) as port:
-            told.append((await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy)
+    async def run_check() -> None:
+        async with endpoints.serving(endpoints.responder(answer, closing=True)) as port:
+            outcomes.append(
+                (await http_check_paths.check(Monitor("http", "127.0.0.1", port))).healthy
+            )
 
-    told: list[bool | None] = []
-    trio.run(ask)
-    assert told in ([True], [False])
+    outcomes: list[bool | None] = []
+    trio.run(run_check)
+    assert outcomes in ([True], [False])
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,8 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.sources.prober import endpoints, http_check_paths
 
-OK = b"HTTP/1.1 200 OK\r\n"
-CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
+OK_LINE = b"HTTP/1.1 200 OK\r\n"
+CHUNKED_HEAD = OK_LINE + b"Transfer-Encoding: chunked\r\n\r\n"
 TOKEN = SourcedValue("env:TOKEN", "Bearer 1234")
 
 
@@ -23,11 +23,11 @@ async def test_configured_method_and_headers_are_sent() -> None:
     options = HttpOptions(
         "POST", (("Authorization", TOKEN), ("user-agent", SourcedValue("x", "x")))
     )
-    asked: list[bytes] = []
-    async with endpoints.serving(endpoints.answering(OK + b"\r\n", asked=asked)) as port:
+    requests: list[bytes] = []
+    async with endpoints.serving(endpoints.responder(OK_LINE + b"\r\n", requests=requests)) as port:
         monitor = Monitor("http", "127.0.0.1", port, host_header="h", hold=False, http=options)
         assert (await http_check_paths.check(monitor)).healthy
-    assert asked[0].split(b"\r\n") == [
+    assert requests[0].split(b"\r\n") == [
         b"POST /healthz HTTP/1.1",
         b"Host: h",
         b"User-Agent: x",
@@ -42,29 +42,29 @@ async def test_configured_method_and_headers_are_sent() -> None:
 
 async def test_status_may_match_any_of_several_ranges() -> None:
     for status, is_healthy in ((204, True), (401, True), (300, False), (402, False)):
-        serve = endpoints.answering(b"HTTP/1.1 %d X\r\n\r\n" % status)
+        serve = endpoints.responder(b"HTTP/1.1 %d X\r\n\r\n" % status)
         async with endpoints.serving(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, expect=(200, 299, 401, 401))
             assert (await http_check_paths.check(monitor)).healthy is is_healthy
 
 
 @pytest.mark.parametrize(
-    ("pieces", "is_healthy"),
+    ("chunks", "is_healthy"),
     [
-        ((OK + b"Content-Length: 5\r\n\r\n", b"a", b"llok"), False),
-        ((OK + b"Content-Length: 6\r\n\r\n", b"al", b"l ok"), True),
-        ((CHUNKED, b"4\r\nall \r\n", b"2;x=y\r\nok\r\n0\r\n\r\n"), True),
-        ((CHUNKED, b"4\r\nall \r\n2\r\nno\r\n0\r\n\r\nall ok"), False),
-        ((OK + b"\r\n" + b"x" * 70_000 + b"all ok",), False),
-        ((OK + b"\r\n" + b"x" * 65_530 + b"all ok",), True),
-        ((CHUNKED + b"zz\r\nall ok",), False),
+        ((OK_LINE + b"Content-Length: 5\r\n\r\n", b"a", b"llok"), False),
+        ((OK_LINE + b"Content-Length: 6\r\n\r\n", b"al", b"l ok"), True),
+        ((CHUNKED_HEAD, b"4\r\nall \r\n", b"2;x=y\r\nok\r\n0\r\n\r\n"), True),
+        ((CHUNKED_HEAD, b"4\r\nall \r\n2\r\nno\r\n0\r\n\r\nall ok"), False),
+        ((OK_LINE + b"\r\n" + b"x" * 70_000 + b"all ok",), False),
+        ((OK_LINE + b"\r\n" + b"x" * 65_530 + b"all ok",), True),
+        ((CHUNKED_HEAD + b"zz\r\nall ok",), False),
         ((b"HTTP/1.1 204 No Content\r\n\r\n",), False),
     ],
 )
 async def test_expected_text_must_appear_in_first_64_kib(
-    pieces: tuple[bytes, ...], is_healthy: bool
+    chunks: tuple[bytes, ...], is_healthy: bool
 ) -> None:
-    async with endpoints.serving(endpoints.answering(*pieces)) as port:
+    async with endpoints.serving(endpoints.responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
         result = await http_check_paths.check(monitor)
     assert result.healthy is is_healthy
@@ -74,7 +74,7 @@ async def test_expected_text_must_appear_in_first_64_kib(
 
 
 async def test_body_delimited_by_connection_close_is_matched() -> None:
-    serve = endpoints.answering(OK + b"\r\nall", b" ok", closing=True)
+    serve = endpoints.responder(OK_LINE + b"\r\nall", b" ok", closing=True)
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
         assert (await http_check_paths.check(monitor)).healthy
@@ -91,8 +91,8 @@ async def test_body_delimited_by_connection_close_is_matched() -> None:
 async def test_body_regex_decides_health_and_timeout_yields_unknown(
     expression: str, body: bytes, healthy: bool | None
 ) -> None:
-    head = OK + b"Content-Length: %d\r\n\r\n" % len(body)
-    async with endpoints.serving(endpoints.answering(head + body)) as port:
+    head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
+    async with endpoints.serving(endpoints.responder(head + body)) as port:
         options = HttpOptions(body=f"regex:{expression}")
         monitor = Monitor("http", "127.0.0.1", port, http=options)
         result = await http_check_paths.check_without_task(monitor)
@@ -103,10 +103,10 @@ async def test_body_regex_decides_health_and_timeout_yields_unknown(
 @pytest.mark.parametrize("title", ["Welcome to nginx!", "Our shop"])
 async def test_web_server_default_page_fails_check(title: str) -> None:
     body = f"<!DOCTYPE html>\n<html><head>\n<title>{title}</title>".encode()
-    head = OK + b"Content-Length: %d\r\n\r\n" % len(body)
-    async with endpoints.serving(endpoints.answering(head + body)) as port:
-        _, asked = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
-        monitor = replace(asked.monitor, port=port)
+    head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
+    async with endpoints.serving(endpoints.responder(head + body)) as port:
+        _, page_check = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
+        monitor = replace(page_check.monitor, port=port)
         result = await http_check_paths.check_without_task(monitor)
         assert await http.check(monitor) == result
     assert result.message == ("success" if title == "Our shop" else str(NO_SITE))
@@ -114,10 +114,10 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
 
 async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
-    context = endpoints.shown(authority.issue_cert("inside.example.org"))
+    context = endpoints.tls_context(authority.issue_cert("inside.example.org"))
     ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
-    async with endpoints.serving(endpoints.answering(OK + b"\r\n"), context) as port:
-        for options, why in (
+    async with endpoints.serving(endpoints.responder(OK_LINE + b"\r\n"), context) as port:
+        for options, reason in (
             (HttpOptions(ca=ca, server_name="inside.example.org"), "success"),
             (HttpOptions(ca=ca), "the certificate is for another host name"),
             (
@@ -126,31 +126,35 @@ async def test_private_ca_and_custom_server_name_are_used_for_verification() -> 
             ),
         ):
             monitor = Monitor("https", "127.0.0.1", port, host_header="www", http=options)
-            assert (await http.check(monitor, TrustStore())).message == why
+            assert (await http.check(monitor, TrustStore())).message == reason
 
 
 async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
     authority = trustme.CA()
-    asked: list[bytes] = []
-    async with endpoints.serving(endpoints.answering(OK + b"\r\n", asked=asked)) as plain:
-        there = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % plain
-        context = endpoints.shown(authority.issue_cert("127.0.0.1"))
-        async with endpoints.serving(endpoints.answering(there, asked=asked), context) as port:
+    requests: list[bytes] = []
+    async with endpoints.serving(
+        endpoints.responder(OK_LINE + b"\r\n", requests=requests)
+    ) as http_port:
+        redirect = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % http_port
+        context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
+        async with endpoints.serving(
+            endpoints.responder(redirect, requests=requests), context
+        ) as port:
             ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
             options = HttpOptions(headers=(("Authorization", TOKEN),), ca=ca)
             assert (await http.check(Monitor("https", "127.0.0.1", port, http=options))).healthy
-    assert [b"Bearer" in request for request in asked] == [True, False]
+    assert [b"Bearer" in request for request in requests] == [True, False]
 
 
 def test_id_fingerprint_and_repr_exclude_secret_values() -> None:
-    here, there = (
+    original, rotated = (
         Monitor(
             "http", "192.0.2.1", 80, http=HttpOptions(headers=(("A", SourcedValue("env:T", v)),))
         )
         for v in ("1234", "5678")
     )
-    assert here != there  # so that a new secret is used
-    assert here.id == there.id
-    assert here.fingerprint() == there.fingerprint()
-    assert repr(here) == repr(there)
-    assert "env:T" in repr(here)
+    assert original != rotated  # so that a new secret is used
+    assert original.id == rotated.id
+    assert original.fingerprint() == rotated.fingerprint()
+    assert repr(original) == repr(rotated)
+    assert "env:T" in repr(original)

@@ -32,34 +32,34 @@ class Site:
         self.paths = paths
         self.redirect = redirect
         self.port = 0
-        self.asked: list[tuple[str, str]] = []
+        self.requests: list[tuple[str, str]] = []
         self.methods: list[str] = []
 
     async def serve(self, stream: trio.abc.Stream) -> None:
         request = b""
         while not request.endswith(b"\r\n\r\n"):
             request += bytes(await stream.receive_some(4096))
-        first, host, *_ = request.decode("latin-1").split("\r\n")
-        method, path, _ = first.split()
+        request_line, host, *_ = request.decode("latin-1").split("\r\n")
+        method, path, _ = request_line.split()
         self.methods.append(method)
-        self.asked.append((path, host.removeprefix("Host: ")))
-        answer = self.paths.get(path, 404)
-        if isinstance(answer, int):
-            await stream.send_all(b"HTTP/1.1 %d x\r\n\r\n" % answer)
+        self.requests.append((path, host.removeprefix("Host: ")))
+        response = self.paths.get(path, 404)
+        if isinstance(response, int):
+            await stream.send_all(b"HTTP/1.1 %d x\r\n\r\n" % response)
         else:
-            location = answer.replace("PORT", str(self.port)).encode("utf-8", "surrogateescape")
+            location = response.replace("PORT", str(self.port)).encode("utf-8", "surrogateescape")
             head = b"HTTP/1.1 %d x\r\nX : y\r\nlocation :%b\r\n\r\n"
             await stream.send_all(head % (self.redirect, location))
 
 
 @contextlib.asynccontextmanager
 async def open_site(
-    paths: Mapping[str, int | str], *certified: str, redirect: int = 301
+    paths: Mapping[str, int | str], *cert_names: str, redirect: int = 301
 ) -> AsyncIterator[Site]:
     site = Site(paths, redirect)
     context = None
-    if certified:
-        context = endpoints.shown(AUTHORITY.issue_cert(*certified))
+    if cert_names:
+        context = endpoints.tls_context(AUTHORITY.issue_cert(*cert_names))
     async with endpoints.serving(site.serve, context) as site.port:
         yield site
 
@@ -71,30 +71,30 @@ def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     return TrustStore(TlsFiles(ca=path))
 
 
-async def checked(site: Site, trust: TrustStore | None = None, **options: object) -> CheckResult:
+async def run_check(site: Site, trust: TrustStore | None = None, **options: object) -> CheckResult:
     monitor = Monitor("http", "127.0.0.1", site.port, **options)  # type: ignore[arg-type]
-    before, site.asked = site.asked, []
+    earlier_requests, site.requests = site.requests, []
     result = await http.check(monitor, trust, NAMES)
-    asked, site.asked = site.asked, []
+    requests, site.requests = site.requests, []
     assert await http_check_paths.check_without_task(monitor, trust, NAMES) == result
-    assert site.asked == asked
-    site.asked = before + asked
+    assert site.requests == requests
+    site.requests = earlier_requests + requests
     return result
 
 
 @pytest.mark.parametrize("redirect", [301, 302, 303, 307, 308])
 async def test_redirect_target_determines_result(redirect: int) -> None:
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
-        assert (await checked(site)).healthy
+        assert (await run_check(site)).healthy
         site.paths = {"/healthz": "/ready?token=1", "/ready?token=1": 503}
-        assert outcome(await checked(site)) == (
+        assert outcome(await run_check(site)) == (
             False,
             f"redirected to http://127.0.0.1:{site.port}/ready: HTTP 503",
         )
 
 
 @pytest.mark.parametrize(
-    ("method", "redirect", "then"),
+    ("method", "redirect", "next_method"),
     [
         ("POST", 301, "GET"),
         ("POST", 302, "GET"),
@@ -107,25 +107,25 @@ async def test_redirect_target_determines_result(redirect: int) -> None:
     ],
 )
 async def test_method_after_redirect_follows_rfc_9110(
-    method: Method, redirect: int, then: str
+    method: Method, redirect: int, next_method: str
 ) -> None:
     """RFC 9110, 15.4."""
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
-        assert (await checked(site, http=HttpOptions(method=method))).healthy
-        assert site.methods == [method, then] * 2
+        assert (await run_check(site, http=HttpOptions(method=method))).healthy
+        assert site.methods == [method, next_method] * 2
 
 
 @pytest.mark.parametrize("redirect", [300, 304, 305])
 async def test_other_codes_are_no_redirects(redirect: int) -> None:
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
-        assert (await checked(site)).message == f"HTTP {redirect}"
+        assert (await run_check(site)).message == f"HTTP {redirect}"
 
 
 async def test_redirect_with_expected_status_is_not_followed() -> None:
     async with open_site({"/healthz": "/ready", "/ready": 503}) as site:
-        assert (await checked(site, expect=(200, 399))).healthy
-        assert len(site.asked) == 1
-        assert (await checked(site, expect=(503, 503))).healthy
+        assert (await run_check(site, expect=(200, 399))).healthy
+        assert len(site.requests) == 1
+        assert (await run_check(site, expect=(503, 503))).healthy
 
 
 @pytest.mark.parametrize(
@@ -145,37 +145,37 @@ async def test_redirect_with_expected_status_is_not_followed() -> None:
 )
 async def test_relative_and_absolute_locations_are_followed(location: str, target: str) -> None:
     async with open_site({"/a/healthz": location, target: 200}) as site:
-        assert outcome(await checked(site, path="/a/healthz")) == (True, "success")
-        assert site.asked[1] == (target, f"127.0.0.1:{site.port}")
+        assert outcome(await run_check(site, path="/a/healthz")) == (True, "success")
+        assert site.requests[1] == (target, f"127.0.0.1:{site.port}")
 
 
 async def test_redirect_to_another_port_of_same_address_is_followed() -> None:
-    async with open_site({"/ready": 200}) as other:
-        there = f"http://127.0.0.1:{other.port}/ready"
-        async with open_site({"/healthz": there}) as site:
-            assert (await checked(site)).healthy
-    assert len(other.asked) == 2  # by both ways to check
+    async with open_site({"/ready": 200}) as other_site:
+        location = f"http://127.0.0.1:{other_site.port}/ready"
+        async with open_site({"/healthz": location}) as site:
+            assert (await run_check(site)).healthy
+    assert len(other_site.requests) == 2  # by both ways to check
 
 
 @pytest.mark.parametrize("host", ["www.example.org", "WWW.Example.Org.", "a.apps.example.org"])
 async def test_redirect_to_published_name_is_requested_from_same_endpoint(host: str) -> None:
     """The name is never resolved: the port is that of a listener on loopback."""
     async with open_site({"/healthz": f"http://{host}:PORT/ready", "/ready": 200}) as site:
-        assert (await checked(site)).healthy
-        asked = host.lower().rstrip(".")
-        assert site.asked[1] == ("/ready", f"{asked}:{site.port}")
+        assert (await run_check(site)).healthy
+        expected_host = host.lower().rstrip(".")
+        assert site.requests[1] == ("/ready", f"{expected_host}:{site.port}")
 
 
 async def test_trailing_slash_redirect_is_followed_behind_port_forwarding() -> None:
     """The server knows itself as www.example.net at port 80, whichever port is forwarded to it."""
     paths = {"/ready": "http://www.example.net/ready/", "/ready/": 200}
     async with open_site(paths) as site:
-        assert (await checked(site, path="/ready", host_header="www.example.net")).healthy
-        assert [host for _, host in site.asked] == ["www.example.net"] * 2
+        assert (await run_check(site, path="/ready", host_header="www.example.net")).healthy
+        assert [host for _, host in site.requests] == ["www.example.net"] * 2
 
 
 @pytest.mark.parametrize(
-    ("location", "shown"),
+    ("location", "reported_url"),
     [
         ("https://login.example.com/?back=1", "https://login.example.com"),
         ("http://127.0.0.2:PORT/", "http://127.0.0.2:PORT"),
@@ -183,13 +183,13 @@ async def test_trailing_slash_redirect_is_followed_behind_port_forwarding() -> N
         ("ftp://127.0.0.1/", "ftp://127.0.0.1"),
     ],
 )
-async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -> None:
+async def test_a_redirect_elsewhere_is_not_followed(location: str, reported_url: str) -> None:
     async with open_site({"/healthz": location}) as site:
-        result = await checked(site)
-        shown = shown.replace("PORT", str(site.port))
+        result = await run_check(site)
+        reported_url = reported_url.replace("PORT", str(site.port))
     assert not result.healthy
     assert result.message == (
-        f"HTTP 301 redirect to {shown}, which is not this endpoint; "
+        f"HTTP 301 redirect to {reported_url}, which is not this endpoint; "
         "to accept redirects as healthy, set expect = [200, 399]"
     )
 
@@ -197,35 +197,35 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
 @pytest.mark.parametrize("location", ["http://", "http://[::1/", "http://127.0.0.1:port/", "a:b"])
 async def test_unparsable_location_fails_check(location: str) -> None:
     async with open_site({"/healthz": location}) as site:
-        result = await checked(site)
+        result = await run_check(site)
     assert outcome(result) == (False, "HTTP 301: invalid Location header")
 
 
 async def test_redirect_limit_matches_go_http_client() -> None:
     """net/http stops when the tenth response is another redirect."""
-    chain: dict[str, int | str] = {f"/{number}": f"/{number + 1}" for number in range(12)}
+    chain: dict[str, int | str] = {f"/{i}": f"/{i + 1}" for i in range(12)}
     async with open_site({**chain, "/9": 200}) as site:
-        assert (await checked(site, path="/0")).healthy
+        assert (await run_check(site, path="/0")).healthy
     async with open_site({**chain, "/10": 200}) as site:
-        assert outcome(await checked(site, path="/0")) == (False, "stopped after 10 redirects")
+        assert outcome(await run_check(site, path="/0")) == (False, "stopped after 10 redirects")
     async with open_site({"/healthz": "/healthz"}) as site:
-        assert outcome(await checked(site)) == (False, "stopped after 10 redirects")
-        assert len(site.asked) == 10
+        assert outcome(await run_check(site)) == (False, "stopped after 10 redirects")
+        assert len(site.requests) == 10
 
 
 async def test_redirect_to_https_verifies_certificate_for_target_host(trust: TrustStore) -> None:
     """The certificate has to be for the host that the redirect names, as for any https check."""
-    async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as secure:
+    async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as https_site:
         for host in ("127.0.0.1", "www.example.org"):
-            async with open_site({"/healthz": f"https://{host}:{secure.port}/"}) as site:
-                assert outcome(await checked(site, trust)) == (True, "success")
-    async with open_site({"/": 200}, "other.example.org") as secure:
-        there = f"https://127.0.0.1:{secure.port}/"
-        async with open_site({"/healthz": there}) as site:
-            assert outcome(await checked(site, trust)) == (
+            async with open_site({"/healthz": f"https://{host}:{https_site.port}/"}) as site:
+                assert outcome(await run_check(site, trust)) == (True, "success")
+    async with open_site({"/": 200}, "other.example.org") as https_site:
+        location = f"https://127.0.0.1:{https_site.port}/"
+        async with open_site({"/healthz": location}) as site:
+            assert outcome(await run_check(site, trust)) == (
                 False,
                 (
-                    f"redirected to {there}: the certificate was rejected: "
+                    f"redirected to {location}: the certificate was rejected: "
                     "it is not valid for the server's IP address"
                 ),
             )
@@ -234,17 +234,17 @@ async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Tru
 async def test_redirect_to_https_without_ca_certificates_yields_unknown(
     tmp_path: Path,
 ) -> None:
-    nobody = TrustStore(TlsFiles(ca=tmp_path / "missing.pem"))
+    empty_trust = TrustStore(TlsFiles(ca=tmp_path / "missing.pem"))
     async with open_site({"/healthz": "https://127.0.0.1:PORT/"}) as site:
-        result = await checked(site, nobody)
+        result = await run_check(site, empty_trust)
     assert result.healthy is None
     assert result.message.startswith("not checked: ")
 
 
 async def test_redirect_to_closed_port_fails_check() -> None:
-    with endpoints.refusing() as port:
+    with endpoints.refusing_port() as port:
         async with open_site({"/healthz": f"http://127.0.0.1:{port}/"}) as site:
-            assert outcome(await checked(site)) == (
+            assert outcome(await run_check(site)) == (
                 False,
                 f"redirected to http://127.0.0.1:{port}/: connection refused",
             )
@@ -252,16 +252,16 @@ async def test_redirect_to_closed_port_fails_check() -> None:
 
 def test_monitor_list_records_published_names_and_addresses() -> None:
     web, mail = Monitor("http", "10.0.0.1", 80), Monitor("tcp", "10.0.0.1", 25)
-    listing = MonitorList.of(
+    monitors = MonitorList.of(
         [
             LoadBalancer("a.example", (Endpoint(web, "192.0.2.1"), Endpoint(mail, "10.0.0.1"))),
             LoadBalancer("b.example", (Endpoint(web, "192.0.2.1"), Endpoint(web, "10.0.0.1"))),
         ]
     )
-    assert listing.monitors == (web, mail)
-    assert listing.names_of(0) == ("a.example", "192.0.2.1", "b.example")
-    assert listing.names_of(1) == ()
+    assert monitors.monitors == (web, mail)
+    assert monitors.names_of(0) == ("a.example", "192.0.2.1", "b.example")
+    assert monitors.names_of(1) == ()
     assert MonitorList((web,)).names_of(0) == ()
-    union = MonitorList.union([MonitorList((mail,)), listing, MonitorList((web,), (), (("c",),))])
+    union = MonitorList.union([MonitorList((mail,)), monitors, MonitorList((web,), (), (("c",),))])
     assert union.monitors == (mail, web)
     assert union.names_of(1) == ("a.example", "192.0.2.1", "b.example", "c")
