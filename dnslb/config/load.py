@@ -44,6 +44,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.net.local_address import is_loopback
 from dnslb.net.system.file_io_timeouts import call_with_timeout
+from dnslb.net.system.path_checks import exists, is_dir
 
 SYSTEM_SOCKETS = Path("/run/dnslb")
 SYSTEM_STATE = Path("/var/lib/dnslb")
@@ -122,7 +123,7 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
     previous_id = None
     # Ignore errors, because the daemon reports an unusable Raft directory at startup.
     with contextlib.suppress(OSError):
-        if not call_with_timeout((directory / name).exists):
+        if not call_with_timeout(lambda: exists(directory / name)):
             from dnslb.election.raft.storage.sibling_directories import (  # noqa: PLC0415
                 previous_member_id,
             )
@@ -298,8 +299,8 @@ def default_state_dir(environ: Mapping[str, str]) -> Path:
 
 def _is_usable(directory: Path) -> bool:
     """Return whether ``directory`` is writable or can be created."""
-    existing_dir = directory if directory.is_dir() else directory.parent
-    return existing_dir.is_dir() and os.access(existing_dir, os.W_OK | os.X_OK)
+    existing_dir = directory if is_dir(directory) else directory.parent
+    return is_dir(existing_dir) and os.access(existing_dir, os.W_OK | os.X_OK)
 
 
 def _home(environ: Mapping[str, str]) -> str:

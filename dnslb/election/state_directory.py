@@ -12,6 +12,7 @@ from typing import NamedTuple, Self
 
 from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
+from dnslb.net.system.path_checks import is_dir
 
 LOCK_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"
@@ -81,7 +82,7 @@ def _mount_point(path: Path) -> Path:
 
 
 def _make_directory(directory: Path, mode: int) -> None:
-    if directory.is_dir():
+    if is_dir(directory):
         return
     _make_directory(directory.parent, 0o777)
     directory.mkdir(mode, exist_ok=True)

@@ -23,6 +23,7 @@ import trio
 
 from dnslb.errors import LocalError
 from dnslb.model.names import to_name
+from dnslb.net.system.path_checks import exists
 from dnslb.net.tls import CertificateNames
 
 LOOPBACK = "127.0.0.1"
@@ -202,7 +203,7 @@ def _make_directory(directory: Path, gid: int | None) -> None:
     """Create the socket's directory if needed, and reject one where others could replace the
     socket.
     """
-    if not directory.exists():
+    if not exists(directory):
         directory.parent.mkdir(parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):
             directory.mkdir(mode=0o700)

@@ -26,6 +26,7 @@ from dnslb.cli.framework.certificate_roles_lifetimes import CERT_DAYS, Role
 from dnslb.config.syntax.errors import cannot_read
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import read_file
+from dnslb.net.system.path_checks import exists
 from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
 
 BACKDATE_S = 3600.0
@@ -101,7 +102,7 @@ class CertificateAuthority:
         self._directory = directory
         self._wall_s = wall_s
         cert, key = directory / "ca.crt", directory / "ca.key"
-        if not cert.exists() and not key.exists():
+        if not exists(cert) and not exists(key):
             raise DnslbError(
                 f"there is no CA in {directory}: create one with dnslb pki init --dir {directory}"
             )
@@ -299,7 +300,7 @@ def _read(path: Path) -> bytes:
 
 def _refuse_to_overwrite(files: CertificateFiles, advice: str) -> None:
     for path in (files.cert, files.key):
-        if path.exists() or path.is_symlink():
+        if exists(path) or path.is_symlink():
             raise DnslbError(f"{path} already exists; {advice}")
 
 

@@ -21,6 +21,7 @@ from dnslb.cli.cluster.install_files import read_installed
 from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.errors import DnslbError
 from dnslb.net.system.file_io_timeouts import decode_text
+from dnslb.net.system.path_checks import exists
 from dnslb.net.tls import OwnCertificateRejected, TlsError, TlsFiles, read_own_certificate
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}
@@ -84,7 +85,7 @@ def plan_member_renewal(file: HostFile, etc_dir: Path, text: str) -> InstallPlan
         ca_file = Path(str(settings.get("healthd-ca")))
         # Also renew the certificate of the listener for agents, unless the operator has switched it
         # to another CA.
-        if not ca_file.exists() or trusts_cluster_ca(ca_file, file):
+        if not exists(ca_file) or trusts_cluster_ca(ca_file, file):
             renewed_files |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
     # Do not restore a missing secret that the configuration no longer uses.
     used_files = {

@@ -15,6 +15,7 @@ from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import cannot_read
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.net.system.path_checks import exists
 
 ETC = "/etc/dnslb"
 STATE = "/var/lib/dnslb"
@@ -121,7 +122,7 @@ def _read_referenced_file(settings: Path, value: str) -> bytes:
 
     As in the daemon, a relative path is resolved against the working directory.
     """
-    if not Path(value).exists() and (settings.parent / value).exists():
+    if not exists(Path(value)) and exists(settings.parent / value):
         raise DnslbError(
             f"cannot find {value} in the current directory, but it exists next to {settings}: "
             "run the command from the configuration file's directory"

@@ -44,6 +44,7 @@ from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import join_address, split_address
 from dnslb.net.system.file_io_timeouts import check_can_create, decode_text
+from dnslb.net.system.path_checks import exists
 
 CLOCK_S_MAX = 60.0
 RESPONSE_S_MAX, POLL_INTERVAL_S = 10.0, 0.2
@@ -167,7 +168,7 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
     is_managed = certificate_renewal.uses_managed_certificate(settings, "raft", etc)
     if state is None:
         return is_trusted and is_managed and settings.get("instance-identifier") == file.id
-    if not ca_file.exists():
+    if not exists(ca_file):
         raise DnslbError(
             f"{ca_file} does not exist: copy ca.crt there from the cluster's CA directory. "
             "Nothing was changed."
@@ -295,7 +296,7 @@ def _back_up_replaced_files(update: InstallPlan, etc_dir: Path) -> None:
         ):
             continue
         backup_number, backup_path = 1, path.with_name(f"{path.name}.before")
-        while backup_path.exists():
+        while exists(backup_path):
             backup_number += 1
             backup_path = path.with_name(f"{path.name}.before-{backup_number}")
         try:

@@ -34,6 +34,7 @@ from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agen
 from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
+from dnslb.net.system.path_checks import exists
 
 REPORT_PORT = 8443
 HEALTHD_FILES = {
@@ -50,7 +51,7 @@ def create_cluster(
 
     Raises `DnslbError` on failure, leaving no host file behind.
     """
-    if (directory / HOSTS_NAME).exists():
+    if exists(directory / HOSTS_NAME):
         ids = ", ".join(ClusterInventory.read(directory).members)
         raise DnslbError(
             f"{directory} already belongs to a cluster ({ids}): use dnslb cluster add to add "
@@ -68,7 +69,7 @@ def create_cluster(
     ).validated()
     builder = _HostFileBuilder(hosts, directory)
     builder.check(hosts.names)
-    if not (directory / "ca.crt").exists():
+    if not exists(directory / "ca.crt"):
         create_ca(directory, CA_DAYS, wall_s())
     builder.write_new(hosts.names)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
@@ -188,7 +189,7 @@ def remove(names: Sequence[str], directory: Path) -> None:
         if old_hosts.voting:
             print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
-        if _host_file_path(name).exists():
+        if exists(_host_file_path(name)):
             print(f"  here: delete {_host_file_path(name)}")
     print(
         "A removed host's certificate stays valid until it expires. If its key may have "
@@ -235,7 +236,7 @@ class _HostFileBuilder:
         ``names`` already exists.
         """
         for name in names:
-            if (path := _host_file_path(name)).exists() or path.is_symlink():
+            if exists(path := _host_file_path(name)) or path.is_symlink():
                 raise DnslbError(f"{path} already exists: move it away first")
         member_settings = self._member_settings(next(iter(self._hosts.members)))
         validate_shared_config(Path(self._hosts.settings), member_settings, self._hosts.members)

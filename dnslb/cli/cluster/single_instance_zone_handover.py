@@ -18,6 +18,7 @@ from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock
+from dnslb.net.system.path_checks import exists
 
 WORK_S_MAX = 60.0
 
@@ -28,7 +29,7 @@ def release_zones(settings: Path, state: Path, service: SystemdService | None) -
     ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
     and `DnslbError` is raised.
     """
-    if not (state / STATE_NAME).exists():
+    if not exists(state / STATE_NAME):
         return
     was_running = is_in_use(state)
     if was_running:

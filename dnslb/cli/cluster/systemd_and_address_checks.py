@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.listeners import split_address
+from dnslb.net.system.path_checks import is_dir
 
 SYSTEMD_RUN_DIR = Path("/run/systemd/system")
 SYSTEMCTL_S_MAX = 120.0
@@ -76,7 +77,7 @@ class SystemdService:
 
     def __init__(self, unit: str) -> None:
         self.unit = unit
-        has_systemd = SYSTEMD_RUN_DIR.is_dir() and shutil.which("systemctl") is not None
+        has_systemd = is_dir(SYSTEMD_RUN_DIR) and shutil.which("systemctl") is not None
         self.exists = has_systemd and self._systemctl("cat").returncode == 0
 
     @property

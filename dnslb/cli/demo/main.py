@@ -47,6 +47,7 @@ from dnslb.config.syntax.arguments import expand_abbreviations, requests_help
 from dnslb.decide.status.explanations import NO_MAJORITY_PREFIX
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
+from dnslb.net.system.path_checks import exists
 
 _POLL_INTERVAL_S = 0.02
 REMOVAL_ATTEMPTS_MAX = 40
@@ -99,7 +100,7 @@ def temporary_directory() -> Iterator[Path]:
         os.environ.update(saved_environ)
         for _ in range(REMOVAL_ATTEMPTS_MAX):
             shutil.rmtree(path, ignore_errors=True)
-            if not path.exists():
+            if not exists(path):
                 break
             time.sleep(0.05)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from dnslb.cli.main import run
 from dnslb.config.config import FLAGS
+from dnslb.net.system.path_checks import exists
 
 _PR_SET_PDEATHSIG = 1
 
@@ -39,7 +40,7 @@ def run_daemon(
     for flag in FLAGS:
         os.environ.pop(flag.variable, None)
     os.environ.update(environ)
-    while wait_for is not None and not wait_for.exists():
+    while wait_for is not None and not exists(wait_for):
         time.sleep(0.05)
     sys.exit(run(argv))
 

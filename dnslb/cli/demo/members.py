@@ -27,6 +27,7 @@ from dnslb.cli.demo.member_process import run_daemon
 from dnslb.cli.framework.control_client import call_control_api
 from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK
+from dnslb.net.system.path_checks import exists
 
 FORK, SPAWN = ForkContext(), SpawnContext()
 PRELOADED_MODULES = (
@@ -108,7 +109,7 @@ class DemoMember:
         """Yield the member's log entries from the beginning, following the log across restarts."""
         offset = 0
         while True:
-            data = self._log.read_bytes()[offset:] if self._log.exists() else b""
+            data = self._log.read_bytes()[offset:] if exists(self._log) else b""
             complete_lines = data[: data.rfind(b"\n") + 1]
             offset += len(complete_lines)
             for line in complete_lines.splitlines():
@@ -145,7 +146,7 @@ class DemoMember:
 
     def _last_log_message(self) -> str:
         """Return the last fatal error in the log, which warnings may follow."""
-        lines = self._log.read_bytes().splitlines() if self._log.exists() else []
+        lines = self._log.read_bytes().splitlines() if exists(self._log) else []
         fatal = [e["msg"] for e in map(_parse_log_line, lines) if e.get("level") == "critical"]
         # Configuration errors and tracebacks are plain text, not JSON.
         plain = [one for one in lines if one and not one.startswith((b"{", b"dnslb: warning:"))]

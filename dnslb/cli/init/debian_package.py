@@ -11,6 +11,7 @@ from dnslb.cli.cluster.host_config import ETC
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.init.name_servers.named_conf import SESSION_KEY
 from dnslb.errors import LocalError
+from dnslb.net.system.path_checks import exists
 
 VOLATILE_DIR = "/run"
 
@@ -50,7 +51,7 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets_dir: Path) -> str:
         copy_path = secrets_dir / key.name
         try:
             content = key.read_bytes()
-            if copy_path.exists() and copy_path.read_bytes() != content:
+            if exists(copy_path) and copy_path.read_bytes() != content:
                 raise LocalError(f"{copy_path} already exists and differs from {key}: move it away")
             with open(os.open(copy_path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
                 file.write(content)

@@ -59,6 +59,7 @@ from dnslb.config.syntax.flag_types import PATH, SECRET
 from dnslb.config.tables.table_keys import REQUEST_PATH
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
+from dnslb.net.system.path_checks import is_dir
 
 USAGE = INIT.usage
 NAMES_MAX = 100
@@ -80,7 +81,7 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError(
             f"{path} already exists; refusing to overwrite it. Move it away, or use another -o"
         )
-    if path is not None and not path.absolute().parent.is_dir():
+    if path is not None and not is_dir(path.absolute().parent):
         raise DnslbError(f"{path} cannot be written: there is no such directory")
     sites, credentials = _look_up(requested_names, arguments.flags)
     if is_interactive():

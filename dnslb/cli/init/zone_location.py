@@ -27,6 +27,7 @@ from dnslb.model.balancers.endpoint_input_parsing import read_address
 from dnslb.model.names import is_within
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
+from dnslb.net.system.path_checks import exists
 from dnslb.verify.dns_query import NameServer
 from dnslb.verify.servers import LOCAL_SERVER
 
@@ -366,4 +367,4 @@ def _has_default_file_name(zone: str, file: Path, directory: Path) -> bool:
     default_names = (f"{zone}.zone", f"db.{zone}", f"{zone}.db")
     if file.parent != directory or file.name not in default_names:
         return False
-    return not any((directory / name).exists() for name in default_names if name != file.name)
+    return not any(exists(directory / name) for name in default_names if name != file.name)

@@ -20,6 +20,7 @@ from dnslb.errors import DnslbError
 from dnslb.model.election.lease import next_epoch
 from dnslb.net.clock import wall_s
 from dnslb.net.system.file_io_timeouts import read_file
+from dnslb.net.system.path_checks import exists
 
 SNAPSHOT_BYTES_MAX = 256 << 20
 
@@ -32,7 +33,7 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
     """
     assert config.raft is not None
     directory = config.raft.directory
-    if (directory / DATABASE_NAME).exists():
+    if exists(directory / DATABASE_NAME):
         raise DnslbError(
             f"{directory} already contains a member's Raft state. If that member and its "
             "cluster are permanently gone, move the directory away and try again. Nothing was "

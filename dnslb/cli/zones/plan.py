@@ -59,6 +59,7 @@ from dnslb.model.dns.readiness import RELOAD_UNTESTED
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
+from dnslb.net.system.path_checks import exists
 
 USAGE = PLAN.usage
 OBSERVE_S_MAX = 300.0
@@ -262,7 +263,7 @@ def _isolated_config(config: Config, directory: Path) -> Config:
     if raft is not None:
         copy_store(raft.directory, state)
         raft = replace(raft, directory=state)
-    elif state_file.exists():
+    elif exists(state_file):
         shutil.copyfile(state_file, state / state_file.name)
     return replace(
         config,

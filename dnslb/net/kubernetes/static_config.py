@@ -19,6 +19,7 @@ import yaml
 
 from dnslb.errors import ConfigError
 from dnslb.net.clock import boot_s
+from dnslb.net.system.path_checks import is_file
 
 _TOKEN_AGE_S_MAX = 60.0
 """How long a token from a file is used before the file is read again, as in client-go."""
@@ -125,7 +126,7 @@ def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConf
         if data:
             config.tls_files[argument] = _temporary_file(config, base64.b64decode(data))
         elif file:
-            if not (directory / file).is_file():
+            if not is_file(directory / file):
                 return None
             config.tls_files[argument] = str(directory / file)
     return config

@@ -12,6 +12,7 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.net.clock import Clock
+from dnslb.net.system.path_checks import exists
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion
 from dnslb.providers.zonefile.disk import Signatures, reject_dynamic_zone
@@ -187,7 +188,7 @@ class ZoneFileCache:
 
     def reject_dynamic_zone(self, snapshot: disk.FileSnapshot, text: ZoneText) -> None:
         for journal in disk.journals_of(snapshot):
-            if journal.exists():
+            if exists(journal):
                 serial = self._versions.newest_serial(text.zone)
                 reject_dynamic_zone(snapshot.path, journal, text.entries[0].text, serial)
 

@@ -17,6 +17,7 @@ from dnslb.election.raft.consensus.log import RaftInvariantError, RaftLog
 from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore, copy_store
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import StoreError
+from dnslb.net.system.path_checks import is_file
 
 
 class SiblingMember(NamedTuple):
@@ -39,7 +40,7 @@ def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
     except OSError:
         return
     for directory in (raft_dir / name for name in names):
-        if (directory / DATABASE_NAME).is_file() and (sibling := _read(directory)) is not None:
+        if is_file(directory / DATABASE_NAME) and (sibling := _read(directory)) is not None:
             yield sibling
 
 

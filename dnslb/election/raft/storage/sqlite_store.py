@@ -32,6 +32,7 @@ from dnslb.election.raft.consensus.log import (
 from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_for_owner, stamp_at
 from dnslb.errors import StoreError
 from dnslb.net.system.file_io_timeouts import sync_directory
+from dnslb.net.system.path_checks import exists, is_file
 
 DATABASE_NAME = "raft.sqlite"
 APPLICATION_ID = 0x646E736C
@@ -263,7 +264,7 @@ class SqliteStore:
                 os.close(open_for_owner(Path(temp_dir), os.O_RDONLY | os.O_DIRECTORY))
                 with contextlib.closing(SqliteStore(Path(temp_dir))) as new_store:
                     new_store.commit(content)
-                if Path(f"{new_store.path}-wal").exists():
+                if exists(Path(f"{new_store.path}-wal")):
                     # A leftover WAL file is the only sign that closing failed to merge it into the
                     # database.
                     raise StoreError(
@@ -377,7 +378,7 @@ def why_no_store(directory: Path) -> str | None:
     Return None if it holds a member's state, or if only opening the store would tell.
     """
     path = directory / DATABASE_NAME
-    if not path.is_file():
+    if not is_file(path):
         return f"{directory} is not the directory of a Raft member: there is no {DATABASE_NAME}."
     try:
         database = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", timeout=0, uri=True)
@@ -427,13 +428,13 @@ def _move_database_to_backup(path: Path) -> Path | None:
     The database is moved first: left without its WAL, it would look like a valid older state.
     """
     backup_path = path.with_name(path.name + REPLACED_SUFFIX)
-    if exists := path.exists():
+    if has_database := exists(path):
         Path(f"{backup_path}-wal").unlink(missing_ok=True)
         os.rename(path, backup_path)
         with contextlib.suppress(FileNotFoundError):
             os.rename(f"{path}-wal", f"{backup_path}-wal")
     Path(f"{path}-wal").unlink(missing_ok=True)
-    return backup_path if exists else None
+    return backup_path if has_database else None
 
 
 def _make_file(path: Path) -> None:

@@ -1,0 +1,35 @@
+"""A path that cannot be examined is not reported as missing, with any Python version."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from dnslb.net.system.path_checks import exists, is_dir, is_file
+from tests import tidy
+
+CHECKS = (exists, is_file, is_dir)
+
+
+def test_files_directories_and_missing_paths_are_distinguished(tmp_path):
+    (tmp_path / "file").touch(0)
+    (tmp_path / "loop").symlink_to("loop")
+    assert [check(tmp_path / "file") for check in CHECKS] == [True, True, False]
+    assert [check(tmp_path) for check in CHECKS] == [True, False, True]
+    for name in ("missing", "file/child", "loop", "null\0"):
+        assert not any(check(tmp_path / name) for check in CHECKS)
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_other_errors_are_raised(tmp_path, check):
+    with pytest.raises(OSError, match="too long"):
+        check(tmp_path / ("a" * 300))
+
+
+def test_source_does_not_use_the_pathlib_methods():
+    # An `entry` is an `os.DirEntry`, whose methods do raise.
+    method_call = re.compile(r"(?<!\bentry)\.(exists|is_file|is_dir)\(\)")
+    sources = list(tidy.sources("dnslb/*.py"))
+    assert sources
+    assert [source.path for source in sources if method_call.search(source.text)] == []
