@@ -128,6 +128,8 @@ def pytest_collection_finish() -> None:
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("dist") == "no":  # The xdist controller collects no tests.
         gc.disable()
+    # Hypothesis looks for references to its generator, and misses those in frozen objects.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
     # A shell starts what runs in the background with SIGINT ignored, and processes that a test
     # starts would inherit that: they could not be interrupted.
     signal.signal(signal.SIGINT, signal.default_int_handler)

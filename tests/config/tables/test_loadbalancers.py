@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from typing import Any
 
 import pytest
@@ -423,8 +424,14 @@ def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str, adv
     )
 
 
-def test_deeply_nested_tables_are_reported_as_unknown_key(loader: Loader) -> None:
-    assert "unknown load balancer key" in loader.problems("[lb]\n" + "x." * 3000 + "y = []")[0]
+@pytest.mark.parametrize("depth", [990, 3000])
+def test_deeply_nested_tables_are_reported(loader: Loader, depth: int) -> None:
+    toml, expected = "[lb]\n" + "x." * depth + "y = []", "unknown load balancer key"
+    try:
+        tomllib.loads(toml)
+    except RecursionError:  # Newer Python versions limit the parts of a key.
+        expected = "nested too deeply"
+    assert expected in loader.problems(toml)[0]
 
 
 def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
