@@ -15,14 +15,14 @@ import statistics
 import sys
 import tempfile
 import time
-import zipfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 import dnslb
+from tests.bench.side_by_side.baseline import add_baseline_option, baseline_title, with_baselines
 from tests.bench.side_by_side.command import (
     ProgramError,
     Round,
@@ -34,8 +34,7 @@ from tests.bench.side_by_side.command import (
 from tests.bench.side_by_side.endpoints import CLOSED
 from tests.bench.side_by_side.figures import as_text
 from tests.bench.side_by_side.programs import (
-    RUN_DNSLB,
-    Baseline,
+    BareChecker,
     Cluster,
     Dnslb,
     PowerDns,
@@ -49,20 +48,6 @@ SETTLE_S = 10.0
 
 Sample = tuple[float, float]
 """The share of a core that a program used, and its resident memory in MB."""
-
-
-def baselines(wheel: Path, directory: Path) -> Iterator[type[Program]]:
-    """Unpack a wheel of dnslb, and yield its single instance and its cluster."""
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(directory)
-    compileall.compile_dir(directory, quiet=1)
-    script = f"import sys; sys.path.insert(0, {str(directory)!r}); {RUN_DNSLB}"
-    for program in (Dnslb, Cluster):
-        yield type("Baseline", (program,), {"title": baseline_title(program), "script": script})
-
-
-def baseline_title(program: type[Program]) -> str:
-    return f"{program.title} (baseline)"
 
 
 def run_round(classes: Sequence[type[Program]], seconds: float) -> list[Sample]:
@@ -108,7 +93,7 @@ def report(samples: dict[str, Sequence[Sample]]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--baseline", type=Path, metavar="WHEEL", help="another release of dnslb")
+    add_baseline_option(parser)
     parser.add_argument("--rounds", type=positive_int, default=3, help="fresh starts (default 3)")
     parser.add_argument(
         "--seconds", type=int, default=45, help="to measure in each round (default 45)"
@@ -116,18 +101,15 @@ def main() -> None:
     options = parser.parse_args()
     if not 1 <= options.seconds <= 600:
         parser.error("--seconds must be between 1 and 600")
-    if options.baseline and not zipfile.is_zipfile(options.baseline):
-        parser.error(f"{options.baseline} is not a wheel")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     classes, versions, notes = find_installed([Dnslb, Cluster, PowerDns])
     if Dnslb not in classes:
         raise SystemExit("\n".join(notes))
-    classes.append(Baseline)
+    classes.append(BareChecker)
     # Compiling at startup would add to the memory; an installed package is compiled too.
     compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
     rounds = []
-    with tempfile.TemporaryDirectory(prefix="dnslb-baseline-") as name:
-        classes += baselines(options.baseline, Path(name)) if options.baseline else ()
+    with with_baselines(classes, options.baseline) as classes:
         for index in range(options.rounds):
             print_progress(f"round {index + 1} of {options.rounds}")
             try:

@@ -24,6 +24,7 @@ from itertools import cycle
 from pathlib import Path
 from typing import Any
 
+from tests.bench.side_by_side.baseline import add_baseline_option, with_baselines
 from tests.bench.side_by_side.endpoints import CLOSED, KILLED, SILENT, Endpoint, Server
 from tests.bench.side_by_side.figures import Figures, as_markdown, as_text, rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
@@ -161,8 +162,8 @@ class Round:
         recover_at = max(fail_at for fail_at, _ in script) + OUTAGE_S
         for site, endpoints in enumerate(self.endpoints_to_fail):
             for endpoint in endpoints[1:]:
-                fail_at = recover_at + self.rng.uniform(0, RETURNS_S)
-                script.append((fail_at, partial(self._recover, endpoint, watcher, site)))
+                due_at = recover_at + self.rng.uniform(0, RETURNS_S)
+                script.append((due_at, partial(self._recover, endpoint, watcher, site)))
         watcher.run(
             recover_at + RETURNS_S + RETURN_S_MAX,
             script,
@@ -266,10 +267,8 @@ def run_round(
         return bench_round.measure(stack, programs, list(figures.values()))
 
 
-def measure(args: argparse.Namespace) -> dict[str, Any]:
-    classes, versions, notes = find_installed(
-        [c for c in ALL_PROGRAMS if args.cluster or c is not Cluster]
-    )
+def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict[str, Any]:
+    classes, versions, notes = find_installed(programs)
     network, kinds = None, [KILLED, CLOSED]
     try:
         network = NetworkNamespace()
@@ -284,7 +283,9 @@ def measure(args: argparse.Namespace) -> dict[str, Any]:
         index, interval_s = rounds[0]
         print_progress(f"round {index + 1} of {args.rounds}, checks every {interval_s} s")
         try:
-            this = run_round(figures[interval_s], interval_s, kinds, network, args.seed + index)
+            round_pause_s = run_round(
+                figures[interval_s], interval_s, kinds, network, args.seed + index
+            )
         except ProgramError as failure:  # The round is repeated without that program.
             print_progress(f"{failure}:\n{failure.log}")
             notes.append(f"{failure}.")
@@ -293,7 +294,7 @@ def measure(args: argparse.Namespace) -> dict[str, Any]:
                 for i, results in figures.items()
             }
         else:
-            pause_s = max(pause_s, this)
+            pause_s = max(pause_s, round_pause_s)
             rounds.pop(0)
     if not any(figures.values()):
         raise SystemExit("\n".join(["nothing was measured", *notes]))
@@ -359,6 +360,7 @@ def main() -> None:
     )
     parser.add_argument("--seed", type=int, default=1, help="which endpoints die when (default 1)")
     parser.add_argument("--cluster", action="store_true", help="also three members of dnslb")
+    add_baseline_option(parser)
     output = parser.add_mutually_exclusive_group()
     output.add_argument("--json", action="store_true", help="for programs")
     output.add_argument(
@@ -371,8 +373,10 @@ def main() -> None:
     # A shell starts what runs in the background with SIGINT ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    selected_programs = [c for c in ALL_PROGRAMS if args.cluster or c is not Cluster]
     try:
-        results = measure(args)
+        with with_baselines(selected_programs, args.baseline) as programs:
+            results = measure(args, programs)
     except KeyboardInterrupt:
         sys.exit(128 + signal.SIGINT)
     if args.json:

@@ -150,7 +150,7 @@ def _first_version(*command: str) -> str:
     return match[0] if match else "unknown"
 
 
-class Baseline(Program):
+class BareChecker(Program):
     """`bare_checker.py`, the baseline that no program can beat."""
 
     title = "bare checker"

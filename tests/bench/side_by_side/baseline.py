@@ -1,0 +1,48 @@
+"""Runs another release of dnslb from its wheel, for comparisons within one run."""
+
+from __future__ import annotations
+
+import argparse
+import compileall
+import tempfile
+import zipfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.bench.side_by_side.programs import RUN_DNSLB, Dnslb, Program
+
+
+def add_baseline_option(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--baseline", type=_wheel, metavar="WHEEL", help="another release of dnslb")
+
+
+def _wheel(path: str) -> Path:
+    if not zipfile.is_zipfile(path):
+        raise argparse.ArgumentTypeError(f"{path} is not a wheel")
+    return Path(path)
+
+
+@contextmanager
+def with_baselines(
+    programs: Sequence[type[Program]], wheel: Path | None
+) -> Iterator[list[type[Program]]]:
+    """Yield ``programs``, followed by the wheel's counterpart of each dnslb among them."""
+    if wheel is None:
+        yield list(programs)
+        return
+    with tempfile.TemporaryDirectory(prefix="dnslb-baseline-") as directory:
+        with zipfile.ZipFile(wheel) as archive:
+            archive.extractall(directory)
+        compileall.compile_dir(directory, quiet=1)
+        script = f"import sys; sys.path.insert(0, {directory!r}); {RUN_DNSLB}"
+        baselines = [
+            type("Baseline", (program,), {"title": baseline_title(program), "script": script})
+            for program in programs
+            if issubclass(program, Dnslb)
+        ]
+        yield [*programs, *baselines]
+
+
+def baseline_title(program: type[Program]) -> str:
+    return f"{program.title} (baseline)"
